@@ -78,6 +78,8 @@ enum System {
     Leases,
     /// The same, with members in zones that matter.
     Zones,
+    /// The same, with a group that is mostly idle and sends nothing then.
+    Doze,
     /// What the database promises its users: sessions, transactions, locks, watches.
     Database,
     /// The `MapReduce` core under crashes, losses and two coordinators.
@@ -111,7 +113,9 @@ pub(crate) struct SimArgs {
 /// Runs the simulator, optimised and with its assertions on.
 pub(crate) fn sim(args: &SimArgs) -> Result<()> {
     let package = match args.system {
-        System::Raft | System::Leases | System::Zones | System::Database => "raft-sim",
+        System::Raft | System::Leases | System::Zones | System::Doze | System::Database => {
+            "raft-sim"
+        }
         System::Mapreduce => "mapreduce-sim",
         System::Geo => "geo-sim",
         System::Shards => "shard-sim",
@@ -136,15 +140,14 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
     push("--seeds", args.seeds.map(|n| n.to_string()));
     push("--first", args.first.clone());
     push("--steps", args.steps.map(|n| n.to_string()));
-    if matches!(args.system, System::Leases) {
-        words.push("--leases".to_owned());
-    }
-    if matches!(args.system, System::Zones) {
-        words.push("--zones".to_owned());
-    }
-    if matches!(args.system, System::Database) {
-        words.push("--database".to_owned());
-    }
+    let flag = match args.system {
+        System::Leases => Some("--leases"),
+        System::Zones => Some("--zones"),
+        System::Doze => Some("--doze"),
+        System::Database => Some("--database"),
+        System::Raft | System::Mapreduce | System::Geo | System::Shards => None,
+    };
+    words.extend(flag.map(str::to_owned));
     sh::run_cargo(&words, &[]).context("the simulation found a fault, or could not run")
 }
 

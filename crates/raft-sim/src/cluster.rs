@@ -105,6 +105,10 @@ impl Cluster {
                 watched_drift_ppm: options.drift_ppm_max,
                 preference_patience: options.raft.election_timeout_max * 2,
                 planted: options.planted,
+                pulses_to: (0..options.voters + options.spares)
+                    .filter(|other| options.dozes && *other != number)
+                    .map(node_id)
+                    .collect(),
             };
             world.add_host(node_id(number), config);
             world

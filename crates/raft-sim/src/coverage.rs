@@ -28,12 +28,15 @@ pub struct Coverage {
     pub lease_waits: u64,
     /// Processes that ended: crashes, full disks, failed syncs.
     pub deaths: u64,
+    /// Leaders that began to doze.
+    pub dozes: u64,
 }
 
 impl Coverage {
     /// Counts what a node put out.
     pub fn hear(&mut self, outputs: &Outputs) {
         self.pulled += outputs.pulled;
+        self.dozes += outputs.dozes;
         for event in &outputs.events {
             match event {
                 Event::RoleChanged {
@@ -62,6 +65,7 @@ impl Coverage {
         self.stalls += other.stalls;
         self.lease_waits += other.lease_waits;
         self.deaths += other.deaths;
+        self.dozes += other.dozes;
     }
 }
 
@@ -77,12 +81,13 @@ impl fmt::Display for Coverage {
             stalls,
             lease_waits,
             deaths,
+            dozes,
         } = self;
         write!(
             f,
             "{elections} elections, {truncations} truncations, {snapshots} snapshots installed, {pulled} pulled, \
              {changes} member changes, {transfers} transfers, {stalls} disk stalls, \
-             {lease_waits} lease waits, {deaths} deaths"
+             {lease_waits} lease waits, {deaths} deaths, {dozes} dozes"
         )
     }
 }

@@ -35,7 +35,7 @@ pub use explore::{Exploration, ExploreOptions, explore};
 pub use machine::{Command, Machine};
 pub use node::{Appended, Applied, DISK_RESERVE, NodeConfig, Outputs, RaftNode, WriteEnd, is_data};
 pub use options::{Options, SYSTEM_KINDS, draw_policy};
-pub use run::{RunOptions, Summary, draw_plan, run, run_plan, run_seed};
+pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_seed};
 pub use scenario::{ELECTION_TIMEOUT, Scenario};
 pub use snapshots::Snapshots;
 pub use storage::LogStore;

@@ -1,6 +1,6 @@
 //! Runs seeds: `cargo xtask sim raft [--seed S | --seeds N [--first S]] [--steps N]`, or the same
 //! with `leases` for runs about leases that belong to the group, `zones` for groups that know
-//! where their members are, and `database` for what the database promises its users.
+//! where their members are, `doze` for groups that are mostly idle, and `database` for what the database promises its users.
 //!
 //! `--regions N` measures lease policies between distant regions instead, with N clients.
 //!
@@ -17,7 +17,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use raft_sim::{Coverage, RunOptions, Served, Told, regions, run_seed};
+use raft_sim::{Coverage, RunOptions, Served, Told, regions, run_dozing, run_seed};
 use sim::Failure;
 
 /// Seeds that are run when nothing is said.
@@ -30,9 +30,8 @@ struct Arguments {
     first: Option<u64>,
     steps: Option<u64>,
     regions: Option<u64>,
-    leases: bool,
-    zones: bool,
-    database: bool,
+    /// The flag that says what is drawn.
+    system: String,
 }
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
@@ -49,15 +48,19 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         .map_or_else(|| arguments.seeds.unwrap_or(SEEDS), |_| 1);
     let options = RunOptions {
         steps_max: arguments.steps,
-        leases: arguments.leases,
-        zones: arguments.zones,
-        database: arguments.database,
+        leases: arguments.system == "--leases",
+        zones: arguments.system == "--zones",
+        database: arguments.system == "--database",
     };
     let mut served = Served::default();
     let mut coverage = Coverage::default();
     let mut told = Told::default();
     for seed in first..first.saturating_add(count) {
-        match run_seed(seed, options) {
+        let outcome = match arguments.system.as_str() {
+            "--doze" => run_dozing(seed, options.steps_max),
+            _ => run_seed(seed, options),
+        };
+        match outcome {
             Ok(summary) if count == 1 => println!("{seed:#x} passes: {summary}"),
             Ok(summary) => {
                 served.add(summary.served);
@@ -74,7 +77,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     if count != 1 {
         let last = first.saturating_add(count).saturating_sub(1);
         println!("{count} seeds pass, {first:#x} to {last:#x}\n{served}\n{coverage}");
-        if arguments.database {
+        if options.database {
             println!("{told}");
         }
     }
@@ -91,21 +94,13 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--first" => &mut arguments.first,
             "--steps" => &mut arguments.steps,
             "--regions" => &mut arguments.regions,
-            "--leases" => {
-                arguments.leases = true;
-                continue;
-            }
-            "--zones" => {
-                arguments.zones = true;
-                continue;
-            }
-            "--database" => {
-                arguments.database = true;
+            "--leases" | "--zones" | "--doze" | "--database" => {
+                arguments.system = word;
                 continue;
             }
             _ => {
                 return Err(format!(
-                    "{word} is not known: use --seed, --seeds, --first, --steps, --leases, --zones, --database, --regions"
+                    "{word} is not known: use --seed, --seeds, --first, --steps, --leases, --zones, --doze, --database, --regions"
                 ));
             }
         };

@@ -6,22 +6,24 @@
 //! snapshots) may be put off by a drawn span, so that the core meets late answers.
 
 mod propose;
+mod pulse;
 mod room;
+mod trace;
 
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kv_core::{Planted, Reply};
 use raft::{
-    Committed, Entry, Event, Fetch, Fetched, Inherited, LimboIndex, LogBase, Message, Payload,
-    Persist, Preference, Raft, ReadToken, Restored, RoleKind, TrueTime,
+    Committed, Entry, Event, Fate, Fetch, Fetched, Inherited, LimboIndex, LogBase, Message,
+    Payload, Persist, Preference, Proposals, Pulses, Raft, ReadToken, Restored, RoleKind, TrueTime,
 };
 use sim::linear::Outcome;
 use sim::{Context, DiskError, Process, SyncId};
 use stdx::{Instant, LogIndex, NodeId, Term};
 
-use crate::machine::{Command, Machine, payload_hash};
+use crate::machine::{Command, Machine};
 use crate::snapshots::Snapshots;
 use crate::storage::LogStore;
 use crate::wire::{Packet, granted_vote};
@@ -47,6 +49,8 @@ pub struct NodeConfig {
     pub preference_patience: Duration,
     /// A bug of the database.
     pub planted: Planted,
+    /// Who gets this node's pulse; if nobody does, its group never dozes.
+    pub pulses_to: Vec<NodeId>,
 }
 
 /// Work that the core asked for and that may wait.
@@ -122,6 +126,8 @@ pub struct Outputs {
     pub installed: Vec<LogIndex>,
     /// Snapshots sent to the end for a leader elsewhere.
     pub pulled: u64,
+    /// How often it began to doze as the leader.
+    pub dozes: u64,
 }
 
 /// One running node.
@@ -137,7 +143,9 @@ pub struct RaftNode {
     syncing: VecDeque<Batch>,
     work: VecDeque<Work>,
     work_at: Option<Instant>,
-    waiting: BTreeMap<LogIndex, (Term, u64)>,
+    /// The numbers of writes.
+    waiting: Proposals<u64>,
+    pulses: Option<Pulses>,
     installing: bool,
     /// What this node's clock and the one it is compared with last showed.
     clocks: (Instant, Instant),
@@ -301,6 +309,7 @@ impl RaftNode {
     }
 
     fn pump(&mut self, context: &mut NodeContext<'_>) {
+        self.pump_pulses(context);
         loop {
             self.pump_core(context);
             let due = self.work_at.is_none_or(|at| at <= context.now);
@@ -316,6 +325,8 @@ impl RaftNode {
                 }
             }
         }
+        // Clients find that out by themselves, when they have waited enough.
+        while self.waiting.poll_unknown().is_some() {}
         if self.batch.any {
             self.batch.log_end = LogStore::end(context.disk);
             self.syncing.push_back(core::mem::take(&mut self.batch));
@@ -383,20 +394,17 @@ impl RaftNode {
 
     fn apply(&mut self, context: &mut NodeContext<'_>, committed: Committed) {
         for entry in committed.entries {
-            let waits = self.waiting.remove(&entry.index);
-            let is_its = waits.is_some_and(|(term, _)| term == entry.term);
+            let fate = self.waiting.on_committed(&entry);
+            let is_its = matches!(fate, Some(Fate::Committed(_)));
             let mut replies = Vec::new();
             let outcome = self.machine.apply(&entry, is_its.then_some(&mut replies));
-            if let Some((_, number)) = waits {
-                let end = if !is_its {
-                    WriteEnd::Lost
-                } else if replies.is_empty() {
-                    WriteEnd::Applied(outcome, entry.index)
-                } else {
-                    WriteEnd::Answered(replies)
-                };
-                self.outputs.writes.push((number, end));
-            }
+            self.outputs.writes.extend(fate.map(|fate| match fate {
+                Fate::Displaced(number) => (number, WriteEnd::Lost),
+                Fate::Committed(number) if replies.is_empty() => {
+                    (number, WriteEnd::Applied(outcome, entry.index))
+                }
+                Fate::Committed(number) => (number, WriteEnd::Answered(replies)),
+            }));
             self.outputs.applied.push(Applied {
                 entry,
                 in_term: self.raft.term(),
@@ -498,7 +506,7 @@ impl RaftNode {
             self.installing = false;
             let index = machine.base.index;
             self.outputs.installed.push(index);
-            self.waiting = self.waiting.split_off(&index.next());
+            self.waiting.on_installed(index);
             self.machine = *machine;
             self.machine.plant(self.config.planted);
             self.raft.on_snapshot_installed(context.now, snapshot);
@@ -520,48 +528,6 @@ impl RaftNode {
             self.batch.trims = true;
             self.batch.any = true;
         }
-    }
-
-    fn note_appended(&mut self, persist: &Persist) {
-        let mut previous: Option<(LogIndex, Term)> = None;
-        for entry in persist.entries() {
-            let before = entry.index.previous();
-            let previous_term = match previous {
-                Some((index, term)) if index == before => Some(term),
-                _ if persist.base().is_some_and(|base| base.index == before) => {
-                    persist.base().map(|base| base.term)
-                }
-                _ => self.store.term_at(before),
-            };
-            previous = Some((entry.index, entry.term));
-            self.outputs.appended.push(Appended {
-                previous_term,
-                index: entry.index,
-                term: entry.term,
-                hash: payload_hash(&entry.payload),
-            });
-        }
-    }
-
-    fn trace_event(&self, context: &mut NodeContext<'_>, event: &Event) {
-        let code = match event {
-            Event::RoleChanged { .. } => "role",
-            Event::LeaderChanged { .. } => "leader",
-            Event::TermChanged { .. } => "term",
-            Event::ReadReady { .. } | Event::ReadFailed { .. } => "read",
-            Event::LeaseChanged { .. } => "lease",
-            Event::MembershipChanged { .. } | Event::MembershipCommitted { .. } => "members",
-            Event::TransferEnded { .. } => "transfer",
-            Event::Truncated { .. } => "truncate",
-            Event::SnapshotStarted { .. }
-            | Event::SnapshotSent { .. }
-            | Event::SnapshotInstalled { .. } => "snapshot",
-            Event::LeaseWait { .. } => "lease-wait",
-            Event::DiskStalled { .. } => "stalled",
-            Event::Misbehaved { .. } => "misbehave",
-        };
-        let words = [self.raft.term().get(), self.raft.last_index().get()];
-        context.trace(code, &words, || format!("{event:?}"));
     }
 }
 
@@ -615,7 +581,9 @@ impl Process for RaftNode {
             syncing: VecDeque::new(),
             work: VecDeque::new(),
             work_at: None,
-            waiting: BTreeMap::new(),
+            waiting: Proposals::default(),
+            pulses: (!config.pulses_to.is_empty())
+                .then(|| Pulses::new(&config.raft, context.now, seed)),
             installing: false,
             clocks: (context.now, context.reference()),
             limbo: None,
@@ -628,7 +596,10 @@ impl Process for RaftNode {
     fn on_message(&mut self, context: &mut NodeContext<'_>, from: NodeId, packet: Packet) {
         self.watch_clock(context);
         self.watch_disk(context);
-        self.raft.on_message(context.now, from, packet.decode());
+        match packet.pulse() {
+            Some(pulse) => self.on_pulse(context, from, &pulse),
+            None => self.raft.on_message(context.now, from, packet.decode()),
+        }
         self.pump(context);
     }
 
@@ -660,7 +631,11 @@ impl Process for RaftNode {
         let work = self
             .work_at
             .filter(|_| !self.work.is_empty() && !self.installing);
-        [self.raft.poll_timeout(), work].into_iter().flatten().min()
+        let pulse = self.pulses.as_ref().map(Pulses::poll_timeout);
+        [self.raft.poll_timeout(), work, pulse]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

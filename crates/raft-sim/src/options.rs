@@ -79,6 +79,8 @@ pub struct Options {
     pub heal_quorum_only: bool,
     /// Whether the core's own check of its state counts as a checker.
     pub core_checks: bool,
+    /// Whether nodes have a pulse, so that the group may doze.
+    pub dozes: bool,
     /// Stop after so many steps of the world.
     pub steps_max: Option<u64>,
 }
@@ -117,9 +119,8 @@ impl Options {
             }
             None => u32::try_from(prng.below(100_000)).expect("below 2^32"),
         };
-        let voters = *prng
-            .choose(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 7])
-            .expect("not empty");
+        let sizes = [1, 2, 3, 3, 3, 4, 5, 5, 5, 7];
+        let voters = *prng.choose(&sizes).expect("not empty");
         let timeout = raft.election_timeout_max;
         let mut options = Self {
             voters,
@@ -154,6 +155,7 @@ impl Options {
             liveness: timeout * 20 + Duration::from_secs(20),
             heal_quorum_only: !changes_members && prng.chance(1, 2),
             core_checks: true,
+            dozes: false,
             steps_max: None,
             raft,
         };
@@ -284,6 +286,24 @@ impl Options {
             .with("crash", 1 << prng.below(4))
             .with("crash-all", prng.below(3));
         options
+    }
+
+    /// Draws options for groups that doze: clients and faults are rare, and find them so.
+    #[must_use]
+    pub fn draw_dozing(seed: u64) -> Self {
+        let draws = [Self::draw, Self::draw_leases, Self::draw_zones];
+        let mut prng = Prng::from_seed(seed ^ 0xd02e);
+        let options = draws[prng.index(draws.len())](seed);
+        let timeout = options.raft.election_timeout_max;
+        Self {
+            dozes: true,
+            clients: prng.range(1..3),
+            readers: 0,
+            think_max: timeout * 20,
+            fault_gap: prng.duration(timeout * 2..timeout * 8),
+            safety: timeout * 100,
+            ..options
+        }
     }
 
     /// Leaders come and go quickly, each with entries of its own.

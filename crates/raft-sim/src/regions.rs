@@ -158,6 +158,7 @@ impl Regions {
                 watched_drift_ppm: 500,
                 preference_patience: Duration::MAX,
                 planted: Planted::default(),
+                pulses_to: Vec::new(),
             };
             world.add_host(id, config);
         }

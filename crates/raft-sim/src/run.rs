@@ -74,38 +74,51 @@ pub struct RunOptions {
 ///
 /// What didn't hold, and how to see it again.
 pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failure>> {
-    let mut options = if run_options.leases {
-        Options::draw_leases(seed)
+    let (system, mut options) = if run_options.leases {
+        ("leases", Options::draw_leases(seed))
     } else if run_options.zones {
-        Options::draw_zones(seed)
+        ("zones", Options::draw_zones(seed))
     } else if run_options.database {
-        Options::draw_database(seed)
+        ("database", Options::draw_database(seed))
     } else {
-        Options::draw(seed)
+        ("raft", Options::draw(seed))
     };
     options.steps_max = run_options.steps_max;
-    let plan = draw_plan(seed, &options);
-    let named = |mut failure: Box<Failure>| {
-        if run_options.leases {
-            failure.system = "leases";
-        } else if run_options.zones {
-            failure.system = "zones";
-        } else if run_options.database {
-            failure.system = "database";
-        }
-        failure
+    run_and_shrink(system, seed, &options)
+}
+
+/// The same for a group that dozes whenever it can.
+///
+/// # Errors
+///
+/// What didn't hold, and how to see it again.
+pub fn run_dozing(seed: u64, steps_max: Option<u64>) -> Result<Summary, Box<Failure>> {
+    let options = Options {
+        steps_max,
+        ..Options::draw_dozing(seed)
     };
-    let failure = match run_plan(seed, &options, &plan, Recording::Off) {
+    run_and_shrink("doze", seed, &options)
+}
+
+fn run_and_shrink(
+    system: &'static str,
+    seed: u64,
+    options: &Options,
+) -> Result<Summary, Box<Failure>> {
+    let plan = draw_plan(seed, options);
+    let failure = match run_plan(seed, options, &plan, Recording::Off) {
         Ok(summary) => return Ok(summary),
         Err(failure) => failure,
     };
     let property = failure.violation.property;
     let shrunk = shrink(&plan, SHRINK_RUNS_MAX, |candidate| {
-        let again = run_plan(seed, &options, candidate, Recording::Off);
+        let again = run_plan(seed, options, candidate, Recording::Off);
         again.is_err_and(|again| again.violation.property == property)
     });
-    let told = run_plan(seed, &options, &shrunk, Recording::Last(TRACE_LINES));
-    Err(named(told.err().unwrap_or(failure)))
+    let told = run_plan(seed, options, &shrunk, Recording::Last(TRACE_LINES));
+    let mut failure = told.err().unwrap_or(failure);
+    failure.system = system;
+    Err(failure)
 }
 
 /// Runs a seed with given options.

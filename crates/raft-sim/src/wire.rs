@@ -2,8 +2,11 @@
 //! codec too.
 
 use bytes::{Bytes, BytesMut};
-use raft::Message;
+use raft::{Message, Pulse};
 use stdx::NodeId;
+
+/// The label of what is no message of the group, but of its node.
+const PULSE: &str = "pulse";
 
 /// A message as it travels.
 #[derive(Clone, Debug)]
@@ -27,6 +30,21 @@ impl Packet {
             is_reply,
             words: [message.term().get(), a, b],
         }
+    }
+
+    pub(crate) fn of_pulse(pulse: &Pulse) -> Self {
+        Self {
+            bytes: pulse.bytes().clone(),
+            label: PULSE,
+            is_reply: false,
+            words: [0, pulse.bytes().len() as u64, 0],
+        }
+    }
+
+    /// The pulse, if it is one.
+    pub(crate) fn pulse(&self) -> Option<Pulse> {
+        let pulse = (self.label == PULSE).then(|| Pulse::decode(self.bytes.clone()))?;
+        Some(pulse.expect("the codec reads what it wrote"))
     }
 
     /// Decodes it.

@@ -95,7 +95,8 @@ impl Raft {
             Role::Leader(leader) => (true, self.hard_state.term, leader.tickets_revoked()),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
                 let promise = &self.promise;
-                (self.now < promise.until, promise.term, promise.revoked)
+                let is_bound = self.now < promise.until || self.dozes();
+                (is_bound, promise.term, promise.revoked)
             }
         };
         alive && !ticket.is_some_and(|ticket| permits(ticket, term, revoked))
@@ -273,7 +274,7 @@ impl Raft {
     ///
     /// A lease is given up, and regained in the normal way. Waiting for others begins anew.
     pub fn on_clock_disrupted(&mut self, now: Instant) {
-        self.now = self.now.max(now);
+        self.stir(now);
         if planted!(self.config, ClockJumpUnnoticed) {
             return;
         }

@@ -90,7 +90,7 @@
 //! | --- | --- |
 //! | `election.rs` | roles, pre-vote, votes, terms |
 //! | `replication.rs`, `follow.rs` | the leader's and the follower's side of the log |
-//! | `progress.rs`, `quorum.rs` | what a leader knows of followers; what a majority has |
+//! | `progress.rs`, `quorum.rs`, `rounds.rs` | what a leader knows of followers; what a majority has; when they were asked |
 //! | `log.rs`, `fetch.rs`, `entry.rs` | the log in memory, entries on disk, what an entry is |
 //! | `persist.rs` | writes under way, and promises that wait for them |
 //! | `read.rs`, `lease.rs` | linearizable reads, by a round and by a lease |
@@ -100,6 +100,8 @@
 //! | `transfer.rs` | handing leadership over, and taking tickets back |
 //! | `snapshot.rs`, `nearest.rs` | state in pieces for followers that lag too far, and who sends it |
 //! | `zones.rs`, `preference.rs` | where members are, and where leaders should be |
+//! | `doze.rs`, `pulse.rs` | groups that send nothing while idle, and the one heartbeat of a node for all of them |
+//! | `proposals.rs` | for drivers: who waits for an entry, and what it may be told |
 //! | `message.rs`, `wire.rs` | what members say, and the bytes of it |
 //! | `event.rs`, `error.rs`, `config.rs`, `limits.rs` | the edges |
 //! | `invariants.rs`, `planted.rs` | what is always true, and bugs to prove that tests work |
@@ -116,6 +118,7 @@
 
 mod config;
 mod disk;
+mod doze;
 mod election;
 mod entry;
 mod error;
@@ -137,11 +140,14 @@ mod planted;
 mod policy;
 mod preference;
 mod progress;
+mod proposals;
+mod pulse;
 pub mod quorum;
 mod raft;
 mod read;
 mod reconfigure;
 mod replication;
+mod rounds;
 mod snapshot;
 mod transfer;
 mod true_time;
@@ -149,6 +155,7 @@ pub mod wire;
 mod zones;
 
 pub use config::{Config, ConfigError, Lease, Valid};
+pub use doze::Tiding;
 pub use entry::{Entries, EntriesIntoIter, Entry, HardState, LogBase, Payload, Restored};
 pub use error::{MembershipError, ProposeError, ReadError, TransferError};
 pub use event::{
@@ -169,6 +176,8 @@ pub use planted::PlantedBug;
 pub use policy::{LeaseClock, LeasePolicy, LeasePolicyError};
 pub use preference::Preference;
 pub use progress::{PeerProgress, ProgressState};
+pub use proposals::{Fate, Proposals};
+pub use pulse::{Pulse, Pulses};
 pub use raft::{Proposed, Raft};
 pub use snapshot::{ChunkRead, SnapshotAction, SnapshotFailure};
 pub use true_time::TrueTime;

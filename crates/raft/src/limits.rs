@@ -56,3 +56,7 @@ const _: () = assert!(
     SNAPSHOT_CHUNK_BYTES_LIMIT < u32::MAX as usize,
     "lengths on the wire are 32 bits"
 );
+
+/// A leader may doze when nothing was wanted of it for so many of the longest election timeouts. By then it has stepped down
+/// if no quorum answers, and has given up a hand-over that failed.
+pub const DOZE_ELECTION_TIMEOUTS: u32 = 2;

@@ -79,6 +79,8 @@ pub struct Raft {
     pub(crate) pulled: Vec<Pulled>,
     pub(crate) events: VecDeque<Event>,
     pub(crate) disk: DiskHealth,
+    /// The newest leader whose node says that it dozes.
+    pub(crate) vouched: Option<(Term, NodeId)>,
 }
 
 /// The part a node plays, with what it needs for that part and nothing else.
@@ -156,6 +158,7 @@ impl Raft {
             pulled: Vec::new(),
             events: VecDeque::new(),
             disk: DiskHealth::default(),
+            vouched: None,
             prng,
             config,
         };
@@ -191,6 +194,9 @@ impl Raft {
     /// A message of another member arrived.
     pub fn on_message(&mut self, now: Instant, from: NodeId, message: Message) {
         self.advance_clock(now);
+        if !matches!(message, Message::AppendEntriesReply(_)) {
+            self.stir(now);
+        }
         if from == self.id || !self.check_term(from, &message) {
             return;
         }
@@ -219,6 +225,9 @@ impl Raft {
         self.advance_clock(now);
         self.check_disk();
         self.expire_forwarded_reads();
+        if self.dozes() {
+            return;
+        }
         match &self.role {
             Role::Leader(_) => self.on_leader_timeout(),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
@@ -267,7 +276,7 @@ impl Raft {
     ///
     /// When it isn't taken, which means that it certainly never will be executed.
     pub fn propose(&mut self, now: Instant, data: Bytes) -> Result<Proposed, ProposeError> {
-        self.advance_clock(now);
+        self.stir(now);
         let hint = self.leader();
         let Role::Leader(leader) = &mut self.role else {
             return Err(ProposeError::NotLeader { hint });
@@ -332,6 +341,9 @@ impl Raft {
     /// When to call [`Self::on_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
+        if self.dozes() {
+            return self.readers.forwarded_deadline();
+        }
         let role = match &self.role {
             Role::Follower(follower) => follower.deadline,
             Role::PreCandidate(candidate) => candidate.deadline,

@@ -105,7 +105,7 @@ impl Raft {
     ///
     /// When no answer can be expected.
     pub fn read_index(&mut self, now: Instant, token: ReadToken) -> Result<(), ReadError> {
-        self.now = self.now.max(now);
+        self.stir(now);
         let Some(leader) = self.leader() else {
             return Err(ReadError::NoLeader);
         };

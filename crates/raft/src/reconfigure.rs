@@ -34,7 +34,7 @@ impl Raft {
         now: Instant,
         change: &MembershipChange,
     ) -> Result<Proposed, MembershipError> {
-        self.now = self.now.max(now);
+        self.stir(now);
         let hint = self.leader();
         let Role::Leader(leader) = &self.role else {
             return Err(MembershipError::NotLeader { hint });

@@ -14,10 +14,10 @@ use std::collections::VecDeque;
 use stdx::{Instant, LogIndex, NodeId, Term};
 
 use crate::config::Config;
+use crate::doze::Drowsiness;
 use crate::entry::{Entries, Payload};
 use crate::event::{Event, Misbehaviour, RoleReason};
 use crate::fetch::{Fetched, Fetches};
-use crate::limits::ROUNDS_REMEMBERED_MAX;
 use crate::log::Log;
 use crate::log_lease::LogLease;
 use crate::membership::Membership;
@@ -30,6 +30,7 @@ use crate::progress::{Flow, Peer, Seat, Sending};
 use crate::quorum::{majority_value, zones_value};
 use crate::raft::{Raft, Role};
 use crate::read::LeaderReads;
+use crate::rounds::{Rounds, next_heartbeat};
 use crate::transfer::Transfers;
 
 /// Orders the log.
@@ -61,43 +62,7 @@ pub(crate) struct Leader {
     pub(crate) inherit_until: Instant,
     pub(crate) transfers: Transfers,
     pub(crate) reads: LeaderReads,
-}
-
-/// When each round was sent.
-#[derive(Clone, Debug)]
-pub(crate) struct Rounds {
-    sent: VecDeque<(Round, Instant)>,
-    current: Round,
-}
-
-impl Rounds {
-    fn new(now: Instant) -> Self {
-        let current = Round(1);
-        Self {
-            sent: VecDeque::from([(current, now)]),
-            current,
-        }
-    }
-
-    pub(crate) fn start_next(&mut self, now: Instant) -> Round {
-        self.current = Round(self.current.0 + 1);
-        if self.sent.len() == ROUNDS_REMEMBERED_MAX {
-            self.sent.pop_front();
-        }
-        self.sent.push_back((self.current, now));
-        self.current
-    }
-
-    pub(crate) const fn current(&self) -> Round {
-        self.current
-    }
-
-    /// When the first message of a round was sent; `None` if that is long ago.
-    pub(crate) fn sent_at(&self, round: Round) -> Option<Instant> {
-        let age = usize::try_from(self.current.0.checked_sub(round.0)?).ok()?;
-        let at = self.sent.len().checked_sub(age + 1)?;
-        self.sent.get(at).map(|&(_, sent)| sent)
-    }
+    pub(crate) drowsiness: Drowsiness,
 }
 
 impl Leader {
@@ -119,6 +84,7 @@ impl Leader {
             inherit_until: Instant::EPOCH,
             transfers: Transfers::default(),
             reads: LeaderReads::default(),
+            drowsiness: Drowsiness::new(now),
         }
     }
 
@@ -188,14 +154,6 @@ impl Leader {
         }
         at
     }
-}
-
-/// When the next round of heartbeats begins. The groups of a node have theirs at the same moments, so that it wakes once for
-/// all of them, and one frame to each other node takes them.
-fn next_heartbeat(now: Instant, interval: Duration) -> Instant {
-    let interval = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
-    let rounds = now.as_nanos() / interval + 1;
-    Instant::from_nanos(rounds.saturating_mul(interval))
 }
 
 impl Raft {
@@ -341,6 +299,7 @@ impl Raft {
                 hint_term,
             } => {
                 peer.on_rejected(&self.log, prev_index, hint_index, hint_term);
+                self.stir(self.now);
             }
         }
         if advanced {
@@ -412,6 +371,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
+        leader.drowsiness.changed = leader.rounds.current();
         let own = self.persister.durable().get();
         let quorum = leader
             .quorum(&self.config, own, |peer| peer.matched.get())
@@ -454,6 +414,12 @@ impl Raft {
             .collect();
         self.events.extend(events);
         self.commit = index;
+        self.trim_cache();
+    }
+
+    /// Changes [`Config::log_cache_bytes`]: the groups of a node may have to share its memory.
+    pub fn set_log_cache(&mut self, bytes: usize) {
+        self.config.log_cache_bytes = bytes;
         self.trim_cache();
     }
 

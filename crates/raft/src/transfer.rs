@@ -61,7 +61,7 @@ impl Raft {
         now: Instant,
         to: Option<NodeId>,
     ) -> Result<(), TransferError> {
-        self.now = self.now.max(now);
+        self.stir(now);
         let hint = self.leader();
         let Role::Leader(leader) = &self.role else {
             return Err(TransferError::NotLeader { hint });

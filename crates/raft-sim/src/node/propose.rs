@@ -64,7 +64,7 @@ impl RaftNode {
         self.watch_clock(context);
         check_room(context)?;
         let proposed = self.raft.propose(context.now, payload)?;
-        self.waiting.insert(proposed.index, (proposed.term, number));
+        self.waiting.push(proposed, number);
         self.pump(context);
         Ok(proposed)
     }

@@ -13,6 +13,9 @@ impl RaftNode {
     pub(super) fn watch_disk(&mut self, context: &NodeContext<'_>) {
         let fit = check_room(context).is_ok();
         self.raft.set_disk_fit(fit);
+        if !fit {
+            self.raft.stir(context.now);
+        }
         let better = if fit { None } else { self.raft.better_disk() };
         if better.is_some() {
             // A refusal says that it is under way.

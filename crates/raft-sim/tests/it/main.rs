@@ -3,6 +3,7 @@
 
 mod database;
 mod determinism;
+mod doze;
 mod explore;
 mod full_disks;
 mod kvraft;

@@ -1,0 +1,111 @@
+//! Groups that doze: they are silent, and nobody sleeps through a failure.
+
+use core::time::Duration;
+
+use raft::{Lease, LeaseClock, LeasePolicy, Raft};
+use raft_sim::{Coverage, Options, Scenario, run_dozing};
+use sim::NetworkOptions;
+use stdx::NodeId;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn raft(story: &Scenario, id: NodeId) -> &Raft {
+    story.cluster.world.process(id).expect("it runs").raft()
+}
+
+fn all_doze(story: &Scenario) -> bool {
+    let mut running = story.running().into_iter();
+    running.all(|id| raft(story, id).dozes())
+}
+
+/// Three nodes that have had nothing to do for a while, and their leader.
+fn dozing(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
+    let options = Options {
+        dozes: true,
+        lease_policy,
+        ..Scenario::options(3, NetworkOptions::RELIABLE)
+    };
+    let mut story = Scenario::with_options(seed, &options);
+    let leader = story.one_leader();
+    story.run(5 * SECOND);
+    assert!(all_doze(&story), "{seed}, {lease_policy:?}");
+    (story, leader)
+}
+
+#[test]
+fn under_every_policy_a_group_dozes_and_goes_on_with_the_same_leader() {
+    let lease = Lease::default();
+    for policy in [
+        LeasePolicy::Off,
+        LeasePolicy::Promised,
+        LeasePolicy::WaitOut(lease),
+        LeasePolicy::Log(lease, LeaseClock::Drift),
+    ] {
+        let (mut story, leader) = dozing(1, policy);
+        let (term, last) = (story.agreed_term(), raft(&story, leader).last_index());
+        story.run(60 * SECOND);
+        assert_eq!(raft(&story, leader).last_index(), last);
+        assert_eq!(raft(&story, leader).lease_until(), None);
+        story.one(&"x".into(), 3);
+        story.run(SECOND);
+        assert_eq!(story.agreed_term(), term);
+        let has_lease = raft(&story, leader).lease_until().is_some();
+        assert_eq!(has_lease, policy != LeasePolicy::Off, "{policy:?}");
+    }
+}
+
+#[test]
+fn a_dead_leader_is_replaced_unasked_and_as_soon_as_ever() {
+    for seed in 0..20 {
+        let (mut story, leader) = dozing(seed, LeasePolicy::Promised);
+        story.crash(leader);
+        // Two elections, should votes be split.
+        story.run(Duration::from_millis(1_700));
+        assert!(story.cluster.leader().is_some(), "{seed}");
+        story.run(3 * SECOND);
+        assert!(all_doze(&story), "{seed}: the dead keep nobody awake");
+    }
+}
+
+#[test]
+fn a_leader_that_starts_again_before_anybody_misses_it_is_replaced() {
+    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    let term = story.agreed_term();
+    story.restart(leader);
+    story.one_leader();
+    assert!(story.agreed_term() > term);
+}
+
+#[test]
+fn a_leader_that_is_cut_off_steps_down() {
+    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    story.disconnect(leader);
+    story.run(2 * SECOND);
+    assert_eq!(raft(&story, leader).leader(), None);
+}
+
+#[test]
+fn a_follower_that_comes_back_gets_what_it_missed_and_disturbs_nobody() {
+    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    let (term, away) = (story.agreed_term(), story.after(leader, 1));
+    story.crash(away);
+    let index = story.one(&"x".into(), 2);
+    story.run(3 * SECOND);
+    assert!(all_doze(&story));
+    story.start(away);
+    // Sooner than it would campaign.
+    story.run(Duration::from_millis(350));
+    assert_eq!(story.committed(index).0, 3);
+    assert_eq!(story.agreed_term(), term);
+}
+
+#[test]
+fn drawn_faults_find_groups_that_doze() {
+    let mut coverage = Coverage::default();
+    for seed in 0..30 {
+        let summary = run_dozing(seed, None);
+        coverage.add(summary.unwrap_or_else(|it| panic!("{it}")).coverage);
+    }
+    assert!(coverage.dozes > 100, "{coverage}");
+    assert!(coverage.deaths > 30, "{coverage}");
+}

@@ -1,0 +1,170 @@
+//! A group of which nobody wants anything sends nothing.
+//!
+//! Its leader *dozes*: it gives up its lease and begins no rounds. The leader's node says so in its [`crate::Pulse`], and for
+//! as long as a follower's node hears that, the follower neither campaigns nor helps others to.
+//!
+//! Only timers stop, so safety doesn't depend on anything here: a leader that dozes is a slow one. What has to be argued is
+//! that somebody wakes up.
+//!
+//! | what happens | who wakes |
+//! | --- | --- |
+//! | a proposal, a read, a change, any message but an answer to a heartbeat | the leader |
+//! | a follower's node falls silent, starts again, or is heard again | the leader, which steps down if too few answer |
+//! | the leader's node falls silent, or names the group no more | followers, which campaign as soon as they would have without heartbeats |
+//!
+//! A follower that was missed in any way campaigns, which wakes the leader. A learner wouldn't, so groups with one stay awake.
+
+use stdx::{Instant, NodeId, Term};
+
+use crate::event::Event;
+use crate::limits::DOZE_ELECTION_TIMEOUTS;
+use crate::message::Round;
+use crate::progress::Peer;
+use crate::raft::{Raft, Role};
+
+/// What a node has found out about another one, for one of its groups: see [`crate::Pulses`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Tiding {
+    /// The group's leader is there, and dozes.
+    Vouched {
+        /// Who leads.
+        leader: NodeId,
+        /// In which term.
+        term: Term,
+    },
+    /// Nobody says so any more.
+    Lapsed {
+        /// Who did.
+        leader: NodeId,
+        /// When that node was last heard.
+        heard: Instant,
+    },
+    /// A node has fallen silent, has started again, or is heard again.
+    Changed(NodeId),
+}
+
+/// How near a leader is to dozing.
+#[derive(Clone, Debug)]
+pub(crate) struct Drowsiness {
+    /// When somebody last wanted something.
+    stirred: Instant,
+    /// The round in which something last changed: who answers a later one knows what is committed.
+    pub(crate) changed: Round,
+    /// While it dozes: the followers that are there.
+    company: Option<Vec<NodeId>>,
+}
+
+impl Drowsiness {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self {
+            stirred: now,
+            changed: Round(0),
+            company: None,
+        }
+    }
+}
+
+impl Raft {
+    /// Whether this member waits for nothing: it leads and dozes, or its leader does.
+    #[must_use]
+    pub fn dozes(&self) -> bool {
+        match &self.role {
+            Role::Leader(leader) => leader.drowsiness.company.is_some(),
+            Role::Follower(follower) => self.vouched.is_some_and(|(term, leader)| {
+                term == self.hard_state.term && follower.leader == Some(leader)
+            }),
+            Role::PreCandidate(_) | Role::Candidate(_) => false,
+        }
+    }
+
+    /// Somebody uses this leader in a way that it can't see, as by reading under its lease: it wakes, or stays awake.
+    pub fn stir(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        leader.drowsiness.stirred = self.now;
+        leader.drowsiness.changed = leader.rounds.current();
+        let Some(company) = leader.drowsiness.company.take() else {
+            return;
+        };
+        for peer in &mut leader.peers {
+            if company.contains(&peer.id) {
+                peer.last_heard = self.now;
+            }
+        }
+        leader.heartbeat_at = self.now;
+        self.refresh_lease();
+    }
+
+    /// This member's node has news of another one.
+    pub fn on_tiding(&mut self, now: Instant, tiding: Tiding) {
+        self.now = self.now.max(now);
+        match tiding {
+            Tiding::Vouched { leader, term } => {
+                self.vouched = self.vouched.max(Some((term, leader)));
+                // Of two that lead, one has to hear that it doesn't.
+                self.stir(now);
+            }
+            Tiding::Lapsed { leader, heard } => {
+                let dozed = self.dozes();
+                let lapsed = self.vouched.take_if(|(_, vouched)| *vouched == leader);
+                if dozed && lapsed.is_some() {
+                    let wait = self.election_deadline().since(self.now);
+                    if let Role::Follower(follower) = &mut self.role {
+                        follower.deadline = follower.deadline.max(heard.after(wait));
+                    }
+                }
+            }
+            Tiding::Changed(node) if self.memberships.current().contains(node) => {
+                if let Role::Leader(leader) = &mut self.role
+                    && let Some(company) = &mut leader.drowsiness.company
+                {
+                    company.retain(|other| *other != node);
+                }
+                self.stir(now);
+            }
+            Tiding::Changed(_) => {}
+        }
+    }
+
+    /// Has a leader doze if nothing was wanted of it for long, and all who are there have everything.
+    pub(crate) fn doze(&mut self, is_there: impl Fn(NodeId) -> bool) {
+        let idle = self.config.election_timeout_max * DOZE_ELECTION_TIMEOUTS;
+        let last = self.log.last_index();
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let is_done = self.now.since(leader.drowsiness.stirred) >= idle
+            && leader.drowsiness.company.is_none()
+            && self.applied == last
+            && self.persister.waiting_since().is_none()
+            && !self.disk.unfit
+            && leader.transfer_target().is_none();
+        if !is_done {
+            return;
+        }
+        let knows_all = |peer: &Peer| {
+            peer.matched == last
+                && peer.acked_round > leader.drowsiness.changed
+                && self.now.since(peer.last_heard) < self.config.election_timeout_min
+        };
+        let company = || leader.peers.iter().filter(|peer| is_there(peer.id));
+        let is_quorum = leader.quorum(&self.config, 1, |peer| is_there(peer.id).into()) == 1;
+        // Who is in a better zone is about to take over.
+        let zones = &self.memberships.current().zones;
+        let is_content =
+            |peer: &Peer| peer.seat.votes() && zones.rank(peer.id) >= zones.rank(self.id);
+        if !is_quorum || !company().all(|peer| is_content(peer) && knows_all(peer)) {
+            return;
+        }
+        leader.drowsiness.company = Some(company().map(|peer| peer.id).collect());
+        let held = leader.lease_until > Instant::EPOCH;
+        leader.void_lease();
+        // A late answer must not bring back a lease that nothing would renew.
+        leader.lease_from = Round(leader.rounds.current().0 + 1);
+        if held {
+            self.emit(Event::LeaseChanged { until: None });
+        }
+    }
+}

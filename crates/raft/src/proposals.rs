@@ -1,0 +1,94 @@
+//! Who waits for entries of its own, and what it may be told.
+//!
+//! "Not executed" lets a client send the same write again, so it must be certain. It is only when another entry was committed in
+//! the proposal's place. An entry that was merely cut off here may live on elsewhere, and come back.
+
+use std::collections::VecDeque;
+
+use stdx::LogIndex;
+
+use crate::entry::Entry;
+use crate::raft::Proposed;
+
+/// What became of a proposal whose place in the log is about to be applied, and who waits for it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fate<W> {
+    /// This is its entry.
+    Committed(W),
+    /// This is another entry, so it never will be executed.
+    Displaced(W),
+}
+
+/// The proposals of one member that aren't applied yet, each with whoever waits.
+#[derive(Clone, Debug)]
+pub struct Proposals<W> {
+    /// By index.
+    waiting: VecDeque<(Proposed, W)>,
+    unknown: VecDeque<W>,
+}
+
+impl<W> Default for Proposals<W> {
+    fn default() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            unknown: VecDeque::new(),
+        }
+    }
+}
+
+impl<W> Proposals<W> {
+    /// Notes a proposal. Those of an earlier term at its place or behind aren't in this log any more.
+    pub fn push(&mut self, proposed: Proposed, waiter: W) {
+        self.give_up_from(proposed.index);
+        self.waiting.push_back((proposed, waiter));
+    }
+
+    /// A committed entry is about to be applied.
+    pub fn on_committed(&mut self, entry: &Entry) -> Option<Fate<W>> {
+        // Whatever stood before it and wasn't applied one by one came with a snapshot.
+        self.on_installed(entry.index.previous());
+        let is_there = |(proposed, _): &mut (Proposed, W)| proposed.index == entry.index;
+        let (proposed, waiter) = self.waiting.pop_front_if(is_there)?;
+        Some(if proposed.term == entry.term {
+            Fate::Committed(waiter)
+        } else {
+            Fate::Displaced(waiter)
+        })
+    }
+
+    /// See [`crate::Event::Truncated`]. What stands at `from` is known once that is applied; behind it nothing may come for long.
+    pub fn on_truncated(&mut self, from: LogIndex) {
+        self.give_up_from(from.next());
+    }
+
+    /// A snapshot has replaced everything through `index`.
+    pub fn on_installed(&mut self, index: LogIndex) {
+        while let Some((_, waiter)) = self.waiting.pop_front_if(|(it, _)| it.index <= index) {
+            self.unknown.push_back(waiter);
+        }
+    }
+
+    /// Gives up on the oldest for as long as they have waited enough.
+    pub fn give_up_while(&mut self, is_over: impl Fn(&W) -> bool) {
+        while let Some((_, waiter)) = self.waiting.pop_front_if(|(_, waiter)| is_over(waiter)) {
+            self.unknown.push_back(waiter);
+        }
+    }
+
+    /// Who has to be told that the outcome is unknown.
+    pub fn poll_unknown(&mut self) -> Option<W> {
+        self.unknown.pop_front()
+    }
+
+    /// Who has been waiting longest, if anybody waits.
+    #[must_use]
+    pub fn oldest(&self) -> Option<&W> {
+        self.waiting.front().map(|(_, waiter)| waiter)
+    }
+
+    fn give_up_from(&mut self, index: LogIndex) {
+        while let Some((_, waiter)) = self.waiting.pop_back_if(|(it, _)| it.index >= index) {
+            self.unknown.push_back(waiter);
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! One heartbeat from a node to another, for all groups that doze (`doze.rs`).
+//!
+//! Every pulse names all of them, so any may be lost. It is nearly always the same as the one before, and then costs who sends
+//! it a copy and who gets it a comparison, however many groups there are.
+//!
+//! ```text
+//! life u64 | group u64, term u64 ..      little-endian
+//! ```
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use stdx::{GroupId, Instant, NodeId, Term};
+
+use crate::config::Config;
+use crate::doze::Tiding;
+use crate::raft::Raft;
+use crate::rounds::next_heartbeat;
+use crate::wire::DecodeError;
+
+const WORD_BYTES: usize = 8;
+
+/// "This node is there, and dozes as the leader of these groups."
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Pulse(
+    // Invariant: an odd number of words.
+    Bytes,
+);
+
+impl Pulse {
+    /// Reads what [`Self::bytes`] gave.
+    ///
+    /// # Errors
+    ///
+    /// When they end in the middle of something.
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        if bytes.len() % (2 * WORD_BYTES) != WORD_BYTES {
+            return Err(DecodeError::Truncated);
+        }
+        Ok(Self(bytes))
+    }
+
+    /// As it travels.
+    #[must_use]
+    pub const fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    fn new(life: u64, groups: &BTreeMap<GroupId, Term>) -> Self {
+        let mut bytes = BytesMut::new();
+        bytes.put_u64_le(life);
+        for (group, term) in groups {
+            bytes.put_u64_le(group.get());
+            bytes.put_u64_le(term.get());
+        }
+        Self(bytes.freeze())
+    }
+
+    fn life(&self) -> &[u8] {
+        &self.0[..WORD_BYTES]
+    }
+
+    fn groups(&self) -> BTreeSet<(GroupId, Term)> {
+        let (words, _) = self.0[WORD_BYTES..].as_chunks();
+        let (pairs, _) = words.as_chunks();
+        let pairs = pairs.iter().map(|pair| pair.map(u64::from_le_bytes));
+        pairs
+            .map(|[group, term]| (GroupId::new(group), Term::new(term)))
+            .collect()
+    }
+}
+
+/// The pulses of one node: its own, and those that it hears. Without them no group dozes.
+///
+/// Whoever drives the node's groups calls [`Self::look_at`] when one has done something, sends what [`Self::on_timeout`] returns
+/// to all other nodes, and passes [`Self::poll_tiding`] on to [`Raft::on_tiding`].
+#[derive(Clone, Debug)]
+pub struct Pulses {
+    life: u64,
+    interval: Duration,
+    silence_max: Duration,
+    due: Instant,
+    /// The groups that this node leads and that doze.
+    dozing: BTreeMap<GroupId, Term>,
+    /// The same as it was last sent, unless it has changed.
+    own: Option<Pulse>,
+    /// The last pulse of every node that isn't silent.
+    heard: BTreeMap<NodeId, (Instant, Pulse)>,
+    tidings: VecDeque<(GroupId, Tiding)>,
+}
+
+impl Pulses {
+    /// `life` must differ from start to start.
+    #[must_use]
+    pub const fn new(config: &Config, now: Instant, life: u64) -> Self {
+        Self {
+            life,
+            interval: config.heartbeat_interval,
+            silence_max: config.election_timeout_min,
+            due: now,
+            dozing: BTreeMap::new(),
+            own: None,
+            heard: BTreeMap::new(),
+            tidings: VecDeque::new(),
+        }
+    }
+
+    /// Lets a group doze if it can, and notes whether it does.
+    pub fn look_at(&mut self, group: GroupId, raft: &mut Raft) {
+        raft.doze(|node| self.heard.contains_key(&node));
+        if !(raft.is_leader() && raft.dozes()) {
+            self.forget(group);
+        } else if self.dozing.insert(group, raft.term()) != Some(raft.term()) {
+            self.own = None;
+        }
+    }
+
+    /// A group isn't driven any more.
+    pub fn forget(&mut self, group: GroupId) {
+        if self.dozing.remove(&group).is_some() {
+            self.own = None;
+        }
+    }
+
+    /// The pulse of another node arrived.
+    pub fn on_pulse(&mut self, now: Instant, from: NodeId, pulse: &Pulse) {
+        let before = self.heard.insert(from, (now, pulse.clone()));
+        let before = before.as_ref().map(|(_, pulse)| pulse);
+        if before != Some(pulse) {
+            self.tell(from, now, before, Some(pulse));
+        }
+    }
+
+    /// Notices who has fallen silent, and returns this node's pulse, if the moment of [`Self::poll_timeout`] has come.
+    pub fn on_timeout(&mut self, now: Instant) -> Option<Pulse> {
+        if now < self.due {
+            return None;
+        }
+        self.due = next_heartbeat(now, self.interval);
+        // By the next look some followers should have campaigned. Else they would all do so at once, and split the vote.
+        let silent = self
+            .heard
+            .extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
+        for (node, (heard, pulse)) in silent.collect::<Vec<_>>() {
+            self.tell(node, heard, Some(&pulse), None);
+        }
+        let new = || Pulse::new(self.life, &self.dozing);
+        Some(self.own.get_or_insert_with(new).clone())
+    }
+
+    /// When to call [`Self::on_timeout`].
+    #[must_use]
+    pub const fn poll_timeout(&self) -> Instant {
+        self.due
+    }
+
+    /// What a group has to be told, if it is here.
+    pub fn poll_tiding(&mut self) -> Option<(GroupId, Tiding)> {
+        self.tidings.pop_front()
+    }
+
+    /// Makes tidings of the difference between two pulses of a node; `None` is silence.
+    fn tell(&mut self, node: NodeId, heard: Instant, old: Option<&Pulse>, new: Option<&Pulse>) {
+        if old.map(Pulse::life) != new.map(Pulse::life) {
+            for group in self.dozing.keys() {
+                self.tidings.push_back((*group, Tiding::Changed(node)));
+            }
+        }
+        let [old, new] = [old, new].map(|pulse| pulse.map(Pulse::groups).unwrap_or_default());
+        let leader = node;
+        for &(group, _) in old.difference(&new) {
+            let tiding = Tiding::Lapsed { leader, heard };
+            self.tidings.push_back((group, tiding));
+        }
+        for &(group, term) in new.difference(&old) {
+            let tiding = Tiding::Vouched { leader, term };
+            self.tidings.push_back((group, tiding));
+        }
+    }
+}
