@@ -9,6 +9,7 @@ use stdx::{LogIndex, Term};
 
 use crate::error::EngineError;
 use crate::history::History;
+use crate::options::Budget;
 use crate::view::ReadView;
 
 /// Storage of one Raft group's state machine: one thread applies, many read.
@@ -107,6 +108,11 @@ pub trait Engine: Send + Sync {
 
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;
+
+    /// Takes no more memory than this from now on, as far as it has a disk for the rest.
+    fn set_budget(&self, budget: Budget) {
+        self.history().limit(budget.history_bytes_max);
+    }
 }
 
 /// How it stands with a halt that a snapshot is to be taken of.
@@ -179,6 +185,8 @@ pub struct EngineStats {
     pub resident_keys: u64,
     /// Bytes of memory for them, allocator overhead not counted.
     pub resident_bytes: u64,
+    /// Bytes of the latest changes, for watches.
+    pub history_bytes: u64,
     /// Bytes changed since the last checkpoint.
     pub dirty_bytes: u64,
     /// The next checkpoint frees all that is on disk: everything was cleared, for instance.

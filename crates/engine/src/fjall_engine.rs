@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use fjall::Readable;
@@ -11,7 +11,7 @@ use kv_core::layout::{split_key, split_value};
 use kv_core::machine::EXPIRE_CHUNK;
 use kv_core::{Command, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, StateMachine, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use stdx::{LogIndex, Term};
+use stdx::{ByteSize, LogIndex, Term};
 
 use crate::appointment::Appointment;
 use crate::checkpoint::Cut;
@@ -21,7 +21,7 @@ use crate::error::EngineError;
 use crate::fjall_view::FjallView;
 use crate::history::History;
 use crate::load::load;
-use crate::options::Options;
+use crate::options::{Budget, Options};
 use crate::photo::PhotoStream;
 use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::{self, Header, Writer};
@@ -51,7 +51,10 @@ pub struct FjallEngine {
     poisoned: AtomicBool,
     /// The last checkpoint found no room.
     disk_full: AtomicBool,
-    referenced: Box<[AtomicU8]>,
+    /// See [`Budget`].
+    memory_bytes_max: AtomicU64,
+    /// Only an engine that drops records needs it.
+    referenced: LazyLock<Box<[AtomicU8]>>,
     evictions: AtomicU64,
     expired: AtomicU64,
     /// `CheckpointState::index`, for those who won't wait for a running checkpoint.
@@ -128,7 +131,8 @@ impl FjallEngine {
             state: Arc::new(RwLock::new(State::new(store, saved))),
             poisoned: AtomicBool::new(false),
             disk_full: AtomicBool::new(false),
-            referenced: (0..REFERENCED_COUNT).map(|_| AtomicU8::new(0)).collect(),
+            memory_bytes_max: AtomicU64::new(options.memory_bytes_max.get()),
+            referenced: LazyLock::new(|| (0..REFERENCED_COUNT).map(|_| AtomicU8::new(0)).collect()),
             evictions: AtomicU64::new(0),
             expired: AtomicU64::new(0),
             checkpoint_index: AtomicU64::new(checkpointed.get()),
@@ -296,7 +300,7 @@ impl FjallEngine {
     /// Drops a few records from memory if there are too many.
     fn evict_some(&self, state: &mut State, evict_at: &mut u16) {
         let store = &mut state.store;
-        let limit = self.options.memory_bytes_max.get();
+        let limit = self.memory_bytes_max.load(Ordering::Relaxed);
         if store.resident_bytes <= limit || store.checkpoint != Checkpoint::Idle {
             return;
         }
@@ -314,11 +318,11 @@ impl FjallEngine {
 
     /// Drops records until memory is within its limit, or until two rounds found
     /// nothing more to drop.
-    fn evict_after_checkpoint(&self) {
+    fn evict_to_limit(&self) {
         for _ in 0..2 * usize::from(SLOT_COUNT) / EVICT_SLOTS {
             let mut applier = self.apply_lock.lock();
             let mut state = self.state.write();
-            if state.store.resident_bytes <= self.options.memory_bytes_max.get() {
+            if state.store.resident_bytes <= self.memory_bytes_max.load(Ordering::Relaxed) {
                 return;
             }
             self.evict_some(&mut state, &mut applier.evict_at);
@@ -384,7 +388,7 @@ impl FjallEngine {
         let disk_full = written.as_ref().is_err_and(EngineError::is_disk_full);
         self.disk_full.store(disk_full, Ordering::Release);
         let index = written?;
-        self.evict_after_checkpoint();
+        self.evict_to_limit();
         Ok(index)
     }
 
@@ -510,7 +514,11 @@ impl Engine for FjallEngine {
         let old = Arc::clone(&self.state.read().store.disk);
         let target = Arc::new(old.next_generation(&self.dir, &self.options)?);
         let header = Self::receive(source, &target)?;
-        let (store, saved) = load(Arc::clone(&target), &self.options)?;
+        let options = Options {
+            memory_bytes_max: ByteSize::bytes(self.memory_bytes_max.load(Ordering::Relaxed)),
+            ..self.options
+        };
+        let (store, saved) = load(Arc::clone(&target), &options)?;
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
@@ -552,7 +560,18 @@ impl Engine for FjallEngine {
         key.into_iter().chain(others.into_iter().flatten()).min()
     }
 
+    fn set_budget(&self, budget: Budget) {
+        self.history.limit(budget.history_bytes_max);
+        let bytes_max = budget.memory_bytes_max.get();
+        let before = self.memory_bytes_max.swap(bytes_max, Ordering::Relaxed);
+        // A group that gets no entries would keep what it has.
+        if bytes_max < before && self.state.read().store.resident_bytes > bytes_max {
+            self.evict_to_limit();
+        }
+    }
+
     fn stats(&self) -> EngineStats {
+        let history_bytes = self.history.bytes();
         let state = self.state.read();
         let store = &state.store;
         EngineStats {
@@ -562,6 +581,7 @@ impl Engine for FjallEngine {
             data_bytes: store.data_bytes,
             resident_keys: store.resident_keys,
             resident_bytes: store.resident_bytes,
+            history_bytes,
             dirty_bytes: store.dirty_bytes,
             cleared: store.replaces_disk,
             checkpoint_index: self.checkpoint_index.load(Ordering::Acquire),

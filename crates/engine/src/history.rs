@@ -25,6 +25,16 @@ impl History {
         self.0.lock().begin_again(applied);
     }
 
+    /// See [`kv_core::History::limit`].
+    pub(crate) fn limit(&self, bytes_max: ByteSize) {
+        self.0.lock().limit(bytes_max);
+    }
+
+    /// How much is kept.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.0.lock().bytes()
+    }
+
     /// The revision that the next entry will have.
     #[must_use]
     pub fn next(&self) -> LogIndex {

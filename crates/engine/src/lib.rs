@@ -63,7 +63,7 @@ pub use export::Exported;
 pub use fjall_engine::FjallEngine;
 pub use history::History;
 pub use memory::MemoryEngine;
-pub use options::Options;
+pub use options::{Budget, Options};
 pub use snapshot::SnapshotReader;
 pub use union::Union;
 pub use view::{Found, ReadView, ScanPage, cursor_of_slot, slot_of_cursor};

@@ -43,3 +43,12 @@ impl Default for Options {
         }
     }
 }
+
+/// The limits that may change while an engine runs, because others in its process need memory too.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Budget {
+    /// Instead of [`Options::memory_bytes_max`].
+    pub memory_bytes_max: ByteSize,
+    /// Instead of [`Options::history_bytes_max`].
+    pub history_bytes_max: ByteSize,
+}

@@ -60,6 +60,18 @@ impl History {
         }
     }
 
+    /// Keeps so much from now on.
+    pub fn limit(&mut self, bytes_max: ByteSize) {
+        self.bytes_max = bytes_max.get();
+        self.trim();
+    }
+
+    /// How much is kept.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// Plants a bug.
     pub const fn plant(&mut self, planted: Planted) {
         self.planted = planted;
@@ -115,7 +127,6 @@ impl History {
         Ok(Piece { revisions, through })
     }
 
-    /// The latest revision is kept however large it is.
     fn push(&mut self, index: LogIndex, changes: Bytes) {
         self.through = index;
         if changes.is_empty() {
@@ -123,6 +134,11 @@ impl History {
         }
         self.bytes += changes.len() as u64;
         self.revisions.push_back(Revision { index, changes });
+        self.trim();
+    }
+
+    /// The latest revision is kept however large it is.
+    fn trim(&mut self) {
         while self.bytes > self.bytes_max && self.revisions.len() > 1 {
             let oldest = self.revisions.pop_front().expect("there are several");
             self.bytes -= oldest.changes.len() as u64;
@@ -151,6 +167,15 @@ mod tests {
             )),
             Err(gone) => Err(gone.first.get()),
         }
+    }
+
+    #[test]
+    fn a_lower_limit_counts_at_once() {
+        let mut history = history();
+        assert_eq!(history.bytes(), 8);
+        history.limit(ByteSize::bytes(7));
+        assert_eq!(history.bytes(), 4);
+        assert!(history.since(LogIndex::new(5), 100).is_err());
     }
 
     #[test]
