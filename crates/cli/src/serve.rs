@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use kv::http::Recorder;
 use kv::node::Node;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use stdx::NodeId;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -98,6 +99,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let config = config
         .validate()
         .context("the configuration does not make sense")?;
+    allow_many_files();
     // Before the node, which counts from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
     let mut node = Node::start(config)
@@ -147,6 +149,16 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
         () = signals.asked() => {
             bail!(Hint::new("asked twice to stop: ended at once", "nothing is lost, as after a crash"));
         }
+    }
+}
+
+/// Every group and every client takes open files, of which shells allow 1,024. Any process may raise that to the hard limit
+/// (getrlimit(2)).
+fn allow_many_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!("the limit of open files stays as it is: {error}");
     }
 }
 

@@ -3,6 +3,7 @@
 //! See `docs/internals/node.md` for the threads, the loop and what is durable when.
 
 mod bounded_clock;
+mod budget;
 pub(crate) mod clock;
 mod clock_watch;
 mod clocks;

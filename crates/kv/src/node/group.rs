@@ -1,5 +1,6 @@
 //! One Raft group of a node: its core, and everybody who waits for something of it.
 
+mod admin;
 mod time;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -9,10 +10,10 @@ use std::sync::atomic::Ordering;
 use bytes::BytesMut;
 use kv_core::{Batch, Reply, begin_payload};
 use raft::{
-    Committed, Entry, LeaseClock, LeasePolicy, MembershipError, Payload, ProposeError, Raft,
-    ReadToken,
+    Committed, Entry, Fate, LeaseClock, LeasePolicy, Payload, Proposals, ProposeError, Pulses,
+    Raft, ReadToken,
 };
-use stdx::{GroupId, Instant, LogIndex, NodeId, Term};
+use stdx::{GroupId, Instant, LogIndex, NodeId};
 use tokio::sync::oneshot;
 
 use crate::config::{Config, LogFormat};
@@ -20,7 +21,7 @@ use crate::node::clock;
 use crate::node::disk_watch::DiskWatch;
 use crate::node::error::{AdminError, ExecuteError, ReadError};
 use crate::node::gather::{Comeback, Patience};
-use crate::node::inbox::{Admin, GATHERED_BYTES_MAX, Reader};
+use crate::node::inbox::{GATHERED_BYTES_MAX, Reader};
 use crate::node::inheritance::Inheritance;
 use crate::node::publish::Leadership;
 use crate::node::replica::Replica;
@@ -51,8 +52,6 @@ impl Held {
 
 /// An entry of this node that isn't applied yet.
 struct Proposal {
-    index: LogIndex,
-    term: Term,
     since: Instant,
     deadline: Instant,
     /// Who waits for how many of the entry's replies, in order.
@@ -79,8 +78,7 @@ pub(crate) struct Group {
     pub(crate) shared: Arc<Replica>,
     /// What was last published.
     pub(crate) known: Known,
-    /// By index.
-    proposals: VecDeque<Proposal>,
+    proposals: Proposals<Proposal>,
     held: Held,
     /// Who is likely to submit something in a moment.
     comeback: Option<Comeback>,
@@ -131,7 +129,7 @@ impl Group {
             expiry: shared.engine.next_deadline(),
             shared,
             known: Known::default(),
-            proposals: VecDeque::new(),
+            proposals: Proposals::default(),
             held: Held::default(),
             comeback: None,
             patience: Patience::default(),
@@ -161,6 +159,10 @@ impl Group {
 
     /// Takes submissions, and packs those that may go into as few entries as the limits allow.
     pub(crate) fn propose(&mut self, now: Instant, submissions: impl Iterator<Item = Submission>) {
+        if self.raft.dozes() {
+            // Nobody has looked at its calendar meanwhile.
+            self.keep_time(now);
+        }
         let waits = self.lease_wait(now).is_some() || !self.keeps_time;
         for submission in submissions {
             if waits && self.held.is_full(&self.shared.config) {
@@ -227,7 +229,7 @@ impl Group {
     pub(crate) fn enough(&self, now: Instant) -> usize {
         if !self.is_leader() || self.transferring {
             0
-        } else if !self.proposals.is_empty() || self.lease_wait(now).is_some() {
+        } else if self.proposals.oldest().is_some() || self.lease_wait(now).is_some() {
             usize::MAX
         } else {
             let held = self.held.submissions.len();
@@ -290,30 +292,26 @@ impl Group {
                 let parts = waiting
                     .drain(..)
                     .map(|(responder, batch)| (responder, batch.len()));
-                self.forget_from(proposed.index);
-                self.proposals.push_back(Proposal {
-                    index: proposed.index,
-                    term: proposed.term,
+                let proposal = Proposal {
                     since: now,
                     deadline: now.after(self.shared.config.execute_timeout),
                     parts: parts.collect(),
-                });
+                };
+                self.proposals.push(proposed, proposal);
             }
             Err(error) => self.refuse(error, waiting),
         }
     }
 
-    /// Entries of an earlier reign at or behind `index` are no longer in this node's log; another
-    /// node may still bring them back.
-    pub(crate) fn forget_from(&mut self, index: LogIndex) {
-        while self
-            .proposals
-            .back()
-            .is_some_and(|last| last.index >= index)
-        {
-            if let Some(replaced) = self.proposals.pop_back() {
-                replaced.answer_all(ExecuteError::Unknown);
-            }
+    /// Entries from here on are no longer in this node's log.
+    pub(crate) fn truncated(&mut self, from: LogIndex) {
+        self.proposals.on_truncated(from);
+    }
+
+    /// Answers those whose outcome this node will never know.
+    pub(crate) fn tell_unknown(&mut self) {
+        while let Some(proposal) = self.proposals.poll_unknown() {
+            proposal.answer_all(ExecuteError::Unknown);
         }
     }
 
@@ -379,7 +377,7 @@ impl Group {
     /// Clients who wait for each answer before they ask again come back all at once.
     fn expect_return(&mut self) {
         let answered = core::mem::take(&mut self.answered);
-        if answered > 1 && self.proposals.is_empty() {
+        if answered > 1 && self.proposals.oldest().is_none() {
             let held = self.held.submissions.len();
             self.comeback = Some(Comeback::new(
                 clock::now(),
@@ -396,30 +394,15 @@ impl Group {
             Payload::Noop | Payload::Membership(_) => &[],
         };
         let engine = &self.shared.engine;
-        // Whatever stood before it and wasn't applied one by one came with a snapshot.
-        while self
-            .proposals
-            .front()
-            .is_some_and(|proposal| proposal.index < entry.index)
-        {
-            if let Some(proposal) = self.proposals.pop_front() {
-                proposal.answer_all(ExecuteError::Unknown);
+        let proposal = match self.proposals.on_committed(entry) {
+            Some(Fate::Committed(proposal)) => proposal,
+            Some(Fate::Displaced(proposal)) => {
+                let leader = self.other_leader();
+                proposal.answer_all(ExecuteError::NoLeader { leader });
+                return engine.apply(entry.index, entry.term, payload, None);
             }
-        }
-        let Some(proposal) = self
-            .proposals
-            .pop_front_if(|front| front.index == entry.index)
-        else {
-            return engine.apply(entry.index, entry.term, payload, None);
+            None => return engine.apply(entry.index, entry.term, payload, None),
         };
-        if proposal.term != entry.term {
-            engine.apply(entry.index, entry.term, payload, None)?;
-            // Another entry was committed here, so the proposed one never can be.
-            proposal.answer_all(ExecuteError::NoLeader {
-                leader: self.other_leader(),
-            });
-            return Ok(());
-        }
         let count = proposal.parts.iter().map(|(_, count)| count).sum();
         let mut replies = Vec::with_capacity(count);
         engine.apply(entry.index, entry.term, payload, Some(&mut replies))?;
@@ -432,16 +415,14 @@ impl Group {
 
     /// Gives up on proposals whose time is over.
     pub(crate) fn expire_proposals(&mut self, now: Instant) {
-        while let Some(late) = self.proposals.pop_front_if(|front| front.deadline <= now) {
-            late.answer_all(ExecuteError::Unknown);
-        }
+        self.proposals.give_up_while(|it| it.deadline <= now);
     }
 
     /// When there may be something to do though nothing arrives.
     pub(crate) fn next_look(&self, now: Instant) -> Option<Instant> {
         let deadlines = [
             self.raft.poll_timeout(),
-            self.proposals.front().map(|proposal| proposal.deadline),
+            self.proposals.oldest().map(|proposal| proposal.deadline),
             self.held.due,
             self.comeback.map(|comeback| comeback.next_look()),
             self.next_tick(now),
@@ -452,14 +433,33 @@ impl Group {
 
     /// Whether its leases are measured with the true time.
     pub(crate) fn needs_true_time(&self) -> bool {
-        matches!(
-            self.raft.lease_policy(),
-            LeasePolicy::Log(_, LeaseClock::Interval)
-        )
+        !self.raft.dozes()
+            && matches!(
+                self.raft.lease_policy(),
+                LeasePolicy::Log(_, LeaseClock::Interval)
+            )
+    }
+
+    /// Dozes if nobody has wanted anything for long. Not the home group: its heartbeats tell who is there.
+    pub(crate) fn try_to_doze(&mut self, now: Instant, pulses: &mut Pulses) {
+        if self.id == HOME_GROUP {
+            return;
+        }
+        if self.shared.published.take_was_read() {
+            self.raft.stir(now);
+        }
+        pulses.look_at(self.id, &mut self.raft);
+    }
+
+    /// Keeps its part of the entries that a node has in memory, among so many groups. One that dozes needs none.
+    pub(crate) fn share_log_cache(&mut self, groups: usize) {
+        let share = self.shared.config.raft.log_cache_bytes / groups;
+        self.raft
+            .set_log_cache(if self.raft.dozes() { 0 } else { share });
     }
 
     pub(crate) fn has_proposals(&self) -> bool {
-        !self.proposals.is_empty() || !self.held.submissions.is_empty()
+        self.proposals.oldest().is_some() || !self.held.submissions.is_empty()
     }
 
     /// Confirms reads, all with one question to the quorum.
@@ -489,93 +489,6 @@ impl Group {
         }
     }
 
-    /// Does what an operator asks for.
-    pub(crate) fn administrate(&mut self, now: Instant, admin: Admin) {
-        match admin {
-            Admin::Change { change, answer } => match self.raft.propose_membership(now, &change) {
-                Ok(proposed) => self.changes.push(Change {
-                    index: proposed.index,
-                    answer,
-                }),
-                Err(MembershipError::NotLeader { hint }) => {
-                    send(
-                        answer,
-                        Err(AdminError::NotLeader {
-                            leader: hint,
-                            address: None,
-                        }),
-                    );
-                }
-                Err(error) => send(answer, Err(refused(&error))),
-            },
-            Admin::Transfer { to, answer } => match self.raft.transfer_leadership(now, to) {
-                Ok(()) => {
-                    self.transferring = true;
-                    self.transfer = Some(answer);
-                }
-                Err(raft::TransferError::NotLeader { hint }) => {
-                    send(
-                        answer,
-                        Err(AdminError::NotLeader {
-                            leader: hint,
-                            address: None,
-                        }),
-                    );
-                }
-                Err(error) => send(answer, Err(refused(&error))),
-            },
-        }
-    }
-
-    /// Members are committed and final: changes up to here are done.
-    pub(crate) fn members_committed(&mut self, index: LogIndex) {
-        for change in self.changes.extract_if(.., |change| change.index <= index) {
-            send(change.answer, Ok(()));
-        }
-    }
-
-    /// A hand-over ended at this node.
-    pub(crate) fn transfer_ended(&mut self, outcome: raft::TransferOutcome) {
-        let error = match outcome {
-            // The answer is the next leader, which isn't known yet.
-            raft::TransferOutcome::SteppedDown => {
-                self.transferring = false;
-                return;
-            }
-            raft::TransferOutcome::TimedOut => AdminError::Refused {
-                reason: "the other node did not take over in time; this node leads on".into(),
-            },
-            raft::TransferOutcome::TargetRemoved => AdminError::Refused {
-                reason: "the other node is no longer a voter".into(),
-            },
-        };
-        self.transferring = false;
-        if let Some(answer) = self.transfer.take() {
-            send(answer, Err(error));
-        }
-    }
-
-    /// Another leader is known, or none.
-    pub(crate) fn leader_changed(&mut self, leader: Option<NodeId>) {
-        if let Some(leader) = leader
-            && !self.transferring
-            && let Some(answer) = self.transfer.take()
-        {
-            send(answer, Ok(leader));
-        }
-    }
-
-    /// This node no longer leads: what was asked of the leader is undecided.
-    pub(crate) fn stepped_down(&mut self) {
-        self.transferring = false;
-        self.keeps_time = false;
-        self.shared.time.follow();
-        self.seeker = Seeker::default();
-        for change in self.changes.drain(..) {
-            send(change.answer, Err(AdminError::Unknown));
-        }
-    }
-
     /// How far the log may be cut if the state machine is durable through `through`, so that
     /// followers that lag a little find what they need.
     pub(crate) fn compaction_point(&mut self, through: LogIndex) -> Option<LogIndex> {
@@ -595,9 +508,7 @@ impl Group {
     pub(crate) fn installed(&mut self, index: LogIndex) {
         self.marks.clear();
         self.marks.push_back((index, self.applied_bytes));
-        while let Some(proposal) = self.proposals.pop_front_if(|front| front.index <= index) {
-            proposal.answer_all(ExecuteError::Unknown);
-        }
+        self.proposals.on_installed(index);
         self.expiry = self.shared.engine.next_deadline();
         self.shared.time.applied(self.shared.engine.view().time());
         self.tell_system();
@@ -614,9 +525,8 @@ impl Group {
 
     /// The end at this node: whoever still waits learns that the outcome is unknown.
     pub(crate) fn end(&mut self) {
-        for proposal in self.proposals.drain(..) {
-            proposal.answer_all(ExecuteError::Unknown);
-        }
+        self.proposals.give_up_while(|_| true);
+        self.tell_unknown();
         for held in core::mem::take(&mut self.held).submissions {
             let error = ExecuteError::NoLeader { leader: None };
             held.responder.not_leader(error, held.batch);
@@ -667,12 +577,6 @@ fn answer_reads(
 /// Answers; whoever asked may have given up.
 fn send<T>(answer: oneshot::Sender<T>, value: T) {
     drop(answer.send(value));
-}
-
-fn refused(error: &dyn core::error::Error) -> AdminError {
-    AdminError::Refused {
-        reason: error.to_string().into(),
-    }
 }
 
 /// A count for a histogram.

@@ -1,45 +1,28 @@
 //! The groups of a worker, and which of them have something to do.
 //!
-//! A node may have hundreds of groups, and most of them do nothing. So a group is *awake* only from when something came for
-//! it until it wants nothing more. Of the others it is known when they want to be woken, in a list that is short enough to
-//! be looked through each time.
+//! A node may have a thousand groups, and most of them do nothing. So a group is *awake* only from when something came for
+//! it until it wants nothing more, and a turn of the worker costs nothing for the others.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::{GroupId, Instant};
 
-use crate::node::clock;
 use crate::node::group::Group;
-
-/// What is known of a group without looking at it.
-#[derive(Clone, Copy, Debug)]
-struct Plan {
-    is_awake: bool,
-    /// It was awake since its status was published.
-    is_outdated: bool,
-    /// When it wants to be woken.
-    due: Option<Instant>,
-    /// See [`Group::enough`]; `None` where another node leads: nothing is to be proposed there.
-    enough: Option<usize>,
-    /// Its leases are measured with the true time.
-    needs_true_time: bool,
-}
-
-impl Plan {
-    const AWAKE: Self = Self {
-        is_awake: true,
-        is_outdated: true,
-        due: None,
-        enough: None,
-        needs_true_time: false,
-    };
-}
 
 /// The groups of a worker.
 #[derive(Default)]
 pub(super) struct Groups {
-    /// By id.
-    all: Vec<Group>,
-    /// In the same order.
-    plans: Vec<Plan>,
+    awake: BTreeMap<GroupId, Box<Group>>,
+    /// The others, and when each wants to be woken.
+    asleep: BTreeMap<GroupId, (Box<Group>, Option<Instant>)>,
+    /// The same times, in order.
+    timers: BTreeSet<(Instant, GroupId)>,
+    /// Sleepers for which fewer submissions than these aren't worth waking: see [`Group::enough`].
+    gathering: BTreeMap<GroupId, usize>,
+    /// Sleepers whose leases are measured with the true time.
+    timed: BTreeSet<GroupId>,
+    /// Those that were awake since their status was published.
+    outdated: BTreeSet<GroupId>,
 }
 
 impl Groups {
@@ -51,86 +34,96 @@ impl Groups {
 
     /// Adds a group, awake.
     pub(super) fn insert(&mut self, group: Group) {
-        let at = self.all.partition_point(|other| other.id < group.id);
-        self.all.insert(at, group);
-        self.plans.insert(at, Plan::AWAKE);
+        self.awake.insert(group.id, Box::new(group));
     }
 
     pub(super) fn remove(&mut self, id: GroupId) -> Option<Group> {
-        let at = self.find(id)?;
-        self.plans.remove(at);
-        Some(self.all.remove(at))
+        self.wake(id)?;
+        self.awake.remove(&id).map(|group| *group)
     }
 
-    fn find(&self, id: GroupId) -> Option<usize> {
-        self.all.binary_search_by_key(&id, |group| group.id).ok()
+    /// Whether there are others than the home group.
+    pub(super) fn are_several(&self) -> bool {
+        self.awake.len() + self.asleep.len() > 1
     }
 
     /// Every group, awake or not. What changes one has to wake it.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
-        self.all.iter()
+        let asleep = self.asleep.values().map(|(group, _)| group);
+        self.awake.values().chain(asleep).map(Box::as_ref)
     }
 
     /// Wakes a group that something came for.
     pub(super) fn wake(&mut self, id: GroupId) -> Option<&mut Group> {
-        let at = self.find(id)?;
-        self.plans[at].is_awake = true;
-        Some(&mut self.all[at])
+        if let Some((group, due)) = self.asleep.remove(&id) {
+            if let Some(due) = due {
+                self.timers.remove(&(due, id));
+            }
+            self.gathering.remove(&id);
+            self.timed.remove(&id);
+            self.awake.insert(id, group);
+        }
+        self.awake.get_mut(&id).map(Box::as_mut)
     }
 
     /// Wakes all.
     pub(super) fn wake_all(&mut self) {
-        self.plans.iter_mut().for_each(|plan| plan.is_awake = true);
+        while let Some((&id, _)) = self.asleep.first_key_value() {
+            self.wake(id);
+        }
     }
 
     /// Wakes those that wanted to be woken by now.
     pub(super) fn wake_due(&mut self, now: Instant) {
-        for plan in &mut self.plans {
-            plan.is_awake |= plan.due.is_some_and(|due| due <= now);
+        while let Some(&(_, id)) = self.timers.first().filter(|(due, _)| *due <= now) {
+            self.wake(id);
+        }
+    }
+
+    /// Wakes those that need to know the true time.
+    pub(super) fn wake_timed(&mut self) {
+        while let Some(&id) = self.timed.first() {
+            self.wake(id);
         }
     }
 
     /// Those that are awake.
     pub(super) fn awake(&mut self) -> impl Iterator<Item = &mut Group> {
-        let all = self.all.iter_mut().zip(&self.plans);
-        all.filter(|(_, plan)| plan.is_awake)
-            .map(|(group, _)| group)
+        self.awake.values_mut().map(Box::as_mut)
     }
 
     /// All have done what there was to do: who is awake goes to sleep.
-    pub(super) fn rest(&mut self) {
-        let now = clock::now();
-        for (group, plan) in self.all.iter().zip(&mut self.plans) {
-            if plan.is_awake {
-                *plan = Plan {
-                    is_awake: false,
-                    is_outdated: true,
-                    due: group.next_look(now),
-                    enough: group.is_leader().then(|| group.enough(now)),
-                    needs_true_time: group.needs_true_time(),
-                };
-            }
+    pub(super) fn rest(&mut self, now: Instant) {
+        // Who dozes has no timer, as a rule.
+        let active = self.awake.len() + self.timers.len();
+        while let Some((id, mut group)) = self.awake.pop_first() {
+            group.share_log_cache(active);
+            let (due, enough) = (group.next_look(now), group.enough(now));
+            self.timers.extend(due.map(|due| (due, id)));
+            self.gathering.extend((enough > 1).then_some((id, enough)));
+            self.timed.extend(group.needs_true_time().then_some(id));
+            self.outdated.insert(id);
+            self.asleep.insert(id, (group, due));
         }
     }
 
     /// When the first wants to be woken.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.plans.iter().filter_map(|plan| plan.due).min()
+        self.timers.first().map(|(due, _)| *due)
     }
 
-    /// How many submissions are worth an entry in any group.
-    pub(super) fn enough(&self) -> usize {
-        let enough = self.plans.iter().filter_map(|plan| plan.enough).min();
-        enough.unwrap_or(0)
+    /// How many submissions are worth an entry, where one isn't.
+    pub(super) const fn gathering(&self) -> &BTreeMap<GroupId, usize> {
+        &self.gathering
     }
 
     pub(super) fn need_true_time(&self) -> bool {
-        self.plans.iter().any(|plan| plan.needs_true_time)
+        !self.timed.is_empty()
     }
 
-    /// Those whose status is to be published, once.
+    /// Those whose status is to be published, once. All are asleep.
     pub(super) fn take_outdated(&mut self) -> impl Iterator<Item = &Group> {
-        let all = self.all.iter().zip(&mut self.plans);
-        all.filter_map(|(group, plan)| core::mem::take(&mut plan.is_outdated).then_some(group))
+        let outdated = core::mem::take(&mut self.outdated).into_iter();
+        outdated.filter_map(|id| Some(&*self.asleep.get(&id)?.0))
     }
 }

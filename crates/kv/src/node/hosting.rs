@@ -120,7 +120,8 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
         voters
     };
     make_snapshots_dir(&dir)?;
-    let engine = open_engine(&shared.config, &dir.join("engine"), group)?;
+    let config = &shared.config;
+    let engine = open_engine(config, &dir.join("engine"), group, config.engine_memory)?;
     let memory = Memory::read(&dir)?;
     let mut restored = restore(wal::Recovered::default(), &*engine, &dir, voters)?;
     memory.recall(&mut restored);

@@ -6,9 +6,12 @@
 
 use core::mem;
 use core::time::Duration;
+use std::collections::BTreeMap;
 
 use parking_lot::{Condvar, Mutex};
-use raft::{ChunkRead, Durable, Fetched, MembershipChange, Message, SnapshotFailure, SnapshotId};
+use raft::{
+    ChunkRead, Durable, Fetched, MembershipChange, Message, Pulse, SnapshotFailure, SnapshotId,
+};
 use stdx::{GroupId, LogIndex, NodeId};
 use tokio::sync::oneshot;
 use wal::Spares;
@@ -26,11 +29,12 @@ pub(crate) struct Limits {
     pub(crate) message_bytes_max: usize,
 }
 
-/// Raft messages of one frame from one node.
+/// One frame from one node: Raft messages, or its pulse.
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) from: NodeId,
     pub(crate) messages: Vec<(GroupId, Message)>,
+    pub(crate) pulse: Option<Pulse>,
     /// What they count against the bound.
     pub(crate) bytes: usize,
 }
@@ -122,9 +126,33 @@ struct State {
     message_bytes: usize,
     /// The worker sleeps and wants the bell.
     asleep: bool,
-    /// Fewer submissions than these, if they are few bytes, need not wake it.
-    enough: usize,
+    gathering: Gathering,
     closed: bool,
+}
+
+/// Whether the submissions that wait are worth waking the worker, if they are few bytes.
+#[derive(Debug, Default)]
+struct Gathering {
+    /// How many more each group wants that gathers, by id.
+    missing: Vec<(GroupId, usize)>,
+    is_over: bool,
+}
+
+impl Gathering {
+    fn begin(&mut self, enough: &BTreeMap<GroupId, usize>, waiting: &[Submission]) {
+        self.missing.clear();
+        self.missing
+            .extend(enough.iter().map(|(id, count)| (*id, *count)));
+        self.is_over = false;
+        waiting.iter().for_each(|it| self.count(it.group));
+    }
+
+    fn count(&mut self, group: GroupId) {
+        match self.missing.binary_search_by_key(&group, |(id, _)| *id) {
+            Ok(at) if self.missing[at].1 > 1 => self.missing[at].1 -= 1,
+            _ => self.is_over = true,
+        }
+    }
 }
 
 impl State {
@@ -136,8 +164,7 @@ impl State {
             readers,
             submissions,
         } = &self.waiting;
-        let gathering =
-            submissions.len() < self.enough && self.submission_bytes < GATHERED_BYTES_MAX;
+        let gathering = !self.gathering.is_over && self.submission_bytes < GATHERED_BYTES_MAX;
         !(controls.is_empty() && messages.is_empty() && readers.is_empty())
             || !(submissions.is_empty() || gathering)
     }
@@ -178,6 +205,7 @@ impl Inbox {
             return Err((Refusal::Full, submission));
         }
         state.submission_bytes = bytes;
+        state.gathering.count(submission.group);
         state.waiting.submissions.push(submission);
         self.ring(state);
         Ok(())
@@ -234,16 +262,24 @@ impl Inbox {
 
     /// Waits until something is there or `timeout` has passed, then takes everything.
     ///
-    /// Submissions alone don't wake the worker until they are `enough` or many bytes: it could do
+    /// Submissions alone don't wake the worker until they are `enough` for their group or many bytes: it could do
     /// nothing with them yet, and to be woken for each costs more than they do. `drained` must
     /// be empty; its buffers become the inbox's.
-    pub(crate) fn take(&self, timeout: Option<Duration>, enough: usize, drained: &mut Drained) {
+    pub(crate) fn take(
+        &self,
+        timeout: Option<Duration>,
+        enough: &BTreeMap<GroupId, usize>,
+        drained: &mut Drained,
+    ) {
         debug_assert!(
             drained.is_empty(),
             "what was taken before must be dealt with"
         );
         let mut state = self.state.lock();
-        state.enough = enough;
+        let State {
+            gathering, waiting, ..
+        } = &mut *state;
+        gathering.begin(enough, &waiting.submissions);
         if !state.is_urgent() && !state.closed && timeout != Some(Duration::ZERO) {
             state.asleep = true;
             match timeout {
@@ -288,6 +324,7 @@ mod tests {
 
     fn received(bytes: usize) -> Received {
         Received {
+            pulse: None,
             from: NodeId::new(2),
             messages: Vec::new(),
             bytes,
@@ -301,7 +338,7 @@ mod tests {
         let worker = thread::spawn(move || {
             let mut drained = Drained::default();
             while drained.is_empty() {
-                other.take(None, 1, &mut drained);
+                other.take(None, &BTreeMap::new(), &mut drained);
             }
             drained.messages.len()
         });
@@ -327,7 +364,7 @@ mod tests {
             let mut drained = Drained::default();
             let (mut rounds, mut seen) = (0, (0, 0));
             while seen.1 == 0 {
-                other.take(None, 3, &mut drained);
+                other.take(None, &[(GroupId::new(1), 3)].into(), &mut drained);
                 rounds += 1;
                 seen = (seen.0 + drained.submissions.len(), drained.messages.len());
                 drained.submissions.clear();
@@ -342,12 +379,25 @@ mod tests {
     }
 
     #[test]
+    fn each_group_gathers_for_itself() {
+        let enough = [(GroupId::new(1), 2), (GroupId::new(2), 2)].into();
+        let mut gathering = Gathering::default();
+        for (groups, is_over) in [([1, 1], true), ([1, 2], false), ([1, 3], true)] {
+            gathering.begin(&enough, &[]);
+            for group in groups {
+                gathering.count(GroupId::new(group));
+            }
+            assert_eq!(gathering.is_over, is_over, "{groups:?}");
+        }
+    }
+
+    #[test]
     fn messages_over_the_bound_are_dropped_but_never_the_first() {
         let inbox = inbox();
         assert!(inbox.receive(received(100)));
         assert!(!inbox.receive(received(1)));
         let mut drained = Drained::default();
-        inbox.take(None, 1, &mut drained);
+        inbox.take(None, &BTreeMap::new(), &mut drained);
         assert_eq!(drained.messages.len(), 1);
         assert!(inbox.receive(received(1)));
     }

@@ -11,10 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use engine::EngineStats;
 use parking_lot::{Condvar, Mutex};
 use stdx::LogIndex;
 use wal::Spares;
 
+use crate::node::budget::Shares;
 use crate::node::clock;
 use crate::node::disk::free_bytes;
 use crate::node::full_disk::Finder;
@@ -146,19 +148,28 @@ impl KeeperThread {
                 }
                 return Ok(());
             }
-            for replica in self.shared.replicas.all() {
+            let replicas = self.shared.replicas.all();
+            let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
+            let shares = Shares::of(&self.shared.config, &stats);
+            for (replica, stats) in replicas.iter().zip(&stats) {
+                replica.engine.set_budget(shares.engine);
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
                 if past.failed.is_none_or(|at| at.elapsed() >= DISK_FULL_PAUSE) {
-                    self.write_down(&replica, past)?;
+                    self.write_down(replica, stats, shares, past)?;
                 }
             }
         }
     }
 
     /// Checkpoints if it is due, and lets the log be cut behind that.
-    fn write_down(&self, shared: &Replica, past: &mut Past) -> Result<(), String> {
+    fn write_down(
+        &self,
+        shared: &Replica,
+        stats: &EngineStats,
+        shares: Shares,
+        past: &mut Past,
+    ) -> Result<(), String> {
         let applied_bytes = shared.applied_bytes.load(Ordering::Relaxed);
-        let stats = shared.engine.stats();
         if stats.damaged && !core::mem::replace(&mut past.is_damaged, true) {
             self.deal_with_damage()?;
         }
@@ -171,10 +182,11 @@ impl KeeperThread {
                 && stats.dirty_bytes > 0
                 && (is_refusing || shared.full_disk.is_found_by(Finder::Log));
         past.was_full = is_full;
-        let log_max = log_max(&shared.config, &stats, is_full);
+        let log_max = log_max(&shared.config, stats, is_full);
         let is_due = wants_room
-            || applied_bytes - past.persisted_bytes >= log_max
+            || applied_bytes.saturating_sub(past.persisted_bytes) >= log_max
             || stats.dirty_bytes >= self.dirty_max(past)
+            || stats.dirty_bytes > shares.dirty_bytes
             || stats.cleared
             || (stats.dirty_bytes > 0 && past.checkpointed.elapsed() >= CHECKPOINT_PERIOD)
             || past.failed.is_some();

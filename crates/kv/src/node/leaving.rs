@@ -174,6 +174,7 @@ impl Worker {
         match step {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {
+                    self.pulses.forget(id);
                     group.end();
                     // Whoever asked may be gone, as the node is about to be.
                     let _is_heard = answer.send(Memory::of(&group.raft));

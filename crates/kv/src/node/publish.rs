@@ -34,6 +34,8 @@ pub(crate) struct Leadership {
     pub(crate) serves: bool,
     /// This node is at its end: nobody will be known to lead any more.
     pub(crate) over: bool,
+    /// This node leads, and nobody has wanted anything of it for long.
+    pub(crate) dozes: bool,
 }
 
 /// The rest of a group's state, for the status.
@@ -60,6 +62,10 @@ pub(crate) struct Published {
     floor: AtomicU64,
     applied: AtomicU64,
     leading: AtomicBool,
+    /// Somebody used the lease, which the worker doesn't see otherwise.
+    was_read: AtomicBool,
+    /// Rings when the snapshot has other members, or other rules for them.
+    members: watch::Sender<()>,
     inheritance: Mutex<Option<Arc<Inheritance>>>,
     leadership: watch::Sender<Leadership>,
     snapshot: Mutex<Snapshot>,
@@ -77,6 +83,8 @@ impl Published {
             floor: AtomicU64::new(0),
             applied: AtomicU64::new(snapshot.applied.get()),
             leading: AtomicBool::new(false),
+            was_read: AtomicBool::new(false),
+            members: watch::Sender::new(()),
             inheritance: Mutex::default(),
             leadership: watch::Sender::new(Leadership::default()),
             snapshot: Mutex::new(snapshot),
@@ -85,6 +93,10 @@ impl Published {
 
     /// Before a read: the reign, if the lease is running.
     pub(crate) fn begin_read(&self) -> Option<Reign> {
+        // Mostly it is set, and all readers keep their copy of it.
+        if !self.was_read.load(Ordering::Relaxed) {
+            self.was_read.store(true, Ordering::Relaxed);
+        }
         let reign = self.reign.load(Ordering::Acquire);
         let floor = self.floor.load(Ordering::Acquire);
         let current = self.applied.load(Ordering::Acquire) >= floor;
@@ -95,6 +107,11 @@ impl Published {
     pub(crate) fn confirm_read(&self, began: Reign) -> bool {
         // The lease first: seeing one granted after a revocation implies seeing the new reign.
         self.lease_is_running() && self.reign.load(Ordering::Acquire) == began.0
+    }
+
+    /// Whether anybody began a read since this was last asked.
+    pub(crate) fn take_was_read(&self) -> bool {
+        self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
     }
 
     fn lease_is_running(&self) -> bool {
@@ -186,7 +203,15 @@ impl Published {
     }
 
     pub(crate) fn set_snapshot(&self, snapshot: Snapshot) {
-        *self.snapshot.lock() = snapshot;
+        let members = Arc::clone(&snapshot.membership);
+        let before = core::mem::replace(&mut *self.snapshot.lock(), snapshot);
+        if !Arc::ptr_eq(&before.membership, &members) {
+            self.members.send_replace(());
+        }
+    }
+
+    pub(crate) fn watch_members(&self) -> watch::Receiver<()> {
+        self.members.subscribe()
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot {

@@ -67,9 +67,11 @@ pub(crate) fn recover(
     hosted.extend(others);
     let mut engines = Vec::with_capacity(hosted.len());
     let mut is_rebased = false;
+    let mut memory = config.engine_memory;
     for (group, _) in &hosted {
         let dir = group_dir(data.path(), *group);
-        let engine = open_engine(config, &dir.join("engine"), *group)?;
+        let engine = open_engine(config, &dir.join("engine"), *group, memory)?;
+        memory = ByteSize::bytes(memory.get().saturating_sub(engine.stats().resident_bytes));
         let snapshots = make_snapshots_dir(&dir)?;
         if let Some(installation) = snapshot::pending_installation(&snapshots, &*engine)? {
             let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
@@ -171,14 +173,16 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Opens an engine that may take so much `memory`, until the keeper gives it its share.
 pub(crate) fn open_engine(
     config: &Config,
     dir: &Path,
     group: GroupId,
+    memory: ByteSize,
 ) -> Result<Arc<dyn Engine>, StartError> {
     let options = engine::Options {
-        group: u32::try_from(group.get()).expect("groups are numbered from zero, densely"),
-        memory_bytes_max: config.engine_memory,
+        group: u32::try_from(group.get()).expect("no group with a larger number may join"),
+        memory_bytes_max: memory,
         history_bytes_max: config.watch_history,
         photo_bytes_max: ByteSize::bytes(config.engine_memory.get() / 2),
         ..engine::Options::default()

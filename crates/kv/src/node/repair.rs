@@ -138,7 +138,7 @@ pub(crate) fn put_aside(
     }
     let aside = data.join(ASIDE);
     files::make_dir(&aside).map_err(failed)?;
-    let kept = open_engine(config, &data.join("engine"), group);
+    let kept = open_engine(config, &data.join("engine"), group, config.engine_memory);
     let base = kept.map(|engine| base_of(&*engine));
     if let Err(error) = &base {
         tracing::warn!("everything comes from the others: {}", describe(error));

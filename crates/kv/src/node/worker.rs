@@ -18,20 +18,22 @@
 //! The thread never waits for a disk, a socket or a lock that is held for long. It owns all groups
 //! of the node; another worker would own others.
 
+mod events;
+
 use core::mem;
 use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raft::{Event, RoleKind, SnapshotAction};
+use raft::{Pulses, RoleKind, SnapshotAction};
 use stdx::{GroupId, Instant, NodeId};
 use wal::Spares;
 
 use crate::node::clock;
 use crate::node::clocks::Clocks;
 use crate::node::disk_watch::Hang;
-use crate::node::error::{ExecuteError, ReadError};
+use crate::node::error::ExecuteError;
 use crate::node::fetcher;
 use crate::node::group::{Group, Known};
 use crate::node::groups::Groups;
@@ -41,7 +43,7 @@ use crate::node::inheritance::Inheritance;
 use crate::node::keeper::Keeper;
 use crate::node::log_writer::{Job, LogQueue, describe};
 use crate::node::publish::{Leadership, Snapshot};
-use crate::node::start::HOME_GROUP;
+use crate::node::start::{HOME_GROUP, random};
 use crate::node::status::Role;
 use crate::node::submission::Submission;
 use crate::snapshot;
@@ -66,6 +68,9 @@ pub(crate) struct Worker {
     /// Groups that this node is about to leave: they get and do nothing.
     pub(super) resting: Vec<Group>,
     pub(super) writes: Vec<Job>,
+    pub(super) pulses: Pulses,
+    /// The disk was full at the last turn.
+    was_full: bool,
     frames: BTreeMap<NodeId, FrameBuilder>,
     status_due: Instant,
     /// Something may have changed since the status was published.
@@ -102,6 +107,8 @@ impl Worker {
             groups,
         } = parts;
         Self {
+            pulses: Pulses::new(&shared.config.raft, clock::now(), random()),
+            was_full: false,
             shared,
             transport,
             log,
@@ -131,10 +138,10 @@ impl Worker {
         self.settle(clock::now())?;
         while !self.is_over() {
             let now = clock::now();
-            let enough = self.groups.enough();
-            let gather = (enough > 1).then_some(self.shared.config.entry_delay);
+            let gathering = self.groups.gathering();
+            let gather = (!gathering.is_empty()).then_some(self.shared.config.entry_delay);
             let timeout = self.timeout(now).into_iter().chain(gather).min();
-            self.shared.inbox.take(timeout, enough, &mut drained);
+            self.shared.inbox.take(timeout, gathering, &mut drained);
             if self.shared.halted.load(Ordering::Acquire) {
                 break;
             }
@@ -165,7 +172,11 @@ impl Worker {
         if !disrupted && true_time.is_none() {
             return now;
         }
-        self.groups.wake_all();
+        if disrupted {
+            self.groups.wake_all();
+        } else {
+            self.groups.wake_timed();
+        }
         for group in self.groups.awake() {
             if disrupted {
                 group.shared.staleness.forget();
@@ -202,7 +213,11 @@ impl Worker {
     /// How long nothing has to be done unless something arrives.
     fn timeout(&self, now: Instant) -> Option<Duration> {
         let status = self.outdated.then_some(self.status_due);
-        let deadlines = [self.groups.due(), self.stopping, status];
+        let pulse = self
+            .groups
+            .are_several()
+            .then(|| self.pulses.poll_timeout());
+        let deadlines = [self.groups.due(), self.stopping, status, pulse];
         let earliest = deadlines.into_iter().flatten().min()?;
         Some(earliest.since(now))
     }
@@ -219,12 +234,16 @@ impl Worker {
             self.control(now, control);
         }
         for received in drained.messages.drain(..) {
+            if let Some(pulse) = &received.pulse {
+                self.pulses.on_pulse(now, received.from, pulse);
+            }
             for (id, message) in received.messages {
                 if let Some(group) = self.groups.wake(id) {
                     group.raft.on_message(now, received.from, message);
                 }
             }
         }
+        self.rouse(now);
         self.groups.wake_due(now);
         for group in self.groups.awake() {
             if group.raft.poll_timeout().is_some_and(|due| due <= now) {
@@ -262,6 +281,26 @@ impl Worker {
         for group in self.groups.awake() {
             group.release(now);
             group.propose_tick(now);
+        }
+    }
+
+    /// Speaks for the groups that doze, and wakes those that something has happened to.
+    fn rouse(&mut self, now: Instant) {
+        if self.groups.are_several()
+            && let Some(pulse) = self.pulses.on_timeout(now)
+        {
+            self.transport.tell_pulse(&pulse);
+        }
+        while let Some((id, tiding)) = self.pulses.poll_tiding() {
+            if let Some(group) = self.group(id) {
+                group.raft.on_tiding(now, tiding);
+            }
+        }
+        // Writes to a full disk are refused before they get to their group, which has to hand over.
+        let is_full = self.shared.full_disk.is_full();
+        if mem::replace(&mut self.was_full, is_full) != is_full {
+            self.groups.wake_all();
+            self.groups.awake().for_each(|group| group.raft.stir(now));
         }
     }
 
@@ -370,6 +409,8 @@ impl Worker {
                 busy |= group.keep_time(now);
                 busy |= group.release(now);
                 busy |= group.watch_disk(now);
+                group.tell_unknown();
+                group.try_to_doze(now, &mut self.pulses);
                 self.publish(group);
             }
             self.send(&mut groups);
@@ -378,7 +419,7 @@ impl Worker {
                 busy |= self.events(group);
             }
         }
-        groups.rest();
+        groups.rest(clock::now());
         self.outdated = !self.noteworthy && now < self.status_due;
         if !self.outdated {
             for group in groups.take_outdated() {
@@ -485,108 +526,6 @@ impl Worker {
         busy
     }
 
-    fn events(&mut self, group: &mut Group) -> bool {
-        let mut busy = false;
-        let mut records = Vec::new();
-        while let Some(event) = group.raft.poll_event() {
-            busy = true;
-            if self.shared.trace.is_some() {
-                records.extend(Record::of_event(&event));
-            }
-            self.event(group, event);
-        }
-        if let Some(trace) = &self.shared.trace {
-            // What was sent and applied in this round came of these events.
-            records.append(&mut group.notes);
-            trace.tell(records);
-        }
-        busy
-    }
-
-    fn event(&mut self, group: &mut Group, event: Event) {
-        let metrics = &self.shared.metrics;
-        let own = self.shared.identity.node;
-        match event {
-            Event::ReadReady { token, .. } => return group.finish_read(token, Ok(())),
-            Event::ReadFailed { token, .. } => {
-                let leader = group.raft.leader();
-                return group.finish_read(token, Err(ReadError::NoLeader { leader }));
-            }
-            Event::LeaseChanged { .. } | Event::LeaseWait { .. } => return,
-            // What stands at `from` is known once that index is applied. Behind it nothing may come for long.
-            Event::Truncated { from } => return group.forget_from(from.next()),
-            Event::RoleChanged {
-                from,
-                to,
-                term,
-                reason,
-            } => {
-                tracing::info!("{own} {term}: {from:?} -> {to:?} ({reason:?})");
-                if to == RoleKind::PreCandidate
-                    || (to == RoleKind::Candidate && from == RoleKind::Follower)
-                {
-                    metrics.elections.increment(1);
-                }
-                if from == RoleKind::Leader {
-                    group.stepped_down();
-                }
-            }
-            Event::LeaderChanged { leader, term } => {
-                metrics.leader_changes.increment(1);
-                if let Some(leader) = leader {
-                    tracing::info!("{leader} leads {term}");
-                } else {
-                    tracing::info!("nobody is known to lead {term}");
-                }
-                group.leader_changed(leader);
-            }
-            Event::TermChanged { term } if group.id == HOME_GROUP => {
-                metrics.term.set(as_float(term.get()));
-            }
-            Event::TermChanged { .. } => {}
-            Event::MembershipChanged { index, membership } => {
-                tracing::info!("members of {} at {index}: {membership:?}", group.id);
-                self.connect(group);
-            }
-            Event::MembershipCommitted { index, membership } => {
-                if !membership.is_joint() {
-                    group.members_committed(index);
-                }
-            }
-            Event::TransferEnded { to, outcome } => {
-                tracing::info!("hand-over to {to}: {outcome:?}");
-                group.transfer_ended(outcome);
-                group.leader_changed(group.raft.leader().filter(|leader| *leader != own));
-            }
-            Event::SnapshotStarted { .. }
-            | Event::SnapshotSent { .. }
-            | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
-            Event::DiskStalled { .. } => tracing::warn!("the disk is stalled; others should lead"),
-            Event::Misbehaved { peer, what } => {
-                tracing::error!(
-                    "{peer} sent what no correct node sends ({what:?}); it was ignored"
-                );
-            }
-        }
-        self.noteworthy = true;
-    }
-
-    fn snapshot_event(&self, event: &Event) {
-        let metrics = &self.shared.metrics;
-        match event {
-            Event::SnapshotStarted { to } => tracing::info!("sending a snapshot to {to}"),
-            Event::SnapshotSent { to, index } => {
-                metrics.snapshots_sent.increment(1);
-                tracing::info!("{to} has installed the snapshot at {index}");
-            }
-            Event::SnapshotInstalled { index } => {
-                metrics.snapshots_installed.increment(1);
-                tracing::info!("installed a snapshot at {index}");
-            }
-            _ => {}
-        }
-    }
-
     /// Shows lease, indexes and leadership to readers. Takes back before it gives.
     fn publish(&mut self, group: &mut Group) {
         let raft = &group.raft;
@@ -608,6 +547,7 @@ impl Worker {
             leader,
             serves,
             over: false,
+            dozes: leads && raft.dozes(),
         };
         if known.leadership.term != term || !serves {
             published.set_lease(None);
@@ -634,14 +574,6 @@ impl Worker {
             }
         }
     }
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a gauge is a float; terms stay far below 2^53"
-)]
-const fn as_float(value: u64) -> f64 {
-    value as f64
 }
 
 /// The state of a group as others may see it.

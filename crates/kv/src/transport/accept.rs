@@ -14,7 +14,9 @@ use crate::node::inbox::Received;
 use crate::node::submission::{Responder, Submission};
 use crate::transport::fetch::answer_fetch;
 use crate::transport::follow::answer_follow;
-use crate::transport::frame::{FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_raft};
+use crate::transport::frame::{
+    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_pulse, decode_raft,
+};
 use crate::transport::join::answer_ask;
 use crate::transport::link::{decode_forward, prepare, write_items};
 use crate::transport::outbox::Outbox;
@@ -180,19 +182,26 @@ async fn read_items<R: tokio::io::AsyncRead + Unpin>(
     from: stdx::NodeId,
     outbox: &Arc<Outbox>,
 ) -> FrameError {
+    let receive = |messages, pulse, bytes| {
+        let received = Received {
+            from,
+            messages,
+            pulse,
+            bytes,
+        };
+        if !transport.owner().receive(received) {
+            metrics::counter!("kontiki_peer_received_dropped_total").increment(1);
+        }
+    };
     loop {
         let handled = match reader.next().await {
             Ok((Kind::Raft, body)) => {
                 let bytes = body.len();
-                decode_raft(body).map(|messages| {
-                    if !transport.owner().receive(Received {
-                        from,
-                        messages,
-                        bytes,
-                    }) {
-                        metrics::counter!("kontiki_peer_received_dropped_total").increment(1);
-                    }
-                })
+                decode_raft(body).map(|messages| receive(messages, None, bytes))
+            }
+            Ok((Kind::Pulse, body)) => {
+                let bytes = body.len();
+                decode_pulse(body).map(|pulse| receive(Vec::new(), Some(pulse), bytes))
             }
             Ok((Kind::Forward, body)) => decode_forward(body).map(|(id, group, batch)| {
                 let connection = Arc::clone(outbox);

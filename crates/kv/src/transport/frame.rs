@@ -6,6 +6,7 @@
 //! hello        cluster u64 | from u64 | to u64 | store u64 | book | clocks | proofs   the first item, both ways
 //! refusal      text                                              instead of a hello; then the end
 //! raft         group u64 | length u32 | message ..               as many as there were
+//! pulse        see raft::Pulse                                   instead of the heartbeats of groups that doze
 //! forward      id u64 | group u64 | batch                        see kv_core::Batch
 //! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
 //! book         book | clocks | proofs                            whenever addresses change, and every second
@@ -24,7 +25,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::ClockReport;
-use raft::Message;
+use raft::{Message, Pulse};
 use stdx::{GroupId, NodeId};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -33,7 +34,7 @@ use crate::node::error::ExecuteError;
 use crate::node::submission::Outcome;
 
 /// What a connection begins with. The last byte is the version of all that follows.
-pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x03";
+pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x04";
 
 /// The largest item: the largest entry, and room for what surrounds it.
 pub(crate) const ITEM_BYTES_MAX: usize = 64 << 20;
@@ -65,6 +66,7 @@ pub(crate) enum Kind {
     Fetch = 9,
     Piece = 10,
     Follow = 11,
+    Pulse = 12,
 }
 
 impl Kind {
@@ -81,6 +83,7 @@ impl Kind {
             9 => Self::Fetch,
             10 => Self::Piece,
             11 => Self::Follow,
+            12 => Self::Pulse,
             _ => return None,
         })
     }
@@ -187,6 +190,10 @@ pub(crate) fn decode_raft(mut body: Bytes) -> Result<Vec<(GroupId, Message)>, Fr
         messages.push((GroupId::new(group), message));
     }
     Ok(messages)
+}
+
+pub(crate) fn decode_pulse(body: Bytes) -> Result<Pulse, FrameError> {
+    Pulse::decode(body).map_err(|_| malformed("a pulse"))
 }
 
 /// Reads items from a connection.

@@ -12,7 +12,7 @@ use crate::transport::Book;
 use crate::transport::follow::take_piece;
 use crate::transport::frame::{
     FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_outcome,
-    decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_u8, take_u64,
+    decode_pulse, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_u8, take_u64,
 };
 use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
@@ -83,6 +83,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         }
         Kind::Refusal => drop(String::from_utf8_lossy(&body)),
         Kind::Raft => drop(decode_raft(body)?),
+        Kind::Pulse => drop(decode_pulse(body)?),
         Kind::Forward => drop(decode_forward(body)?),
         Kind::Outcome => drop(decode_outcome(body)?),
         Kind::Book => {

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes};
 use kv_core::{Batch, ClockReport};
 use listen::{Demand, Tls};
 use parking_lot::{Mutex, RwLock};
-use raft::Zone;
+use raft::{Pulse, Zone};
 use stdx::{GroupId, NodeId};
 use tokio::runtime;
 use tokio::sync::watch;
@@ -188,6 +188,16 @@ impl Transport {
     pub(crate) fn send(&self, to: NodeId, item: Bytes) {
         if let Some(link) = self.link(to) {
             link.outbox.push_raft(item);
+        }
+    }
+
+    /// Sends this node's pulse to all others, or drops it.
+    pub(crate) fn tell_pulse(&self, pulse: &Pulse) {
+        let mut item = ItemBuilder::new(Kind::Pulse);
+        item.body().put_slice(pulse.bytes());
+        let item = item.finish();
+        for wanted in self.inner.links.read().values() {
+            wanted.link.outbox.push_raft(item.clone());
         }
     }
 

@@ -85,6 +85,6 @@ impl Group {
 
     /// When [`Self::keep_time`] wants to be called.
     pub(super) fn next_look_at_calendar(&self) -> Option<Instant> {
-        (self.keeps_time && !self.transferring).then_some(self.calendar_due)
+        (self.keeps_time && !self.transferring && !self.raft.dozes()).then_some(self.calendar_due)
     }
 }

@@ -1,0 +1,124 @@
+//! What the cores tell: for whoever waits for it, for the log, and for metrics.
+
+use raft::{Event, RoleKind};
+
+use super::Worker;
+use crate::node::error::ReadError;
+use crate::node::group::Group;
+use crate::node::start::HOME_GROUP;
+use crate::trace::Record;
+
+impl Worker {
+    pub(super) fn events(&mut self, group: &mut Group) -> bool {
+        let mut busy = false;
+        let mut records = Vec::new();
+        while let Some(event) = group.raft.poll_event() {
+            busy = true;
+            if self.shared.trace.is_some() {
+                records.extend(Record::of_event(&event));
+            }
+            self.event(group, event);
+        }
+        if let Some(trace) = &self.shared.trace {
+            // What was sent and applied in this round came of these events.
+            records.append(&mut group.notes);
+            trace.tell(records);
+        }
+        busy
+    }
+
+    fn event(&mut self, group: &mut Group, event: Event) {
+        let metrics = &self.shared.metrics;
+        let own = self.shared.identity.node;
+        let of = || match group.shared.group {
+            HOME_GROUP => String::new(),
+            id => format!(" of {id}"),
+        };
+        match event {
+            Event::ReadReady { token, .. } => return group.finish_read(token, Ok(())),
+            Event::ReadFailed { token, .. } => {
+                let leader = group.raft.leader();
+                return group.finish_read(token, Err(ReadError::NoLeader { leader }));
+            }
+            Event::LeaseChanged { .. } | Event::LeaseWait { .. } => return,
+            Event::Truncated { from } => return group.truncated(from),
+            Event::RoleChanged {
+                from,
+                to,
+                term,
+                reason,
+            } => {
+                tracing::info!("{own} {term}{}: {from:?} -> {to:?} ({reason:?})", of());
+                if to == RoleKind::PreCandidate
+                    || (to == RoleKind::Candidate && from == RoleKind::Follower)
+                {
+                    metrics.elections.increment(1);
+                }
+                if from == RoleKind::Leader {
+                    group.stepped_down();
+                }
+            }
+            Event::LeaderChanged { leader, term } => {
+                metrics.leader_changes.increment(1);
+                if let Some(leader) = leader {
+                    tracing::info!("{leader} leads {term}{}", of());
+                } else {
+                    tracing::info!("nobody is known to lead {term}{}", of());
+                }
+                group.leader_changed(leader);
+            }
+            Event::TermChanged { term } if group.id == HOME_GROUP => {
+                metrics.term.set(as_float(term.get()));
+            }
+            Event::TermChanged { .. } => {}
+            Event::MembershipChanged { index, membership } => {
+                tracing::info!("members of {} at {index}: {membership:?}", group.id);
+                self.connect(group);
+            }
+            Event::MembershipCommitted { index, membership } => {
+                if !membership.is_joint() {
+                    group.members_committed(index);
+                }
+            }
+            Event::TransferEnded { to, outcome } => {
+                tracing::info!("hand-over{} to {to}: {outcome:?}", of());
+                group.transfer_ended(outcome);
+                group.leader_changed(group.raft.leader().filter(|leader| *leader != own));
+            }
+            Event::SnapshotStarted { .. }
+            | Event::SnapshotSent { .. }
+            | Event::SnapshotInstalled { .. } => self.snapshot_event(&event),
+            Event::DiskStalled { .. } => tracing::warn!("the disk is stalled; others should lead"),
+            Event::Misbehaved { peer, what } => {
+                tracing::error!(
+                    "{peer} sent what no correct node sends ({what:?}); it was ignored"
+                );
+            }
+        }
+        self.noteworthy = true;
+    }
+
+    fn snapshot_event(&self, event: &Event) {
+        let metrics = &self.shared.metrics;
+        match event {
+            Event::SnapshotStarted { to } => tracing::info!("sending a snapshot to {to}"),
+            Event::SnapshotSent { to, index } => {
+                metrics.snapshots_sent.increment(1);
+                tracing::info!("{to} has installed the snapshot at {index}");
+            }
+            Event::SnapshotInstalled { index } => {
+                metrics.snapshots_installed.increment(1);
+                tracing::info!("installed a snapshot at {index}");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[expect(
+    clippy::cast_precision_loss,
+    reason = "a gauge is a float; terms stay far below 2^53"
+)]
+const fn as_float(value: u64) -> f64 {
+    value as f64
+}
