@@ -61,6 +61,7 @@ enum Command {
         client: ClientArgs,
     },
     /// Show what a change would move, and change nothing.
+    #[command(mut_args = |arg: clap::Arg| arg.global(true))]
     Plan {
         #[command(subcommand)]
         change: Option<Planned>,
@@ -145,6 +146,9 @@ struct JoinArgs {
     #[arg(long, conflicts_with = "nodes", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
+    /// So many groups at once, numbered from GROUP on
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    count: u32,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -213,6 +217,7 @@ impl JoinArgs {
             group: self.group,
             nodes: self.nodes,
             replicas: self.replicas.unwrap_or(0),
+            count: self.count,
         })
     }
 }
@@ -529,13 +534,12 @@ pub(crate) async fn begin_with(client: &Client, groups: u64) -> Result<()> {
         return Ok(());
     }
     let nodes = present.groups.first().map(|group| group.nodes.clone());
-    for group in 2..=groups {
-        let nodes = nodes.clone().unwrap_or_default();
-        let replicas = 0;
+    if groups > 1 {
         let join = Change::Join(pb::Join {
-            group,
-            nodes,
-            replicas,
+            group: 2,
+            nodes: nodes.unwrap_or_default(),
+            replicas: 0,
+            count: u32::try_from(groups - 1)?,
         });
         committed(client.change_shards(join, false).await)?;
     }

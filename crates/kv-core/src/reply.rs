@@ -119,8 +119,8 @@ pub enum ReplyError {
     /// As many answers are kept as may be, see [`crate::limits::ANSWERS_MAX`].
     #[error("too many answers are kept for requests that may be repeated: try again later")]
     TooManyAnswers,
-    /// The request was executed before, and its answer was too long to keep.
-    #[error("the request was executed before; its answer was too long to keep")]
+    /// The request was executed before, and its answer was too long to keep, or was lost with the node that ran it in several groups.
+    #[error("the request was executed before; its answer was too long to keep, or is lost")]
     AnswerNotKept,
     /// The lock isn't held under this token any more, so its holder can't write.
     #[error("the token is worth nothing any more: {}", holder(*current))]

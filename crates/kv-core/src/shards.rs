@@ -27,6 +27,7 @@
 //! parts, until it has none (`Settle`); then none of them writes (`Stand`), until all have been asked to go on
 //! (`Resume`). Who says then that it stood still until now did so at a moment at which all others did.
 
+use crate::once::RequestName;
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
 
@@ -106,6 +107,28 @@ pub enum PartStep<'a> {
         slot: u16,
         /// What to decide if nothing is decided yet.
         decision: Decision,
+    },
+    /// The same for an attempt at a request with a name, of which one at most may run. If this is the one, the request gets
+    /// `answer` in the same step, where [`crate::Once`] looks for it. Reply: as of `Decide`; or `Value` with the answer that the
+    /// request has already, and then nothing of this attempt runs.
+    Claim {
+        /// The slot of the request's first key.
+        slot: u16,
+        /// What to decide if nothing is decided yet.
+        decision: Decision,
+        /// The request.
+        name: RequestName<'a>,
+        /// An encoded reply, and behind it whatever a later attempt should know.
+        answer: &'a [u8],
+    },
+    /// Gives a request its answer in place of [`crate::ReplyError::AnswerNotKept`], now that all parts have replied. Reply: `Ok`.
+    Answer {
+        /// The slot of the request's first key.
+        slot: u16,
+        /// The request.
+        name: RequestName<'a>,
+        /// An encoded reply.
+        answer: &'a [u8],
     },
     /// Does what was decided, and lets go of the keys. Reply: `Transaction` with the replies of what ran, also when
     /// it ran before; `Nil` if nothing did.

@@ -233,7 +233,10 @@ pub(crate) fn describe_part(part: &Part<'_>) -> String {
             let commands = part.then.len() + part.otherwise.len();
             format!("holds the keys of {commands} commands")
         }
-        PartStep::Decide { decision, .. } => format!("is decided: {decision:?}"),
+        PartStep::Answer { .. } => "is answered".to_owned(),
+        PartStep::Decide { decision, .. } | PartStep::Claim { decision, .. } => {
+            format!("is decided: {decision:?}")
+        }
         PartStep::Finish { decision, .. } => format!("ends: {decision:?}"),
         PartStep::Forget { .. } => "has ended everywhere".to_owned(),
         PartStep::Settle { .. } => "keeps others from beginning".to_owned(),

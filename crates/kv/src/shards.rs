@@ -7,7 +7,7 @@
 //! * [`parts`] runs commands whose keys are in several groups, all of it or nothing;
 //! * [`tend`] has the leaders of groups hand over slots ([`hand`]), and end what others left half done;
 //! * [`progress`] tells how far that is, and [`pace`] how fast it may be;
-//! * [`members`] has them change the nodes of their groups;
+//! * [`members`] has them change the nodes of their groups, and [`rules`] take over the cluster's lease policy and zones;
 //! * [`requests`] counts what is asked of slots, and [`load`] has slots and groups follow it;
 //! * [`halt`] has all groups stand still for a moment, and [`supply`] gets their snapshots of it: a backup;
 //! * [`restore`] fills all groups from one;
@@ -28,6 +28,7 @@ mod progress;
 mod requests;
 mod restore;
 mod router;
+mod rules;
 pub(crate) mod supply;
 pub(crate) mod tend;
 pub(crate) mod topology;
@@ -45,7 +46,7 @@ use tokio::sync::watch;
 
 pub use change::ShardError;
 pub use progress::Departure;
-pub(crate) use router::is_moving;
+pub(crate) use shard_core::is_moving;
 pub use shard_core::{ChangeError, Configuration, Group, Handover, Progress, Sizing};
 
 use crate::node::{HOME_GROUP, Handle};
@@ -94,6 +95,8 @@ pub(crate) struct Shards {
     news: watch::Sender<u64>,
     requests: requests::Requests,
     journeys: progress::Journeys,
+    /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl Default for Shards {
@@ -105,6 +108,7 @@ impl Default for Shards {
             news: watch::Sender::new(0),
             requests: requests::Requests::default(),
             journeys: progress::Journeys::default(),
+            turn: tokio::sync::Mutex::default(),
         }
     }
 }

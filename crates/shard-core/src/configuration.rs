@@ -7,10 +7,14 @@ use kv_core::{SLOT_COUNT, SlotSet};
 use stdx::{GroupId, NodeId};
 
 use crate::balance::balanced;
+use crate::error::ChangeError;
 use crate::sizing::Sizing;
 
 /// The group that a cluster begins with. Every node belongs to it, so it can't be taken away: it can only have no slots.
 pub(crate) const HOME: GroupId = GroupId::new(1);
+
+/// Groups in a configuration, whether they take part or have left.
+pub(crate) const GROUPS_KNOWN_MAX: usize = 1_024;
 
 /// One group.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -98,112 +102,6 @@ pub struct Configuration {
     pub(crate) held: Vec<GroupId>,
 }
 
-/// Why a configuration can't be changed like this.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum ChangeError {
-    /// Groups are numbered from 1.
-    #[error("groups are numbered from 1")]
-    NoNumber,
-    /// A group needs nodes.
-    #[error("a group needs at least one node")]
-    NoNodes,
-    /// A group comes back as it was.
-    #[error("group {} has the nodes {}: it can come back only with them", group.get(), list(nodes))]
-    OtherNodes {
-        /// The group.
-        group: GroupId,
-        /// Its nodes.
-        nodes: Vec<NodeId>,
-    },
-    /// There is nothing to change.
-    #[error("group {} is on the nodes {} already", group.get(), list(nodes))]
-    SameNodes {
-        /// The group.
-        group: GroupId,
-        /// Its nodes.
-        nodes: Vec<NodeId>,
-    },
-    /// The first group has the cluster's members.
-    #[error("group 1 is on all nodes: `kontiki member` adds and removes them")]
-    Everywhere,
-    /// A node that is gone had a replica.
-    #[error("group {} has ended, because one of its nodes is gone: choose another number", group.get())]
-    Ended {
-        /// The group.
-        group: GroupId,
-    },
-    /// A node can't go.
-    #[error("node {} has a replica of group {}: first `kontiki shard drain {}`, or `kontiki shard leave {}`", node.get(), group.get(), node.get(), group.get())]
-    Needed {
-        /// The node.
-        node: NodeId,
-        /// The group.
-        group: GroupId,
-    },
-    /// Each replica of a group is on a node of its own.
-    #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them", group.get())]
-    FewNodes {
-        /// The group.
-        group: GroupId,
-        /// How many replicas it is to have.
-        replicas: usize,
-        /// The nodes that there are.
-        nodes: usize,
-    },
-    /// Only members have replicas.
-    #[error("node {} is no member of the cluster", node.get())]
-    NoMember {
-        /// The node.
-        node: NodeId,
-    },
-    /// The group takes part already.
-    #[error("group {} takes part already", group.get())]
-    Joined {
-        /// The group.
-        group: GroupId,
-    },
-    /// There is no such group, or it has left.
-    #[error("group {} takes no part: see `kontiki shard query`", group.get())]
-    Unknown {
-        /// The group.
-        group: GroupId,
-    },
-    /// There can't be so many groups.
-    #[error(
-        "from {least} to {most} groups: choose from 1 to {}, the smaller number first",
-        Sizing::GROUPS_MAX
-    )]
-    Range {
-        /// The fewest.
-        least: u32,
-        /// The most.
-        most: u32,
-    },
-    /// A group would be full with next to nothing.
-    #[error(
-        "a group full at {requests} requests a second or {bytes} bytes: choose {} and {} at least",
-        Sizing::REQUESTS_MIN,
-        Sizing::BYTES_MIN
-    )]
-    Full {
-        /// Requests a second.
-        requests: u64,
-        /// Bytes of data.
-        bytes: u64,
-    },
-    /// Somebody must have the slots.
-    #[error("group {} is the last one: nobody else could have its slots", group.get())]
-    Last {
-        /// The group.
-        group: GroupId,
-    },
-}
-
-fn list(nodes: &[NodeId]) -> String {
-    let names: Vec<_> = nodes.iter().map(|node| node.get().to_string()).collect();
-    names.join(", ")
-}
-
 impl Configuration {
     /// What a cluster begins with: one group, which has everything.
     #[must_use]
@@ -249,6 +147,12 @@ impl Configuration {
     #[must_use]
     pub fn held_by_each(&self) -> BTreeMap<GroupId, SlotSet> {
         slots_of_each(&self.held)
+    }
+
+    /// The slots of all groups that should have any.
+    #[must_use]
+    pub fn wanted_of_each(&self) -> BTreeMap<GroupId, SlotSet> {
+        slots_of_each(&self.wanted)
     }
 
     /// Whether every slot is where it should be.
@@ -320,7 +224,7 @@ impl Configuration {
     pub fn join(&self, group: GroupId, mut nodes: Vec<NodeId>) -> Result<Self, ChangeError> {
         nodes.sort_unstable();
         nodes.dedup();
-        if group == GroupId::new(0) {
+        if !(1..=u32::MAX.into()).contains(&group.get()) {
             return Err(ChangeError::NoNumber);
         }
         if nodes.is_empty() {
@@ -333,11 +237,34 @@ impl Configuration {
                 let nodes = known.nodes.clone();
                 return Err(ChangeError::OtherNodes { group, nodes });
             }
+            None if self.groups.len() >= GROUPS_KNOWN_MAX => return Err(ChangeError::TooMany),
             _ => {}
         }
         let mut next = self.next();
         let known = next.groups.entry(group);
         known.or_insert_with(|| Group::new(nodes)).takes_part = true;
+        next.spread();
+        Ok(next)
+    }
+
+    /// Takes in so many groups in one configuration, from `first` on, each by `join`.
+    ///
+    /// # Errors
+    ///
+    /// What `join` returns.
+    pub fn join_several(
+        &self,
+        first: GroupId,
+        count: u32,
+        join: impl Fn(&Self, GroupId) -> Result<Self, ChangeError>,
+    ) -> Result<Self, ChangeError> {
+        let mut groups = (0..count).map(|nth| GroupId::new(first.get().saturating_add(nth.into())));
+        let joined = groups.try_fold(self.clone(), |it, group| join(&it, group))?;
+        // Spread once: then each new group gets slots that are neighbours.
+        let mut next = Self {
+            groups: joined.groups,
+            ..self.next()
+        };
         next.spread();
         Ok(next)
     }

@@ -8,13 +8,17 @@
 //! ([`Configuration::spread_nodes`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
 //! load ([`Configuration::resize`]).
 //!
+//! A command on keys of several groups runs in all of them or in none: see [`run_across`].
+//!
 //! Everything about configurations is a function of its arguments: two nodes that do the same to the same one get the same.
 //! Whoever keeps a configuration writes it only over the one that it was made from, so of two administrators at once
 //! the second learns that it must begin again.
 
+mod across;
 mod balance;
 mod codec;
 mod configuration;
+mod error;
 mod flow;
 mod hand_over;
 mod load;
@@ -23,7 +27,9 @@ mod progress;
 mod records;
 mod sizing;
 
-pub use configuration::{ChangeError, Configuration, Ending, Group, Handover};
+pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_across};
+pub use configuration::{Configuration, Ending, Group, Handover};
+pub use error::ChangeError;
 pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
 pub use load::Loads;
 pub use places::Homes;

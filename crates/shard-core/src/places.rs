@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{ChangeError, Configuration, HOME};
+use crate::configuration::{Configuration, HOME};
+use crate::error::ChangeError;
 use crate::flow::{Cost, Flow};
 
 /// Replicas of a group for which nobody said how many there are to be.

@@ -4,6 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::SystemRecords;
+use kv_core::limits::SYSTEM_BYTES_MAX;
 use kv_core::system::SHARDS;
 
 use crate::configuration::Configuration;
@@ -11,11 +12,18 @@ use crate::configuration::Configuration;
 /// Configurations that can be looked at later.
 const KEPT: u64 = 1_000;
 
+/// The bytes that they may take together: users are records of the system, too.
+const KEPT_BYTES: usize = SYSTEM_BYTES_MAX / 2;
+
 impl Configuration {
     /// What has to be written for this configuration to replace `present`: names of records, and what they are to hold, or
     /// nothing. It counts only if the latest is still the one that `present` was read from.
     #[must_use]
-    pub fn records_over(&self, present: &Self) -> Vec<(Vec<u8>, Option<Bytes>)> {
+    pub fn records_over(
+        &self,
+        present: &Self,
+        system: &SystemRecords,
+    ) -> Vec<(Vec<u8>, Option<Bytes>)> {
         let encoded = |it: &Self| {
             let mut bytes = BytesMut::new();
             it.encode(&mut bytes);
@@ -25,7 +33,17 @@ impl Configuration {
         // Groups that hand over slots make no new number.
         if self.number != present.number {
             records.push((record_of(present.number), encoded(present)));
-            records.push((record_of(self.number.saturating_sub(KEPT)), None));
+            let mut bytes = 0;
+            for number in (1..present.number).rev() {
+                let name = record_of(number);
+                let Some(record) = system.get(&name) else {
+                    break;
+                };
+                bytes += record.value.len();
+                if bytes > KEPT_BYTES || self.number - number >= KEPT {
+                    records.push((name, None));
+                }
+            }
         }
         records
     }

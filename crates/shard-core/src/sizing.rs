@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use stdx::{GroupId, NodeId};
 
-use crate::configuration::{ChangeError, Configuration, HOME};
+use crate::configuration::{Configuration, HOME};
+use crate::error::ChangeError;
 use crate::load::{Loads, WHOLE};
 use crate::places::Homes;
 

@@ -7,8 +7,8 @@ use shard_core::Configuration;
 use stdx::{GroupId, Instant};
 
 use crate::group::Server;
-use crate::world::{Known, World, nodes};
-use crate::{Lost, Shared, lock, turn};
+use crate::world::{HOME, Known, World, nodes};
+use crate::{Lost, Shared, lock, queue, turn};
 
 /// The configuration that counts, as soon as a server can read it. It gives up at some time.
 pub(crate) async fn read(
@@ -58,7 +58,7 @@ pub(crate) async fn configure(
         let Some(next) = change(&present.configuration) else {
             return Ok(false);
         };
-        turn().await;
+        queue(world, HOME).await;
         let replaced = lock(world).replace(server, &present, &next);
         match replaced {
             Some(true) => return Ok(true),

@@ -34,8 +34,12 @@ impl World {
         let mut groups = self.groups.values();
         self.busy == 0
             && self.latest().is_at_rest()
-            && groups
-                .all(|group| group.leader().is_some() && group.led().machine.shifts().is_empty())
+            && groups.all(|group| {
+                let machine = &group.led().machine;
+                group.leader().is_some()
+                    && machine.shifts().is_empty()
+                    && machine.parts_since(u64::MAX).is_empty()
+            })
     }
 
     /// Why it hasn't.

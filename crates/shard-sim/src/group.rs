@@ -110,6 +110,8 @@ pub(crate) struct Group {
     leads: bool,
     /// When there will be a leader, if there is none and a majority is in touch.
     election: Instant,
+    /// When it has done what it was asked so far.
+    pub(crate) busy_until: Instant,
 }
 
 impl Group {
@@ -120,6 +122,7 @@ impl Group {
             front: 0,
             leads: true,
             election: Instant::EPOCH,
+            busy_until: Instant::EPOCH,
         }
     }
 

@@ -4,15 +4,16 @@ use core::time::Duration;
 use std::sync::{Arc, Mutex};
 
 use kv_core::layout::put_record;
-use kv_core::shards::{Shift, ShiftStep};
+use kv_core::shards::{Decision, Part, PartStep, Shift, ShiftStep};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::{Configuration, Ending, Handover, Hands, Outcome, hand_over};
+use shard_core::{Configuration, Ending, HELD_MAX, Handover, Hands, Outcome, end_part, hand_over};
 use stdx::GroupId;
 
 use crate::change::{configure, read};
+use crate::coordinator::Router;
 use crate::group::{Replica, Server};
 use crate::world::HOME;
-use crate::{Lost, Planted, Shared, lock, rest, turn};
+use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
 
 /// How often a leader looks for what was left half done, if it hears nothing.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -48,7 +49,8 @@ pub(crate) async fn tend(world: Shared, server: Server) {
             continue;
         }
         // There is nothing to do, or something isn't known: it is looked at again.
-        let until = lock(&world).now.after(PERIOD);
+        let period = PERIOD / lock(&world).haste();
+        let until = lock(&world).now.after(period);
         while leader.leads() && leader.heard_version() == heard && lock(&world).now < until {
             turn().await;
         }
@@ -102,6 +104,7 @@ impl Leader {
                 Some(Ending::Drop) => self.drop_slots(id).await?,
             }
         }
+        self.end_parts().await?;
         if !known.givers.contains(&group) {
             return Ok(false);
         }
@@ -126,6 +129,31 @@ impl Leader {
         lock(&self.world).summary.handovers += 1;
         self.move_slots(&begun.expect("it was just begun")).await?;
         Ok(true)
+    }
+
+    /// Lets go of keys that have been held for long.
+    async fn end_parts(&self) -> Result<(), Lost> {
+        let group = self.server.group;
+        let held_max = HELD_MAX / lock(&self.world).haste();
+        let held_ms = u64::try_from(held_max.as_millis()).expect("it is short");
+        let since_ms = lock(&self.world).clock_ms(group) - held_ms;
+        for part in self.look(|it| it.machine.parts_since(since_ms)) {
+            match self.planted() {
+                Some(Planted::KeysHeldForEver) => {}
+                Some(Planted::DecisionUnasked) => {
+                    let step = PartStep::Finish {
+                        slot: part.slot,
+                        decision: Decision::Forget,
+                        keep_ms: 0,
+                    };
+                    let mut batch = Batch::new();
+                    batch.push(&Command::Part(Box::new(Part { id: &part.id, step })));
+                    self.run(group, batch).await?;
+                }
+                _ => end_part(&Router::new(&self.world, self.server), group, &part).await?,
+            }
+        }
+        Ok(())
     }
 
     async fn move_slots(&self, handover: &Handover) -> Result<(), Lost> {
@@ -160,7 +188,7 @@ impl Hands for Leader {
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
         let until = lock(&self.world).patience();
         loop {
-            turn().await;
+            queue(&self.world, group).await;
             if let Some(replies) = self.mistake(group, &commands) {
                 return Ok(replies);
             }

@@ -1,4 +1,4 @@
-//! Hand-overs of slots in a simulated world.
+//! Hand-overs of slots, and transactions in several groups, in a simulated world.
 //!
 //! Groups have three replicas each, of `kv_core`'s state machine, and the first one keeps the configurations. Their logs are
 //! perfect, which is what `raft-sim` is about; everything else is not. Leaders are replaced while they hand slots over,
@@ -6,16 +6,19 @@
 //! on their disks. Requests are lost, repeated, or arrive much later. Administrators change their minds. Clients
 //! count under names that the groups know again, so that each answer says whether a write was lost or took effect twice.
 //!
-//! What leaders do is `shard_core::hand_over`, the same as in real nodes. A task of the world is a future that is polled when it is its
+//! What leaders do is `shard_core::hand_over`, and what servers do for clients `run_across`: the same as in real nodes. A task of the world is a future that is polled when it is its
 //! turn, and the seed says whose turn it is. Every turn takes a part of the world's time, so that each task has one about every 5 ms.
 //!
-//! [`run`] does all of this at once. A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
+//! [`run`] does all of this at once, and [`run_bank`] with clients who move money. A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
 
+mod bank;
 mod change;
 mod checks;
 mod clients;
+mod coordinator;
 mod group;
 mod leader;
+mod scale;
 mod settings;
 mod story;
 mod world;
@@ -25,7 +28,11 @@ use core::task::Poll;
 use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kv_core::{Batch, Reply};
+use stdx::GroupId;
+
 pub use group::{REPLICAS, Reach, Server};
+pub use scale::Scale;
 pub use settings::{Network, Settings};
 pub use story::Story;
 
@@ -33,6 +40,9 @@ use crate::world::World;
 
 /// For so long everything may happen.
 const WILD: Duration = Duration::from_secs(2);
+
+/// The same for a bank: a transaction takes many requests.
+const BANKING: Duration = Duration::from_secs(8);
 
 /// A mistake on purpose, which a run must find.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -49,6 +59,12 @@ pub enum Planted {
     SnapshotUnseen,
     /// Whoever ends a hand-over asks whether the slots were taken, and doesn't keep them from being taken later.
     TakenLater,
+    /// A transaction in several groups runs as if it had no name.
+    NameDropped,
+    /// Keys that were held for long are let go of without asking what was decided.
+    DecisionUnasked,
+    /// Nobody lets go of them.
+    KeysHeldForEver,
 }
 
 /// What happened in a run.
@@ -56,6 +72,8 @@ pub enum Planted {
 pub struct Summary {
     /// Writes that were answered.
     pub writes: u64,
+    /// Transactions in several groups that were answered.
+    pub across: u64,
     /// Hand-overs that began.
     pub handovers: u64,
     /// Leaders that were replaced.
@@ -69,6 +87,7 @@ pub struct Summary {
 impl AddAssign for Summary {
     fn add_assign(&mut self, other: Self) {
         self.writes += other.writes;
+        self.across += other.across;
         self.handovers += other.handovers;
         self.leaders += other.leaders;
         self.changes += other.changes;
@@ -84,7 +103,7 @@ fn lock(world: &Shared) -> MutexGuard<'_, World> {
 }
 
 /// Nothing is known about what was asked.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 struct Lost;
 
 /// Ends when it is the task's turn again.
@@ -108,6 +127,30 @@ async fn rest(world: &Shared, span: Duration) {
     }
 }
 
+/// Has a server ask a group, behind those who did before.
+async fn request(
+    world: &Shared,
+    server: Server,
+    group: GroupId,
+    batch: &Batch,
+) -> Option<Vec<Reply>> {
+    queue(world, group).await;
+    lock(world).ask(server, group, batch)
+}
+
+/// Waits until a group has time for one more request.
+async fn queue(world: &Shared, group: GroupId) {
+    turn().await;
+    let wait = {
+        let mut world = lock(world);
+        let (now, request) = (world.now, world.settings.request);
+        let busy_until = &mut world.group(group).busy_until;
+        *busy_until = now.max(*busy_until).after(request);
+        busy_until.since(now)
+    };
+    rest(world, wait).await;
+}
+
 /// Runs a seed: everything fails that can, until nothing does any more.
 ///
 /// # Errors
@@ -116,5 +159,21 @@ async fn rest(world: &Shared, span: Duration) {
 pub fn run(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
     let mut story = Story::new(seed, Settings::wild(planted));
     story.run(WILD)?;
+    story.end()
+}
+
+/// The same with clients who move money between groups.
+///
+/// # Errors
+///
+/// What should never have happened.
+pub fn run_bank(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
+    let settings = Settings {
+        counters: 0,
+        tellers: 3,
+        ..Settings::wild(planted)
+    };
+    let mut story = Story::new(seed, settings);
+    story.run(BANKING)?;
     story.end()
 }

@@ -1,4 +1,6 @@
 //! Runs seeds: `cargo xtask sim shards [--seed S | --seeds N [--first S]]`.
+//!
+//! `--groups N` measures a cluster of that size instead, for `cargo xtask bench shard`.
 #![expect(
     clippy::print_stdout,
     reason = "a tool that tells what it found on the terminal"
@@ -6,7 +8,7 @@
 
 use std::process::ExitCode;
 
-use shard_sim::{Summary, run};
+use shard_sim::{REPLICAS, Scale, Summary, run, run_bank};
 
 /// After so many runs that failed it ends.
 const FAILURES_MAX: u32 = 20;
@@ -25,8 +27,13 @@ fn main() -> Result<ExitCode, String> {
         match word.as_str() {
             "--seed" => seed = Some(value),
             "--seeds" => seeds = value,
+            "--groups" => return measure(value),
             "--first" => first = value,
-            _ => return Err(format!("{word} is not known: use --seed, --seeds, --first")),
+            _ => {
+                return Err(format!(
+                    "{word} is not known: use --seed, --seeds, --first, --groups"
+                ));
+            }
         }
     }
     if let Some(seed) = seed {
@@ -34,8 +41,8 @@ fn main() -> Result<ExitCode, String> {
     }
     let (mut sum, mut failures) = (Summary::default(), 0);
     for seed in first..first.saturating_add(seeds) {
-        match run(seed, None) {
-            Ok(summary) => sum += summary,
+        match run(seed, None).and_then(|first| Ok([first, run_bank(seed, None)?])) {
+            Ok(both) => both.into_iter().for_each(|summary| sum += summary),
             Err(violation) => {
                 println!("seed {seed}: {violation}\nreplay: cargo xtask sim shards --seed {seed}");
                 failures += 1;
@@ -50,12 +57,30 @@ fn main() -> Result<ExitCode, String> {
     }
     let Summary {
         writes,
+        across,
         handovers,
         leaders,
         ..
     } = sum;
     println!(
-        "{seeds} seeds pass: {writes} writes, {handovers} hand-overs, {leaders} leaders replaced"
+        "{seeds} seeds pass: {writes} writes, {across} transactions in several groups, {handovers} hand-overs, {leaders} leaders replaced"
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints one line of JSON.
+fn measure(groups: u64) -> Result<ExitCode, String> {
+    let count = u32::try_from(groups)
+        .ok()
+        .filter(|count| (1..=1_000).contains(count));
+    let Scale {
+        writes,
+        transfers,
+        rebalance,
+    } = Scale::of(count.ok_or("--groups takes 1 to 1000")?)?;
+    let (nodes, seconds) = (groups * REPLICAS as u64, rebalance.as_secs_f64());
+    println!(
+        r#"{{"nodes":{nodes},"writes":{writes},"transfers":{transfers},"rebalance":{seconds}}}"#
     );
     Ok(ExitCode::SUCCESS)
 }

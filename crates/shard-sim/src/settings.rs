@@ -24,6 +24,10 @@ pub struct Settings {
     pub counters: usize,
     /// Clients that read and write the same keys. In the end all their answers must fit one order.
     pub sharers: usize,
+    /// Clients that move money between accounts. One more adds them up.
+    pub tellers: usize,
+    /// What a request of a server takes of its group's time.
+    pub request: Duration,
     /// Administrators who change their minds all the time.
     pub administrators: usize,
     /// How long a leader leads, about, before another one does for no reason.
@@ -47,6 +51,8 @@ impl Settings {
         network: Network::Reliable,
         counters: 0,
         sharers: 0,
+        tellers: 0,
+        request: Duration::ZERO,
         administrators: 0,
         reign: None,
         trouble: None,
@@ -61,6 +67,8 @@ impl Settings {
             network: Network::Unreliable,
             counters: 3,
             sharers: 0,
+            tellers: 0,
+            request: Duration::ZERO,
             administrators: 1,
             reign: Some(Duration::from_millis(120)),
             trouble: Some(Duration::from_millis(250)),

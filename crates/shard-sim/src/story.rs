@@ -10,6 +10,7 @@ use kv_core::{Batch, Command, Put, Reply, SlotSet, hash_slot};
 use shard_core::Configuration;
 use stdx::{GroupId, Prng};
 
+use crate::bank::{audit, transfer};
 use crate::change::{administrate, command};
 use crate::clients::{ask, count, name, once, share};
 use crate::group::{Reach, Server};
@@ -67,15 +68,28 @@ impl Story {
             tasks: Vec::new(),
         };
         for client in 0..settings.counters {
-            story.spawn(Owner::Nobody, count(Arc::clone(&story.world), client));
+            story.add_client(|world| count(world, client));
         }
         for client in 0..settings.sharers {
-            story.spawn(Owner::Nobody, share(Arc::clone(&story.world), client));
+            story.add_client(|world| share(world, client));
+        }
+        for client in 0..settings.tellers {
+            story.add_client(|world| transfer(world, client));
+        }
+        if settings.tellers > 0 {
+            story.add_client(audit);
         }
         for _ in 0..settings.administrators {
-            story.spawn(Owner::Nobody, administrate(Arc::clone(&story.world)));
+            story.add_client(administrate);
         }
         story
+    }
+
+    pub(crate) fn add_client<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        client: impl FnOnce(Shared) -> F,
+    ) {
+        self.spawn(Owner::Nobody, client(Arc::clone(&self.world)));
     }
 
     fn spawn(&mut self, owner: Owner, task: impl Future<Output = ()> + Send + 'static) {
@@ -117,6 +131,10 @@ impl Story {
         let task = &mut self.tasks[at].future;
         if has_ended || task.as_mut().poll(&mut context).is_ready() {
             drop(self.tasks.swap_remove(at));
+        }
+        let errands = core::mem::take(&mut self.world().errands);
+        for errand in errands {
+            self.spawn(Owner::Nobody, errand);
         }
         self.world().violation.take().map_or(Ok(()), Err)
     }

@@ -1,5 +1,6 @@
 //! Groups, what is on its way between them, and the configurations.
 
+use core::pin::Pin;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,6 +79,8 @@ pub(crate) struct World {
     recoveries: Vec<(Instant, Server)>,
     /// Servers that were started, whose leaders haven't begun yet.
     pub(crate) started: Vec<Server>,
+    /// What somebody began and doesn't wait for; each becomes a task.
+    pub(crate) errands: Vec<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// Nothing fails any more, and nobody begins anything.
     pub(crate) is_calm: bool,
     /// What each key should be that somebody counts under.
@@ -109,6 +112,7 @@ impl World {
             late: Vec::new(),
             recoveries: Vec::new(),
             started: servers,
+            errands: Vec::new(),
             is_calm: false,
             sums: BTreeMap::new(),
             written: 0,
@@ -272,7 +276,8 @@ impl World {
         present: &Known,
         next: &Configuration,
     ) -> Option<bool> {
-        let records = next.records_over(&present.configuration);
+        let system = self.groups[&HOME].led().machine.system();
+        let records = next.records_over(&present.configuration, system);
         if let Some((_, Some(encoded))) = records.first() {
             self.draft = Some((encoded.clone(), next.clone()));
         }
@@ -319,14 +324,26 @@ impl World {
         (!self.is_lost()).then_some(replies)
     }
 
+    /// A group's time. Those of two have nothing to do with each other.
+    pub(crate) const fn clock_ms(&self, id: GroupId) -> u64 {
+        self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get()
+    }
+
+    /// How much sooner than a node a leader looks for keys that are held, and lets go of them: where transactions are to go wrong,
+    /// while those who hold them are still at it.
+    pub(crate) const fn haste(&self) -> u32 {
+        if self.settings.tellers > 0 && !self.is_calm {
+            40
+        } else {
+            1
+        }
+    }
+
     /// A group runs commands, if it has a leader.
     fn arrive(&mut self, id: GroupId, batch: &Batch) -> Option<Vec<Reply>> {
-        let now_ms = u64::try_from(self.now.since(Instant::EPOCH).as_millis());
-        let now_ms = now_ms.expect("a run is short") + 1;
         self.groups[&id].leader()?;
         let mut entry = BytesMut::new();
-        // Their clocks have nothing to do with each other.
-        begin_payload(&mut entry, now_ms + 1_000_000 * id.get());
+        begin_payload(&mut entry, self.clock_ms(id));
         entry.extend_from_slice(batch.bytes());
         let replies = self.group(id).append(entry.freeze());
         let is_refused = match batch.each().next() {

@@ -13,13 +13,17 @@ use crate::slot::SLOT_COUNT;
 /// Everything but the command.
 pub(crate) fn put_name(buf: &mut BytesMut, name: RequestName<'_>) {
     buf.put_u8(ONCE);
+    put_request(buf, name);
+}
+
+pub(super) fn put_request(buf: &mut BytesMut, name: RequestName<'_>) {
     put_string(buf, name.bytes);
     put_number(buf, name.sequence);
     put_number(buf, name.previous.map_or(0, |slot| u64::from(slot) + 1));
     put_number(buf, name.keep_ms);
 }
 
-pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeError> {
+pub(super) fn take_request<'a>(input: &mut &'a [u8]) -> Result<RequestName<'a>, DecodeError> {
     let bytes = take_string(input, "the name of a request", REQUEST_NAME_BYTES_MAX)?;
     let sequence = take_number(input, "a sequence number")?;
     let previous = match take_number(input, "a slot")? {
@@ -33,17 +37,21 @@ pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeErro
         },
     };
     let keep_ms = take_number(input, "a time")?;
+    Ok(RequestName {
+        bytes,
+        sequence,
+        previous,
+        keep_ms,
+    })
+}
+
+pub(super) fn take_once<'a>(input: &mut &'a [u8]) -> Result<Once<'a>, DecodeError> {
+    let name = take_request(input)?;
     // One level only: bytes from outside must not choose how deep this goes.
     if let Some(&opcode @ (ONCE | RESTORE | SYSTEM)) = input.first() {
         let (what, value) = ("opcode of a named request", u64::from(opcode));
         return Err(DecodeError::Unknown { what, value });
     }
     let command = Command::decode(input)?;
-    let name = RequestName {
-        bytes,
-        sequence,
-        previous,
-        keep_ms,
-    };
     Ok(Once { name, command })
 }

@@ -8,6 +8,14 @@ use super::{
 use crate::reply::{Reply, ReplyError};
 
 impl Reply {
+    /// The binary form.
+    #[must_use]
+    pub fn encoded(&self) -> Bytes {
+        let mut buf = BytesMut::new();
+        self.encode(&mut buf);
+        buf.freeze()
+    }
+
     /// Appends the binary form.
     pub fn encode(&self, buf: &mut BytesMut) {
         match self {

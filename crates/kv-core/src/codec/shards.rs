@@ -1,13 +1,15 @@
 //! Steps of shifts and of commands in parts, as bytes. Tags are never reused.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use super::command::{PART, SHIFT};
+use super::once::{put_request, take_request};
 use super::restore::check_records;
 use super::transaction::{put_transaction, take_transaction};
 use super::{DecodeError, put_number, put_string, take_key, take_number, take_string, take_u8};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
+use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
 use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep};
 use crate::slot::SLOT_COUNT;
@@ -134,6 +136,24 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             put_number(buf, *for_ms);
         }
         PartStep::Resume => buf.put_u8(7),
+        PartStep::Claim {
+            slot,
+            decision,
+            name,
+            answer,
+        } => {
+            buf.put_u8(8);
+            buf.put_u16_le(*slot);
+            buf.put_u8(*decision as u8);
+            put_request(buf, *name);
+            put_string(buf, answer);
+        }
+        PartStep::Answer { slot, name, answer } => {
+            buf.put_u8(9);
+            buf.put_u16_le(*slot);
+            put_request(buf, *name);
+            put_string(buf, answer);
+        }
     }
 }
 
@@ -174,6 +194,17 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             for_ms: take_number(input, "a time")?,
         },
         7 => PartStep::Resume,
+        8 => PartStep::Claim {
+            slot: take_slot(input)?,
+            decision: take_decision(input)?,
+            name: take_request(input)?,
+            answer: take_answer(input)?,
+        },
+        9 => PartStep::Answer {
+            slot: take_slot(input)?,
+            name: take_request(input)?,
+            answer: take_answer(input)?,
+        },
         value => return Err(unknown("step of a part", value)),
     };
     Ok(Part { id, step })
@@ -201,6 +232,13 @@ fn take_version(input: &mut &[u8]) -> Result<u64, DecodeError> {
         return Err(DecodeError::Unknown { what, value });
     }
     Ok(value)
+}
+
+/// Bytes that begin with a reply.
+fn take_answer<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+    let answer = take_string(input, "an answer", BATCH_BYTES_MAX)?;
+    Reply::decode(&mut Bytes::copy_from_slice(answer))?;
+    Ok(answer)
 }
 
 fn take_decision(input: &mut &[u8]) -> Result<Decision, DecodeError> {

@@ -5,12 +5,15 @@ use bytes::{Bytes, BytesMut};
 use super::execution::Execution;
 use crate::codec::{put_number, take_number};
 use crate::limits::{ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX};
-use crate::once::{Once, answer_key};
+use crate::once::{Once, RequestName, answer_key};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError};
 use crate::slot::hash_slot;
 use crate::table::Table;
 use crate::value::{Kind, Meta};
+
+/// Room for a sequence number and the answer to a write.
+const KEPT_BYTES_USUAL: usize = 32;
 
 impl<T: Table> Execution<'_, T> {
     pub(super) fn once(mut self, once: &Once<'_>) -> Result<Reply, T::Error> {
@@ -29,19 +32,27 @@ impl<T: Table> Execution<'_, T> {
         if let Some(known) = self.known(&key, name.sequence)? {
             return Ok(known);
         }
-        let (count, bytes) = self.table.answers();
-        if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
+        if !self.make_room(slot, *name)? {
             return Ok(Reply::Error(ReplyError::TooManyAnswers));
-        }
-        if let Some(previous) = name.previous.filter(|previous| *previous != slot) {
-            let key = answer_key(previous, name.bytes);
-            self.forget(&key, name.sequence)?;
         }
         // Every replica keeps the answer, so every one needs all of it.
         let reply = self.run_part(command, true)?;
         // `Clear` removed the answers of others; its own stays.
         self.keep_answer(&key, name.sequence, &reply, name.keep_ms)?;
         Ok(reply)
+    }
+
+    /// Drops the answer before this request's; false if there are too many for another one.
+    pub(super) fn make_room(&mut self, slot: u16, name: RequestName<'_>) -> Result<bool, T::Error> {
+        let (count, bytes) = self.table.answers();
+        if count >= ANSWERS_MAX || bytes >= ANSWERS_BYTES_MAX {
+            return Ok(false);
+        }
+        if let Some(previous) = name.previous.filter(|previous| *previous != slot) {
+            let key = answer_key(previous, name.bytes);
+            self.forget(&key, name.sequence)?;
+        }
+        Ok(true)
     }
 
     /// Keeps an answer under a key for it.
@@ -52,13 +63,26 @@ impl<T: Table> Execution<'_, T> {
         reply: &Reply,
         keep_ms: u64,
     ) -> Result<(), T::Error> {
-        let mut kept = BytesMut::new();
+        self.keep_encoded(key, sequence, keep_ms, |kept| {
+            if reply.payload_bytes() <= ANSWER_KEPT_BYTES_MAX {
+                reply.encode(kept);
+            } else {
+                Reply::Error(ReplyError::AnswerNotKept).encode(kept);
+            }
+        })
+    }
+
+    /// The same for an answer that `encode` writes.
+    pub(super) fn keep_encoded(
+        &mut self,
+        key: &[u8],
+        sequence: u64,
+        keep_ms: u64,
+        encode: impl FnOnce(&mut BytesMut),
+    ) -> Result<(), T::Error> {
+        let mut kept = BytesMut::with_capacity(KEPT_BYTES_USUAL);
         put_number(&mut kept, sequence);
-        if reply.payload_bytes() <= ANSWER_KEPT_BYTES_MAX {
-            reply.encode(&mut kept);
-        } else {
-            Reply::Error(ReplyError::AnswerNotKept).encode(&mut kept);
-        }
+        encode(&mut kept);
         let meta = Meta {
             kind: Kind::Answer,
             version: 0,
@@ -70,6 +94,16 @@ impl<T: Table> Execution<'_, T> {
 
     /// The answer that was given already, or why there will be none.
     pub(super) fn known(&mut self, key: &[u8], sequence: u64) -> Result<Option<Reply>, T::Error> {
+        let known = self.known_encoded(key, sequence)?;
+        Ok(known.map(|mut it| Reply::decode(&mut it).expect("only replies are kept")))
+    }
+
+    /// The same as it is kept.
+    pub(super) fn known_encoded(
+        &mut self,
+        key: &[u8],
+        sequence: u64,
+    ) -> Result<Option<Bytes>, T::Error> {
         let key = self.table.key(key);
         let record = self.table.get(key)?;
         let Some(record) = record.filter(|record| record.meta.kind == Kind::Answer) else {
@@ -80,11 +114,10 @@ impl<T: Table> Execution<'_, T> {
         let latest = latest.expect("answers are written by `once`");
         Ok(match latest.cmp(&sequence) {
             core::cmp::Ordering::Less => None,
-            core::cmp::Ordering::Greater => Some(Reply::Error(ReplyError::Outdated { latest })),
-            core::cmp::Ordering::Equal => {
-                let reply = Reply::decode(&mut Bytes::copy_from_slice(rest));
-                Some(reply.expect("answers are written by `once`"))
+            core::cmp::Ordering::Greater => {
+                Some(Reply::Error(ReplyError::Outdated { latest }).encoded())
             }
+            core::cmp::Ordering::Equal => Some(Bytes::copy_from_slice(rest)),
         })
     }
 

@@ -1,6 +1,7 @@
 //! What a group knows of its slots, and of commands that it runs a part of. See [`crate::shards`].
 
 mod halt;
+mod parts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,26 +10,21 @@ use bytes::{BufMut, BytesMut};
 
 use self::halt::Halt;
 use super::StateMachine;
-use super::execution::Execution;
 use crate::changes::Change;
 use crate::codec::{
-    DecodeError, put_number, put_string, put_transaction, take_number, take_slot, take_string,
-    take_transaction, take_u8,
+    DecodeError, put_number, put_string, take_number, take_slot, take_string, take_transaction,
+    take_u8,
 };
 use crate::command::Command;
 use crate::layout::{split_value, take_record};
-use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, PARTS_BYTES_MAX};
-use crate::once::answer_key;
-use crate::reply::{Reply, ReplyError, TransactionReply};
-use crate::shards::{Decision, HeldPart, Part, PartStep, Phase, Shift, ShiftStep, Underway};
+use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
+use crate::reply::{Reply, ReplyError};
+use crate::shards::{HeldPart, Phase, Shift, ShiftStep, Underway};
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::value::Meta;
-
-/// A decision is kept until it is forgotten, or for so long: as long as a group may be without a majority.
-const DECISION_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Records dropped at once when everything in some slots is cleared.
 const CLEAR_CHUNK: usize = 4_096;
@@ -516,153 +512,4 @@ impl StateMachine {
         }
         Ok(())
     }
-
-    fn part<T: Table>(&mut self, table: &mut T, part: &Part<'_>) -> Result<Reply, T::Error> {
-        let id = part.id;
-        match &part.step {
-            PartStep::Hold { decider, part } => self.hold(table, id, *decider, part),
-            PartStep::Decide { slot, decision } => {
-                if let Some(refusal) = self.refusal_of_slot(*slot) {
-                    return Ok(Reply::Error(refusal));
-                }
-                let key = decision_key(*slot, id);
-                let mut execution = self.execution(table);
-                if let Some(decided) = execution.known(&key, 0)? {
-                    return Ok(decided);
-                }
-                let reply = Reply::Integer(*decision as i64);
-                execution.keep_answer(&key, 0, &reply, DECISION_KEPT_MS)?;
-                Ok(reply)
-            }
-            PartStep::Finish {
-                slot,
-                decision,
-                keep_ms,
-            } => self.finish(table, id, *slot, (*decision, *keep_ms)),
-            PartStep::Forget { slot } => {
-                if let Some(refusal) = self.refusal_of_slot(*slot) {
-                    return Ok(Reply::Error(refusal));
-                }
-                let key = decision_key(*slot, id);
-                let key = table.key(&key);
-                table.remove(key)?;
-                Ok(Reply::Ok)
-            }
-            PartStep::Settle { for_ms } => Ok(self.settle(id, *for_ms)),
-            PartStep::Stand { for_ms } => Ok(self.stand(id, *for_ms)),
-            PartStep::Resume => Ok(self.resume(id)),
-        }
-    }
-
-    fn refusal_of_slot(&self, slot: u16) -> Option<ReplyError> {
-        let is_here = self.slots().is_none_or(|slots| slots.contains(slot));
-        (!is_here).then_some(ReplyError::Elsewhere)
-    }
-
-    fn hold<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: &[u8],
-        decider: u16,
-        part: &Transaction<'_>,
-    ) -> Result<Reply, T::Error> {
-        let slot = part.first_key().map_or(0, hash_slot);
-        let now_ms = self.time.now_ms();
-        let shards = self.shards_mut();
-        let is_held = shards.parts.contains_key(id);
-        if !is_held && shards.halt_at(now_ms).is_some() {
-            return Ok(Reply::Error(ReplyError::Held));
-        }
-        if !is_held {
-            let mut refusal = None;
-            for_each_key(part, |key| {
-                refusal = refusal.or_else(|| shards.refusal_of(key));
-            });
-            if let Some(refusal) = refusal {
-                return Ok(Reply::Error(refusal));
-            }
-            if self
-                .execution(table)
-                .known(&finished_key(slot, id), 0)?
-                .is_some()
-            {
-                return Ok(Reply::Nil);
-            }
-            let mut encoded = BytesMut::new();
-            put_transaction(&mut encoded, part);
-            let since_ms = self.time.now_ms();
-            let shards = self.shards_mut();
-            if shards.bytes + encoded.len() > PARTS_BYTES_MAX {
-                return Ok(Reply::Error(ReplyError::Held));
-            }
-            let held = Held {
-                decider,
-                slot,
-                since_ms,
-                part: encoded[..].into(),
-            };
-            shards.keep(id, held, part);
-        }
-        let holds = self.execution(table).all_hold(&part.compares)?;
-        Ok(Reply::Integer(i64::from(holds)))
-    }
-
-    fn finish<T: Table>(
-        &mut self,
-        table: &mut T,
-        id: &[u8],
-        slot: u16,
-        (decision, keep_ms): (Decision, u64),
-    ) -> Result<Reply, T::Error> {
-        let is_held = self
-            .shards
-            .as_ref()
-            .is_some_and(|shards| shards.parts.contains_key(id));
-        if !is_held {
-            let known = self.execution(table).known(&finished_key(slot, id), 0)?;
-            return Ok(known.unwrap_or(Reply::Nil));
-        }
-        let held = self.shards_mut().let_go(id).expect("it was just seen");
-        if decision == Decision::Forget {
-            return Ok(Reply::Nil);
-        }
-        let part = take_transaction(&mut &*held.part).expect("it was written by `hold`");
-        let commands = match decision {
-            Decision::Then => part.then,
-            _ => part.otherwise,
-        };
-        let run = Transaction {
-            then: commands,
-            ..Transaction::default()
-        };
-        // Every replica keeps the answer.
-        let mut reply = self.execution(table).transaction(&run)?;
-        if let Reply::Transaction(done) = &mut reply {
-            let replies = core::mem::take(&mut done.replies);
-            let succeeded = decision == Decision::Then;
-            **done = TransactionReply { succeeded, replies };
-        }
-        let key = finished_key(held.slot, id);
-        self.execution(table)
-            .keep_answer(&key, 0, &reply, keep_ms)?;
-        Ok(reply)
-    }
-
-    fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
-        Execution {
-            table,
-            time: self.time,
-            versions: &mut self.versions,
-            locks: &mut self.locks,
-            wanted: true,
-        }
-    }
-}
-
-fn decision_key(slot: u16, id: &[u8]) -> Vec<u8> {
-    answer_key(slot, &[b"\0decided ", id].concat())
-}
-
-fn finished_key(slot: u16, id: &[u8]) -> Vec<u8> {
-    answer_key(slot, &[b"\0part ", id].concat())
 }

@@ -71,12 +71,13 @@ fn apply(
 ) -> Result<Configuration, ChangeError> {
     let replicas = |count: u32| usize::try_from(count).ok().filter(|&count| count > 0);
     match change {
-        Change::Join(join) if join.nodes.is_empty() => {
-            present.join_anywhere(GroupId::new(join.group), homes, replicas(join.replicas))
-        }
         Change::Join(join) => {
-            let nodes = join.nodes.iter().copied().map(NodeId::new);
-            present.join(GroupId::new(join.group), nodes.collect())
+            let nodes = || join.nodes.iter().copied().map(NodeId::new).collect();
+            let one = |it: &Configuration, group| match join.nodes[..] {
+                [] => it.join_anywhere(group, homes, replicas(join.replicas)),
+                _ => it.join(group, nodes()),
+            };
+            present.join_several(GroupId::new(join.group), join.count.max(1), one)
         }
         Change::Place(place) => {
             let nodes = place.nodes.iter().copied().map(NodeId::new);
@@ -129,8 +130,8 @@ fn refused(error: &ShardError, handle: &Handle) -> Status {
 }
 
 fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration {
-    let ranges = |slots: SlotSet| {
-        let ranges = slots.ranges().into_iter();
+    let ranges = |slots: Option<&SlotSet>| {
+        let ranges = slots.into_iter().flat_map(SlotSet::ranges);
         ranges
             .map(|(first, last)| pb::SlotRange {
                 first: first.into(),
@@ -138,12 +139,13 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             })
             .collect()
     };
+    let (held, wanted) = (configuration.held_by_each(), configuration.wanted_of_each());
     let groups = configuration.groups.iter().map(|(id, group)| pb::Group {
         id: id.get(),
         nodes: group.nodes.iter().map(|node| node.get()).collect(),
         takes_part: group.takes_part,
-        slots: ranges(configuration.held_by(*id)),
-        wanted: ranges(configuration.wanted_of(*id)),
+        slots: ranges(held.get(id)),
+        wanted: ranges(wanted.get(id)),
         leader: handle.leader_of(*id).map_or(0, NodeId::get),
         before: group.before.iter().map(|node| node.get()).collect(),
     });

@@ -32,7 +32,7 @@ pub enum ShardError {
     /// Others were always faster.
     #[error("others change the groups again and again: try again later")]
     Contended,
-    /// Only the last thousand are kept.
+    /// Only the last thousand are kept, and fewer of large ones.
     #[error("configuration {0} is not known (any more)")]
     Forgotten(u64),
     /// The state machine refused.
@@ -141,7 +141,9 @@ impl Handle {
         present: &Known,
         next: &Configuration,
     ) -> Result<bool, ShardError> {
-        let records = next.records_over(&present.configuration);
+        let home = self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)?;
+        let system = home.view().system().clone();
+        let records = next.records_over(&present.configuration, &system);
         let progress = self.progress_with(&present.configuration, next);
         let writes = records.iter();
         let mut change = SystemChange {

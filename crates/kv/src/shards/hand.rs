@@ -192,6 +192,7 @@ pub(super) async fn configure(
     let mut patience = Patience::new(handle.shared.config.leader_wait);
     loop {
         let written = async {
+            let _turn = handle.shared.shards.turn.lock().await;
             let present = handle.certain_shards().await?;
             match change(&present.configuration) {
                 Some(next) => handle.write_shards(&present, &next).await.map(Some),

@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use engine::{EngineError, ReadView, slot_of_cursor};
 use kv_core::{Batch, Command, ListPage, Reply, ReplyError, hash_slot};
-use shard_core::{Configuration, Group};
+use shard_core::{Configuration, Group, is_moving, run_across};
 use stdx::{GroupId, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Known, RECORD, parts};
+use super::parts::Across;
+use super::{Known, RECORD};
 use crate::node::{ExecuteError, HOME_GROUP, Handle, ReadError};
 
 /// The first pause before a command is tried again whose keys are on their way; it doubles.
@@ -93,14 +94,6 @@ impl Patience {
         self.pause = (self.pause * 2).min(PAUSE_MAX);
         true
     }
-}
-
-/// Whether the same command may succeed in a moment. It changed nothing.
-pub(crate) const fn is_moving(reply: &Reply) -> bool {
-    matches!(
-        reply,
-        Reply::Error(ReplyError::Elsewhere | ReplyError::Held)
-    )
 }
 
 impl Handle {
@@ -334,7 +327,7 @@ impl Handle {
                     self.execute_everywhere(&once.command).await?
                 }
                 (Place::Everywhere, _) => self.execute_everywhere(command).await?,
-                (Place::Several, _) => parts::execute(self, command).await?,
+                (Place::Several, _) => run_across(&Across(self), command, attempt).await?,
                 // What was in several groups has come together meanwhile.
                 (Place::One(group), _) => {
                     let mut batch = Batch::new();

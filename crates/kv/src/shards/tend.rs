@@ -4,29 +4,30 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::shards::{Decision, Part, PartStep, Shift, ShiftStep, Underway};
+use kv_core::shards::{Shift, ShiftStep, Underway};
 use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{Configuration, DROPPED_MAX, Ending, Handover, Outcome, hand_over};
+use shard_core::{
+    Configuration, DROPPED_MAX, Ending, HELD_MAX, Handover, Outcome, end_part, hand_over,
+};
 use stdx::GroupId;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::ShardError;
 use super::hand::Hand;
 use super::load::spread_by_load;
 use super::members::change_members;
 use super::pace::Pace;
+use super::parts::Across;
 use super::progress::telling;
 use super::restore::Sealed;
 use super::router::Patience;
-use super::{ShardError, parts};
+use super::rules::adopt_rules;
 use crate::node::watches::tell_watches;
-use crate::node::{ExecuteError, HOME_GROUP, Handle, clock, describe};
+use crate::node::{ExecuteError, HOME_GROUP, Handle, describe};
 
 /// How often a group's leader looks for what was left half done.
 const PERIOD: Duration = Duration::from_secs(1);
-
-/// Keys that are held for so long by a command in several groups are let go of, one way or the other.
-const HELD_MAX: Duration = Duration::from_secs(2);
 
 /// About how much data is handed over at once: the less, the shorter nobody serves it.
 const HANDOVER_BYTES: u64 = 32 << 20;
@@ -58,7 +59,7 @@ pub(crate) async fn tend_groups(handle: Handle) {
                 if leaving.contains(id) {
                     continue;
                 }
-                if *id != HOME_GROUP && handle.has_lost(*id) {
+                if *id != HOME_GROUP && !tended.contains_key(id) && handle.has_lost(*id) {
                     let (handle, id) = (handle.clone(), *id);
                     leaving.insert(id);
                     left.spawn(async move {
@@ -84,6 +85,7 @@ pub(crate) async fn tend_groups(handle: Handle) {
                 }
                 match handle.host(*id, group.first_members(own).to_vec()).await {
                     Ok(()) => {
+                        let home = handle.clone();
                         if let Some(handle) = handle.of_group(*id) {
                             let tasks = tended.entry(*id).or_default();
                             if *id == HOME_GROUP {
@@ -91,7 +93,7 @@ pub(crate) async fn tend_groups(handle: Handle) {
                             } else {
                                 tasks.spawn(tell_watches(handle.clone()));
                             }
-                            tasks.spawn(tend(handle));
+                            tasks.spawn(tend(handle, home));
                         }
                     }
                     Err(error) => {
@@ -114,28 +116,28 @@ pub(crate) async fn tend_groups(handle: Handle) {
 }
 
 /// Looks after one group while this node leads it.
-async fn tend(handle: Handle) {
+async fn tend(handle: Handle, home: Handle) {
     let group = handle.shared.group;
     let mut news = handle.shared.shards.watch();
+    let mut rules = home.shared.published.watch_members();
     let mut leadership = handle.shared.published.watch_leadership();
     let mut stays_until = Instant::now() + HAND_ON_PAUSE;
     let mut sealed = Sealed::default();
     loop {
-        let serves = leadership.borrow_and_update().serves;
-        if serves && let Err(error) = sealed.look(&handle).await {
-            tracing::debug!("{group}: {}", describe(&error));
-        }
-        if serves {
-            let is_sharded = handle.is_sharded();
-            let done = match change_members(&handle).await {
-                Ok(false) if is_sharded => tend_once(&handle).await,
-                other => other,
-            };
-            match done {
+        let role = *leadership.borrow_and_update();
+        // Nothing is left half done in a group that doesn't wake up first.
+        let mut looks_again = true;
+        if role.serves {
+            if let Err(error) = sealed.look(&handle).await {
+                tracing::debug!("{group}: {}", describe(&error));
+            }
+            match lead_once(&handle, &home).await {
                 Ok(true) => continue,
-                Ok(false) if is_sharded && Instant::now() >= stays_until => {
-                    hand_on(&handle).await;
-                    stays_until = Instant::now() + HAND_ON_PAUSE;
+                Ok(false) if Instant::now() >= stays_until => {
+                    if hand_on(&handle).await {
+                        stays_until = Instant::now() + HAND_ON_PAUSE;
+                    }
+                    looks_again = !role.dozes || !is_at_rest(&handle);
                 }
                 Ok(false) => {}
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
@@ -149,44 +151,72 @@ async fn tend(handle: Handle) {
                 tracing::debug!("others don't know this node's door: {error}");
             }
         }
-        let changed = async {
-            tokio::select! {
-                _ = news.changed() => {}
-                _ = leadership.changed() => {}
-            }
-        };
-        // An error is the end of the time, which is as good.
-        drop(timeout(PERIOD, changed).await);
-    }
-}
-
-/// Leaders are spread over the nodes: each group has one that leads it when all are well.
-async fn hand_on(handle: &Handle) {
-    let (group, own) = (handle.shared.group, handle.shared.identity.node);
-    let Some(known) = handle.shared.shards.known().filter(|_| group != HOME_GROUP) else {
-        return;
-    };
-    let nodes = known.configuration.groups.get(&group);
-    let nodes = nodes.filter(|group| group.before.is_empty());
-    let nodes = nodes.map_or(&[][..], |group| &group.nodes);
-    let nth = usize::try_from(group.get() - 1).unwrap_or(0);
-    let Some(next) = nodes.get(nth % nodes.len().max(1)) else {
-        return;
-    };
-    let snapshot = handle.shared.published.snapshot();
-    let is_well = snapshot.progress.iter().any(|peer| {
-        let heard = clock::now().since(peer.last_heard);
-        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && heard < PERIOD
-    });
-    if *next != own && is_well {
-        // If it doesn't take over, this node leads on.
-        if let Err(error) = handle.transfer(Some(*next)).await {
-            tracing::info!("{next} doesn't lead {group}: {error}");
+        let cares = role.serves || group == HOME_GROUP;
+        tokio::select! {
+            _ = leadership.changed() => {}
+            _ = news.changed(), if cares => {}
+            _ = rules.changed(), if cares => {}
+            () = sleep(PERIOD), if cares && looks_again => {}
+        }
+        if role.serves && !handle.shared.published.leadership().serves {
+            // The next leader counts them.
+            count(group, 0, 0);
         }
     }
 }
 
 /// Does what is next; whether there may be more.
+async fn lead_once(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
+    // Nothing else has to wait for the rules.
+    let adopted = adopt_rules(handle, home).await;
+    if change_members(handle).await? || handle.is_sharded() && tend_once(handle).await? {
+        return Ok(true);
+    }
+    adopted
+}
+
+/// Whether nothing waits for time to pass.
+fn is_at_rest(handle: &Handle) -> bool {
+    let is_placed = handle.shared.shards.known().is_none_or(|known| {
+        let group = known.configuration.groups.get(&handle.shared.group);
+        group.is_none_or(|it| it.before.is_empty())
+    });
+    let view = handle.view();
+    is_placed && view.sealed_restore().is_none() && view.parts_older_than(0).is_empty()
+}
+
+/// Leaders are spread over the nodes: each group has one that leads it when all are well. Whether that was asked to.
+async fn hand_on(handle: &Handle) -> bool {
+    let group = handle.shared.group;
+    let known = handle.shared.shards.known();
+    let Some(known) = known.filter(|_| group != HOME_GROUP && handle.is_sharded()) else {
+        return false;
+    };
+    let snapshot = handle.shared.published.snapshot();
+    let nodes = known.configuration.groups.get(&group);
+    let nodes = nodes.filter(|group| group.before.is_empty());
+    let mut nodes = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
+    let rank = |node: &_| snapshot.membership.zones.rank(*node);
+    let best = nodes.iter().map(rank).min();
+    nodes.retain(|node| Some(rank(node)) == best);
+    let nth = usize::try_from(group.get() - 1).unwrap_or(0);
+    let Some(next) = nodes.get(nth % nodes.len().max(1)) else {
+        return false;
+    };
+    // Not the present: a group that dozes hears nobody.
+    let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
+    let is_well = snapshot.progress.iter().any(|peer| {
+        let is_heard = latest.is_some_and(|it| it.since(peer.last_heard) < PERIOD);
+        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_heard
+    });
+    // If it doesn't take over, this node leads on.
+    if is_well && let Err(error) = handle.transfer(Some(*next)).await {
+        tracing::info!("{next} doesn't lead {group}: {error}");
+    }
+    is_well
+}
+
+/// Does what is next about slots and keys that are held; whether there may be more.
 async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
     let group = handle.shared.group;
     let Some(known) = handle.shared.shards.known() else {
@@ -202,27 +232,27 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
     for underway in shifts {
         settle(handle, &known.configuration, &underway).await?;
     }
-    count(handle);
-    let held_ms = u64::try_from(HELD_MAX.as_millis()).unwrap_or(u64::MAX);
-    let parts = handle.view().parts_older_than(held_ms);
+    let parts = handle.view().parts_older_than(0);
+    let slots = handle.view().slots().map(SlotSet::len);
+    count(
+        group,
+        slots.unwrap_or_else(|| SLOT_COUNT.into()),
+        parts.len(),
+    );
     for part in parts {
-        let decision = parts::decide(handle, &part.id, part.decider, Decision::Forget).await?;
-        let step = PartStep::Finish {
-            slot: part.slot,
-            decision,
-            keep_ms: u64::try_from(parts::KEPT.as_millis()).unwrap_or(u64::MAX),
-        };
-        let mut batch = Batch::new();
-        let id = &*part.id;
-        batch.push(&Command::Part(Box::new(Part { id, step })));
-        handle.ask(group, batch).await?;
+        // Not by the time of the last entry: there may be none after the part's own.
+        if Duration::from_millis(handle.now_ms().saturating_sub(part.since_ms)) >= HELD_MAX {
+            end_part(&Across(handle), group, &part).await?;
+        }
     }
     if !known.givers.contains(&group) {
         return Ok(false);
     }
     // Something may have happened since; what is written over an older one is refused.
+    let turn = handle.shared.shards.turn.lock().await;
     let certain = handle.certain_shards().await?;
     if let Some(handover) = certain.configuration.passing(group) {
+        drop(turn);
         move_slots(handle, handover).await?;
         return Ok(true);
     }
@@ -234,20 +264,15 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
         return Ok(false);
     };
     if handle.write_shards(&certain, &next).await? {
+        drop(turn);
         move_slots(handle, &handover).await?;
     }
     Ok(true)
 }
 
 /// Tells metrics how the group is.
-fn count(handle: &Handle) {
-    let view = handle.view();
-    let slots = view
-        .slots()
-        .map_or_else(|| usize::from(SLOT_COUNT), SlotSet::len);
-    let parts = view.parts_older_than(0).len();
-    drop(view);
-    let group = handle.shared.group.get().to_string();
+fn count(group: GroupId, slots: usize, parts: usize) {
+    let group = group.get().to_string();
     let gauge = |count| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
     metrics::gauge!("kontiki_group_slots", "group" => group.clone()).set(gauge(slots));
     metrics::gauge!("kontiki_transactions_unfinished", "group" => group).set(gauge(parts));

@@ -1,6 +1,7 @@
 //! Slots move in any order of events, as the courses' sharding labs have it and in many others, and each planted mistake is
 //! found. `SCENARIOS.md` has the labs' tests by name.
 
+mod bank;
 mod challenges;
 mod clerks;
 mod controllers;

@@ -1,0 +1,236 @@
+//! A group's part in a command on keys of several: holding keys, remembering what is decided, doing it.
+
+use bytes::BytesMut;
+
+use super::{Held, for_each_key};
+use crate::codec::{put_transaction, take_transaction};
+use crate::limits::PARTS_BYTES_MAX;
+use crate::machine::StateMachine;
+use crate::machine::execution::Execution;
+use crate::once::{RequestName, answer_key};
+use crate::reply::{Reply, ReplyError, TransactionReply};
+use crate::shards::{Decision, Part, PartStep};
+use crate::slot::hash_slot;
+use crate::table::Table;
+use crate::transaction::Transaction;
+
+/// A decision is kept until it is forgotten, or for so long: as long as a group may be without a majority.
+const DECISION_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
+
+impl StateMachine {
+    pub(super) fn part<T: Table>(
+        &mut self,
+        table: &mut T,
+        part: &Part<'_>,
+    ) -> Result<Reply, T::Error> {
+        let id = part.id;
+        match &part.step {
+            PartStep::Hold { decider, part } => self.hold(table, id, *decider, part),
+            PartStep::Decide { slot, .. }
+            | PartStep::Claim { slot, .. }
+            | PartStep::Answer { slot, .. }
+            | PartStep::Forget { slot }
+                if self.slots().is_some_and(|here| !here.contains(*slot)) =>
+            {
+                Ok(Reply::Error(ReplyError::Elsewhere))
+            }
+            PartStep::Decide { slot, decision } => self
+                .execution(table)
+                .decide(&decision_key(*slot, id), *decision),
+            PartStep::Claim {
+                slot,
+                decision,
+                name,
+                answer,
+            } => self
+                .execution(table)
+                .claim(id, (*slot, *decision), *name, answer),
+            PartStep::Answer { slot, name, answer } => {
+                self.execution(table).replace_answer(*slot, *name, answer)
+            }
+            PartStep::Finish {
+                slot,
+                decision,
+                keep_ms,
+            } => self.finish(table, id, *slot, (*decision, *keep_ms)),
+            PartStep::Forget { slot } => {
+                let key = decision_key(*slot, id);
+                let key = table.key(&key);
+                table.remove(key)?;
+                Ok(Reply::Ok)
+            }
+            PartStep::Settle { for_ms } => Ok(self.settle(id, *for_ms)),
+            PartStep::Stand { for_ms } => Ok(self.stand(id, *for_ms)),
+            PartStep::Resume => Ok(self.resume(id)),
+        }
+    }
+
+    fn hold<T: Table>(
+        &mut self,
+        table: &mut T,
+        id: &[u8],
+        decider: u16,
+        part: &Transaction<'_>,
+    ) -> Result<Reply, T::Error> {
+        let slot = part.first_key().map_or(0, hash_slot);
+        let now_ms = self.time.now_ms();
+        let shards = self.shards_mut();
+        let is_held = shards.parts.contains_key(id);
+        if !is_held && shards.halt_at(now_ms).is_some() {
+            return Ok(Reply::Error(ReplyError::Held));
+        }
+        if !is_held {
+            let mut refusal = None;
+            for_each_key(part, |key| {
+                refusal = refusal.or_else(|| shards.refusal_of(key));
+            });
+            if let Some(refusal) = refusal {
+                return Ok(Reply::Error(refusal));
+            }
+            if self
+                .execution(table)
+                .known(&finished_key(slot, id), 0)?
+                .is_some()
+            {
+                return Ok(Reply::Nil);
+            }
+            let mut encoded = BytesMut::new();
+            put_transaction(&mut encoded, part);
+            let since_ms = self.time.now_ms();
+            let shards = self.shards_mut();
+            if shards.bytes + encoded.len() > PARTS_BYTES_MAX {
+                return Ok(Reply::Error(ReplyError::Held));
+            }
+            let held = Held {
+                decider,
+                slot,
+                since_ms,
+                part: encoded[..].into(),
+            };
+            shards.keep(id, held, part);
+        }
+        let holds = self.execution(table).all_hold(&part.compares)?;
+        Ok(Reply::Integer(i64::from(holds)))
+    }
+
+    fn finish<T: Table>(
+        &mut self,
+        table: &mut T,
+        id: &[u8],
+        slot: u16,
+        (decision, keep_ms): (Decision, u64),
+    ) -> Result<Reply, T::Error> {
+        let is_held = self
+            .shards
+            .as_ref()
+            .is_some_and(|shards| shards.parts.contains_key(id));
+        if !is_held {
+            let known = self.execution(table).known(&finished_key(slot, id), 0)?;
+            return Ok(known.unwrap_or(Reply::Nil));
+        }
+        let held = self.shards_mut().let_go(id).expect("it was just seen");
+        if decision == Decision::Forget {
+            return Ok(Reply::Nil);
+        }
+        let part = take_transaction(&mut &*held.part).expect("it was written by `hold`");
+        let commands = match decision {
+            Decision::Then => part.then,
+            _ => part.otherwise,
+        };
+        let run = Transaction {
+            then: commands,
+            ..Transaction::default()
+        };
+        // Every replica keeps the answer.
+        let mut reply = self.execution(table).transaction(&run)?;
+        if let Reply::Transaction(done) = &mut reply {
+            let replies = core::mem::take(&mut done.replies);
+            let succeeded = decision == Decision::Then;
+            **done = TransactionReply { succeeded, replies };
+        }
+        let key = finished_key(held.slot, id);
+        self.execution(table)
+            .keep_answer(&key, 0, &reply, keep_ms)?;
+        Ok(reply)
+    }
+
+    fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
+        Execution {
+            table,
+            time: self.time,
+            versions: &mut self.versions,
+            locks: &mut self.locks,
+            wanted: true,
+        }
+    }
+}
+
+impl<T: Table> Execution<'_, T> {
+    fn decide(&mut self, key: &[u8], decision: Decision) -> Result<Reply, T::Error> {
+        if let Some(decided) = self.known(key, 0)? {
+            return Ok(decided);
+        }
+        let reply = Reply::Integer(decision as i64);
+        self.keep_answer(key, 0, &reply, DECISION_KEPT_MS)?;
+        Ok(reply)
+    }
+
+    fn claim(
+        &mut self,
+        id: &[u8],
+        (slot, wanted): (u16, Decision),
+        name: RequestName<'_>,
+        answer: &[u8],
+    ) -> Result<Reply, T::Error> {
+        let (key, request) = (decision_key(slot, id), answer_key(slot, name.bytes));
+        let runs = match self.known(&key, 0)? {
+            None => wanted != Decision::Forget,
+            Some(decided) if decided == Reply::Integer(Decision::Forget as i64) => false,
+            // It is this attempt that runs, whatever its session has done since.
+            Some(decided) => return Ok(decided),
+        };
+        let mut earlier = self.known_encoded(&request, name.sequence)?;
+        if earlier.is_none() && runs {
+            if self.make_room(slot, name)? {
+                self.give_answer(&request, name, answer)?;
+                return self.decide(&key, wanted);
+            }
+            earlier = Some(Reply::Error(ReplyError::TooManyAnswers).encoded());
+        }
+        let forgotten = self.decide(&key, Decision::Forget)?;
+        Ok(earlier.map_or(forgotten, |answer| Reply::Value(Some(answer))))
+    }
+
+    fn replace_answer(
+        &mut self,
+        slot: u16,
+        name: RequestName<'_>,
+        answer: &[u8],
+    ) -> Result<Reply, T::Error> {
+        let request = answer_key(slot, name.bytes);
+        // Anything else is final, or is of another request.
+        if self.known(&request, name.sequence)? == Some(Reply::Error(ReplyError::AnswerNotKept)) {
+            self.give_answer(&request, name, answer)?;
+        }
+        Ok(Reply::Ok)
+    }
+
+    fn give_answer(
+        &mut self,
+        key: &[u8],
+        name: RequestName<'_>,
+        answer: &[u8],
+    ) -> Result<(), T::Error> {
+        self.keep_encoded(key, name.sequence, name.keep_ms, |kept| {
+            kept.extend_from_slice(answer);
+        })
+    }
+}
+
+fn decision_key(slot: u16, id: &[u8]) -> Vec<u8> {
+    answer_key(slot, &[b"\0decided ", id].concat())
+}
+
+fn finished_key(slot: u16, id: &[u8]) -> Vec<u8> {
+    answer_key(slot, &[b"\0part ", id].concat())
+}

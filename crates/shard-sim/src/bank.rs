@@ -1,0 +1,105 @@
+//! Money that moves between accounts in different groups: none is lost or made, and nobody sees half of a transfer.
+
+use core::time::Duration;
+
+use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
+
+use crate::clients::{name, once};
+use crate::coordinator::{Router, insist};
+use crate::{Shared, lock, rest};
+
+/// All begin with nothing, and may have less.
+const ACCOUNTS: u64 = 5;
+
+/// Between two audits.
+const AUDIT_PAUSE: Duration = Duration::from_millis(50);
+
+fn account(number: u64) -> String {
+    format!("account-{}", number % ACCOUNTS)
+}
+
+fn transaction(then: Vec<Command<'_>>) -> Command<'_> {
+    Command::Transaction(Box::new(Transaction {
+        then,
+        ..Transaction::default()
+    }))
+}
+
+/// A transaction that adds something to each key.
+pub(crate) fn booking(amounts: &[(String, i64)]) -> Command<'_> {
+    let increments = amounts.iter().map(|(key, by)| Command::Increment {
+        key: key.as_bytes(),
+        by: *by,
+    });
+    transaction(increments.collect())
+}
+
+/// Moves money until the world is calm. Each transfer is counted under a key of this client, so its reply says how many ran.
+pub(crate) async fn transfer(world: Shared, client: usize) {
+    lock(&world).busy += 1;
+    let own = format!("teller-{client}");
+    for nth in 1_i64.. {
+        let (amounts, is_impatient) = {
+            let mut world = lock(&world);
+            if world.is_calm {
+                break;
+            }
+            let from = world.prng.below(ACCOUNTS);
+            let to = from + world.prng.range(1..ACCOUNTS);
+            let amounts = [(account(from), -nth), (account(to), nth), (own.clone(), 1)];
+            (amounts, world.prng.chance(1, 4))
+        };
+        let name = name(own.as_bytes(), nth.unsigned_abs(), None);
+        let batch = once(name, booking(&amounts));
+        if is_impatient {
+            // A server that the client has given up on is still at it.
+            let (router, batch) = (Router::anywhere(&world), batch.clone());
+            let errand = async move { drop(router.run(&batch, 0).await) };
+            lock(&world).errands.push(Box::pin(errand));
+        }
+        let reply = insist(&world, &batch).await;
+        let mut world = lock(&world);
+        world.summary.writes += 1;
+        for (key, by) in amounts {
+            *world.sums.entry(key).or_default() += by;
+        }
+        match reply {
+            Reply::Transaction(done) if done.replies.last() == Some(&Reply::Integer(nth)) => {}
+            // It ran, its server failed, and its keys have come together in one group since.
+            Reply::Error(ReplyError::AnswerNotKept) => {}
+            reply => world.violation = Some(format!("transfer {nth} of {own}: {reply:?}")),
+        }
+    }
+    lock(&world).busy -= 1;
+}
+
+/// Reads all accounts at once, again and again, until the world is calm.
+pub(crate) async fn audit(world: Shared) {
+    let accounts: Vec<_> = (0..ACCOUNTS).map(account).collect();
+    let reads = accounts.iter().map(|key| Command::Get {
+        key: key.as_bytes(),
+    });
+    let mut batch = Batch::new();
+    batch.push(&transaction(reads.collect()));
+    lock(&world).busy += 1;
+    while !lock(&world).is_calm {
+        let reply = insist(&world, &batch).await;
+        if total(&reply) != Some(0) {
+            lock(&world).violation = Some(format!("the accounts don't add up: {reply:?}"));
+        }
+        rest(&world, AUDIT_PAUSE).await;
+    }
+    lock(&world).busy -= 1;
+}
+
+fn total(reply: &Reply) -> Option<i64> {
+    let Reply::Transaction(done) = reply else {
+        return None;
+    };
+    let balances = done.replies.iter().map(|reply| match reply {
+        Reply::Value(None) => Some(0),
+        Reply::Value(Some(text)) => str::from_utf8(text).ok()?.parse::<i64>().ok(),
+        _ => None,
+    });
+    balances.sum()
+}

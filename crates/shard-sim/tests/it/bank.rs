@@ -1,0 +1,37 @@
+//! Transactions on keys of several groups, while everything fails that can.
+
+use shard_sim::{Planted, Scale, Summary, run_bank};
+
+/// Seeds in which a mistake must be found.
+const SEEDS: u64 = 50;
+
+#[test]
+fn money_is_conserved_and_nobody_sees_half_of_a_transfer() {
+    let mut sum = Summary::default();
+    for seed in 0..10 {
+        sum += run_bank(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+    }
+    assert!(sum.across >= 200 && sum.handovers >= 100, "{sum:?}");
+}
+
+#[test]
+fn each_planted_mistake_of_transactions_is_found() {
+    for planted in [
+        Planted::NameDropped,
+        Planted::DecisionUnasked,
+        Planted::KeysHeldForEver,
+        Planted::SessionsStay,
+    ] {
+        let is_found = (0..SEEDS).any(|seed| run_bank(seed, Some(planted)).is_err());
+        assert!(is_found, "{planted:?} is not found in {SEEDS} seeds");
+    }
+}
+
+#[test]
+fn ten_groups_write_seven_times_as_much_as_one_at_least() {
+    let [one, ten] = [1, 10].map(|groups| Scale::of(groups).expect("nothing fails"));
+    assert!(
+        one.writes > 200 && ten.writes >= 7 * one.writes,
+        "{one:?} {ten:?}"
+    );
+}
