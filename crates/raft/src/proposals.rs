@@ -92,3 +92,52 @@ impl<W> Proposals<W> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use stdx::Term;
+
+    use super::*;
+    use crate::entry::Payload;
+
+    fn place(index: u64, term: u64) -> Proposed {
+        Proposed {
+            index: LogIndex::new(index),
+            term: Term::new(term),
+        }
+    }
+
+    fn commit(
+        proposals: &mut Proposals<u64>,
+        Proposed { term, index }: Proposed,
+    ) -> Option<Fate<u64>> {
+        proposals.on_committed(&Entry {
+            index,
+            term,
+            payload: Payload::Noop,
+        })
+    }
+
+    #[test]
+    fn only_an_entry_committed_in_its_place_tells_what_became_of_a_proposal() {
+        let mut proposals = Proposals::default();
+        (2..=9).for_each(|index| proposals.push(place(index, 1), index));
+        assert_eq!(commit(&mut proposals, place(1, 1)), None);
+        proposals.give_up_while(|waiter| *waiter == 2);
+        assert_eq!(proposals.oldest(), Some(&3));
+        assert_eq!(
+            commit(&mut proposals, place(4, 1)),
+            Some(Fate::Committed(4))
+        );
+        proposals.on_truncated(LogIndex::new(8));
+        assert_eq!(
+            commit(&mut proposals, place(5, 2)),
+            Some(Fate::Displaced(5))
+        );
+        proposals.on_installed(LogIndex::new(6));
+        proposals.push(place(8, 3), 80);
+        let unknown: Vec<_> = core::iter::from_fn(|| proposals.poll_unknown()).collect();
+        assert_eq!(unknown, [2, 3, 9, 6, 8]);
+        assert_eq!(proposals.oldest(), Some(&7));
+    }
+}

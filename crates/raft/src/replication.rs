@@ -417,10 +417,13 @@ impl Raft {
         self.trim_cache();
     }
 
-    /// Changes [`Config::log_cache_bytes`]: the groups of a node may have to share its memory.
-    pub fn set_log_cache(&mut self, bytes: usize) {
-        self.config.log_cache_bytes = bytes;
-        self.trim_cache();
+    /// Keeps fewer entries in memory than [`Config::log_cache_bytes`] allows: `bytes_max` of those that followers lack, and
+    /// `spare_bytes` of those that nobody is known to need.
+    pub fn shrink_cache(&mut self, bytes_max: usize, spare_bytes: usize) {
+        let peers = self.leading().into_iter().flat_map(|it| &it.peers);
+        let everywhere = peers.fold(self.applied, |least, peer| least.min(peer.matched));
+        self.log.evict(everywhere.next(), spare_bytes);
+        self.log.evict(self.applied.next(), bytes_max);
     }
 
     pub(crate) fn trim_cache(&mut self) {

@@ -33,6 +33,9 @@ use crate::trace::Record;
 /// Applied bytes between two marks of [`Group::marks`].
 const MARK_BYTES: u64 = 1 << 20;
 
+/// Entries that all have take one of so many parts of the cache: memory that is used again soon costs no page faults.
+const CACHE_SPARE_PART: usize = 16;
+
 /// Submissions that wait until the entry before theirs is applied.
 #[derive(Default)]
 struct Held {
@@ -453,9 +456,11 @@ impl Group {
 
     /// Keeps its part of the entries that a node has in memory, among so many groups. One that dozes needs none.
     pub(crate) fn share_log_cache(&mut self, groups: usize) {
-        let share = self.shared.config.raft.log_cache_bytes / groups;
-        self.raft
-            .set_log_cache(if self.raft.dozes() { 0 } else { share });
+        let share = match self.raft.dozes() {
+            true => 0,
+            false => self.shared.config.raft.log_cache_bytes / groups,
+        };
+        self.raft.shrink_cache(share, share / CACHE_SPARE_PART);
     }
 
     pub(crate) fn has_proposals(&self) -> bool {

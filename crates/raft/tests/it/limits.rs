@@ -172,3 +172,24 @@ fn the_newest_entries_are_there_to_be_looked_at() {
     assert!(payloads.eq(texts.map(|text| Payload::Data(text.into()))));
     assert_eq!(raft.cached_entry(indexes[2].next()), None);
 }
+
+#[test]
+fn a_shrunk_cache_keeps_what_a_follower_lacks_for_as_long_as_there_is_room() {
+    let mut cluster = Cluster::new(3, config(), 1);
+    cluster.elect(id(1));
+    let everywhere = cluster.propose(id(1), "a").unwrap().index;
+    cluster.settle();
+    cluster.crash(id(3));
+    let lacked = cluster.propose(id(1), "b").unwrap().index;
+    cluster.settle();
+    let open = cluster.propose(id(1), "c").unwrap().index;
+    for (bytes_max, spare, kept) in [
+        (999, 999, [true; 3]),
+        (999, 0, [false, true, true]),
+        (0, 0, [false, false, true]),
+    ] {
+        cluster.input(id(1), |raft, _| raft.shrink_cache(bytes_max, spare));
+        let is_kept = |index| cluster.raft(id(1)).cached_entry(index).is_some();
+        assert_eq!([everywhere, lacked, open].map(is_kept), kept);
+    }
+}

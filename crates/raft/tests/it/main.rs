@@ -5,6 +5,7 @@
 mod cluster;
 mod codec;
 mod disk;
+mod doze;
 mod leases;
 mod limits;
 mod notices;

@@ -1,0 +1,252 @@
+//! When a group dozes, what wakes it, and what pulses tell.
+
+use std::time::Duration;
+
+use raft::{
+    Event, LogBase, MembershipChange, Pulse, Pulses, Raft, ReadToken, RoleKind, Tiding, ZoneChange,
+};
+use stdx::{GroupId, Instant, Term};
+
+use crate::cluster::{Cluster, config, id};
+
+const GROUP: GroupId = GroupId::new(7);
+const BEAT: Duration = Duration::from_millis(100);
+const IDLE: Duration = Duration::from_secs(4);
+
+fn pulse(words: &[u64]) -> Pulse {
+    Pulse::decode(words.iter().flat_map(|word| word.to_le_bytes()).collect()).unwrap()
+}
+
+fn tidings(pulses: &mut Pulses) -> Vec<(GroupId, Tiding)> {
+    std::iter::from_fn(|| pulses.poll_tiding()).collect()
+}
+
+fn three() -> Cluster {
+    let mut cluster = Cluster::new(3, config(), 1);
+    cluster.elect(id(1));
+    cluster
+}
+
+/// The pulses of node 1, which hears these others, when they have looked at its group.
+fn look(cluster: &mut Cluster, there: &[u64]) -> Pulses {
+    cluster.input(id(1), |raft, now| {
+        let mut pulses = Pulses::new(&config(), now, 1);
+        for node in there {
+            pulses.on_pulse(now, id(*node), &pulse(&[*node]));
+        }
+        pulses.look_at(GROUP, raft);
+        pulses
+    })
+}
+
+fn dozes(cluster: &mut Cluster, there: &[u64]) -> bool {
+    look(cluster, there);
+    cluster.raft(id(1)).dozes()
+}
+
+fn tell(cluster: &mut Cluster, node: u64, tiding: Tiding) {
+    cluster.input(id(node), |raft, now| raft.on_tiding(now, tiding));
+}
+
+fn vouched(leader: u64, term: u64) -> Tiding {
+    Tiding::Vouched {
+        leader: id(leader),
+        term: Term::new(term),
+    }
+}
+
+/// Three members that have dozed for a minute.
+fn dozing() -> Cluster {
+    let mut cluster = three();
+    cluster.advance(IDLE + BEAT);
+    cluster.take_events();
+    assert!(dozes(&mut cluster, &[2, 3]));
+    tell(&mut cluster, 2, vouched(1, 1));
+    tell(&mut cluster, 3, vouched(1, 1));
+    cluster.advance(Duration::from_secs(60));
+    cluster
+}
+
+#[test]
+fn a_group_that_dozes_has_no_timer_and_no_lease() {
+    let mut cluster = dozing();
+    for node in [1, 2, 3].map(id) {
+        assert_eq!(cluster.raft(node).poll_timeout(), None);
+        cluster.input(node, Raft::on_timeout);
+    }
+    assert!(cluster.wire.is_empty());
+    assert_eq!(
+        cluster.take_events(),
+        [(id(1), Event::LeaseChanged { until: None })]
+    );
+}
+
+#[test]
+fn a_leader_dozes_only_when_nothing_was_wanted_for_long() {
+    let mut cluster = three();
+    cluster.advance(IDLE);
+    cluster.input(id(1), Raft::stir);
+    cluster.advance(IDLE - BEAT);
+    assert!(!dozes(&mut cluster, &[2, 3]));
+    cluster.advance(2 * BEAT);
+    assert!(!dozes(&mut cluster, &[]), "without a quorum");
+    assert!(dozes(&mut cluster, &[2]));
+}
+
+#[test]
+fn a_leader_stays_awake_while_anything_is_left_to_do() {
+    let troubles: [fn(&mut Cluster); 6] = [
+        |it| it.crash(id(3)),
+        |it| it.input(id(1), |raft, _| raft.set_disk_fit(false)),
+        |it| {
+            it.nodes.get_mut(&id(3)).unwrap().disk_held = true;
+            it.propose(id(1), "a").unwrap();
+        },
+        |it| {
+            it.advance(IDLE);
+            it.crash(id(3));
+        },
+        |it| {
+            it.add(id(4), LogBase::default());
+            let change = MembershipChange::AddLearner(id(4));
+            it.input(id(1), |raft, now| raft.propose_membership(now, &change))
+                .unwrap();
+        },
+        |it| {
+            let zone = || "a".parse().unwrap();
+            for change in [
+                ZoneChange::Home {
+                    id: id(2),
+                    zone: zone(),
+                },
+                ZoneChange::Prefer(vec![zone()]),
+            ] {
+                let change = MembershipChange::Zones(change);
+                it.input(id(1), |raft, now| raft.propose_membership(now, &change))
+                    .unwrap();
+            }
+        },
+    ];
+    for (nth, trouble) in troubles.iter().enumerate() {
+        let mut cluster = three();
+        trouble(&mut cluster);
+        cluster.advance(IDLE + BEAT);
+        assert!(!dozes(&mut cluster, &[2, 3, 4]), "{nth}");
+    }
+}
+
+#[test]
+fn a_follower_that_caught_up_answers_one_more_round_first() {
+    let mut cluster = three();
+    cluster.nodes.get_mut(&id(3)).unwrap().disk_held = true;
+    cluster.propose(id(1), "a").unwrap();
+    cluster.advance(IDLE + BEAT);
+    cluster.release_disk(id(3));
+    cluster.settle();
+    assert!(!dozes(&mut cluster, &[2, 3]));
+    cluster.advance(BEAT);
+    assert!(dozes(&mut cluster, &[2, 3]));
+}
+
+#[test]
+fn late_answers_bring_no_lease_back() {
+    let mut cluster = three();
+    cluster.advance(IDLE);
+    cluster.skip(BEAT);
+    cluster.input(id(1), Raft::on_timeout);
+    assert!(dozes(&mut cluster, &[2, 3]));
+    cluster.settle();
+    assert!(cluster.raft(id(1)).dozes());
+    assert_eq!(cluster.raft(id(1)).lease_until(), None);
+}
+
+#[test]
+fn a_read_at_a_follower_wakes_the_leader_which_leads_on() {
+    let mut cluster = dozing();
+    cluster
+        .input(id(2), |raft, now| raft.read_index(now, ReadToken(1)))
+        .unwrap();
+    cluster.advance(BEAT);
+    let mut events = cluster.take_events().into_iter();
+    assert!(events.any(|(_, event)| matches!(event, Event::ReadReady { .. })));
+    assert!(cluster.raft(id(1)).readable_now(cluster.clock(id(1))));
+}
+
+#[test]
+fn a_leader_wakes_for_news_of_members_and_takes_only_the_others_to_be_there() {
+    let mut cluster = dozing();
+    tell(&mut cluster, 1, Tiding::Changed(id(9)));
+    assert!(cluster.raft(id(1)).dozes());
+    tell(&mut cluster, 1, Tiding::Changed(id(2)));
+    assert_eq!(cluster.raft(id(1)).better_disk(), Some(id(3)));
+}
+
+#[test]
+fn a_follower_dozes_only_for_its_own_leader_and_helps_nobody_against_it() {
+    let mut cluster = dozing();
+    let heard = cluster.clock(id(2));
+    let lapsed = |leader| Tiding::Lapsed {
+        leader: id(leader),
+        heard,
+    };
+    tell(&mut cluster, 2, lapsed(3));
+    assert!(cluster.raft(id(2)).dozes());
+    tell(&mut cluster, 2, lapsed(1));
+    let wait = cluster.raft(id(2)).poll_timeout().unwrap().since(heard);
+    assert!((10 * BEAT..20 * BEAT).contains(&wait), "{wait:?}");
+    cluster.cut_all(&[id(1)], &[id(2)]);
+    cluster.advance(IDLE);
+    assert_eq!(cluster.raft(id(2)).role(), RoleKind::PreCandidate);
+    assert_eq!(cluster.raft(id(3)).term(), Term::new(1));
+    tell(&mut cluster, 3, vouched(1, 2));
+    assert!(!cluster.raft(id(3)).dozes(), "it has missed a term");
+}
+
+#[test]
+fn a_pulse_names_the_groups_that_doze_here_and_these_hear_who_comes_and_goes() {
+    let mut cluster = dozing();
+    let mut pulses = look(&mut cluster, &[2]);
+    let now = pulses.poll_timeout();
+    assert_eq!(pulses.on_timeout(now), Some(pulse(&[1, 7, 1])));
+    assert_eq!(pulses.on_timeout(now), None);
+    pulses.on_pulse(now, id(2), &pulse(&[2]));
+    assert_eq!(tidings(&mut pulses), []);
+    pulses.on_pulse(now, id(2), &pulse(&[22]));
+    pulses.on_pulse(now, id(3), &pulse(&[3]));
+    assert_eq!(
+        tidings(&mut pulses),
+        [2, 3].map(|it| (GROUP, Tiding::Changed(id(it))))
+    );
+    cluster.input(id(2), |follower, _| pulses.look_at(GROUP, follower));
+    assert_eq!(pulses.on_timeout(now.after(BEAT)), Some(pulse(&[1])));
+}
+
+#[test]
+fn what_pulses_say_no_more_has_lapsed_and_so_has_all_of_a_silent_node() {
+    let at = |beats: u32| Instant::EPOCH.after(beats * BEAT);
+    let lapsed = Tiding::Lapsed {
+        leader: id(2),
+        heard: at(1),
+    };
+    let mut pulses = Pulses::new(&config(), at(0), 1);
+    pulses.on_pulse(at(0), id(2), &pulse(&[2, 7, 1]));
+    pulses.on_pulse(at(1), id(2), &pulse(&[2, 7, 3]));
+    pulses.on_timeout(at(10));
+    assert_eq!(
+        tidings(&mut pulses),
+        [vouched(2, 1), lapsed, vouched(2, 3)].map(|it| (GROUP, it))
+    );
+    pulses.on_timeout(at(11));
+    assert_eq!(tidings(&mut pulses), [(GROUP, lapsed)]);
+}
+
+#[test]
+fn a_pulse_that_is_cut_is_refused() {
+    let whole = pulse(&[1, 7, 1]);
+    for length in 0..24 {
+        assert_eq!(
+            Pulse::decode(whole.bytes().slice(..length)).is_ok(),
+            length == 8
+        );
+    }
+}
