@@ -95,7 +95,7 @@ impl Raft {
     /// Where this node says that its log ends when it asks for would-be votes.
     pub(crate) fn stated_end(&self) -> (LogIndex, Term) {
         let (index, term) = (self.log.last_index(), self.log.last_term());
-        if self.disk.manners() == Manners::Understate && index > LogIndex::ZERO {
+        if self.disk.manners() == Manners::Understate {
             (index.previous(), term)
         } else {
             (index, term)

@@ -322,3 +322,20 @@ impl Leader {
         self.lease_until = Instant::EPOCH;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_heartbeat_brings_no_ticket_back_and_a_leap_begins_the_wait_of_a_start_anew() {
+        let (span, term) = (Duration::from_secs(1), Term::new(2));
+        let mut promise = Promise::at_start(&Config::default(), Instant::EPOCH, false);
+        promise.renew(Instant::EPOCH, span, term, 3);
+        promise.renew(Instant::EPOCH, span, term, 2);
+        assert_eq!(promise.revoked, 3);
+        let later = Instant::EPOCH.after(9 * span);
+        promise.begin_anew(later, span);
+        assert_eq!(promise.restart_until, later.after(span));
+    }
+}

@@ -605,6 +605,27 @@ mod tests {
     }
 
     #[test]
+    fn a_cut_batch_takes_less_room_and_entries_are_found_before_open_ones() {
+        let mut cut = log(&[1, 1, 1]);
+        let third = cut.cached(LogIndex::new(3)).unwrap().clone();
+        cut.truncate_from(third.index);
+        assert_eq!(cut.cache_bytes, log(&[1, 1]).cache_bytes);
+        cut.append(third);
+        assert_eq!(cut.cached(LogIndex::new(2)).unwrap().index.get(), 2);
+    }
+
+    #[test]
+    fn members_before_a_cut_are_forgotten_but_for_the_last() {
+        let changes = [2, 4, 6].map(|index| (LogIndex::new(index), Arc::default()));
+        let mut members = Memberships::new(&LogBase::default(), changes.into());
+        members.compact(LogIndex::new(5));
+        assert_eq!(
+            members.history,
+            [4, 6].map(|it| (LogIndex::new(it), Arc::default()))
+        );
+    }
+
+    #[test]
     fn eviction_spares_what_must_stay() {
         let mut log = log(&[1, 1]);
         log.seal();

@@ -158,3 +158,18 @@ impl Raft {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_too_many_marks_every_other_one_stays() {
+        let mut lease = LogLease::default();
+        for nth in 1..=LEASE_MARKS_MAX as u64 + 1 {
+            lease.appended(LogIndex::new(nth), Instant::from_nanos(nth), None);
+        }
+        lease.commit(LogIndex::new(10));
+        assert_eq!(lease.committed.unwrap().at.as_nanos(), 9);
+    }
+}

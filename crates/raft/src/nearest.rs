@@ -321,3 +321,17 @@ impl Sending {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pull_moves_only_when_more_of_it_is_there() {
+        let mut sending = Sending::default();
+        for (now, offset, moved) in [(1, 5, 1), (2, 5, 1), (3, 6, 3)] {
+            sending.pulled(Instant::from_nanos(now), offset);
+            assert_eq!(sending.moved.as_nanos(), moved);
+        }
+    }
+}

@@ -46,7 +46,7 @@ impl Disk {
             self.entries.truncate(usize::try_from(kept).unwrap());
             assert_eq!(self.entries.len() as u64, kept, "no gap on disk");
         }
-        self.entries.extend(persist.entries().iter().cloned());
+        self.entries.extend(persist.shared_entries());
     }
 
     /// Where a crash came between an installation and the write of its base, the log gets
@@ -290,6 +290,7 @@ impl Cluster {
         let node = self.nodes.get_mut(&id)?;
         let raft = node.raft.as_mut()?;
         raft.check_invariants();
+        assert_eq!(raft.id(), id);
         Some((raft, &mut node.disk, now))
     }
 

@@ -520,3 +520,8 @@ fn the_bytes_never_change() {
         TimeoutNow 020903000000000000000700000000000000000000000000000002000000
     "#]].assert_eq(&golden);
 }
+
+#[test]
+fn the_bytes_of_a_payload_are_its_data() {
+    assert_eq!(raft::wire::payload_bytes(&Payload::Data("x".into())), "x");
+}

@@ -59,6 +59,16 @@ fn where_all_are_unfit_one_leads_and_knows_nobody_better() {
 }
 
 #[test]
+fn unfit_nodes_with_empty_logs_find_a_leader() {
+    let mut cluster = Cluster::new(3, config(), 1);
+    for node in 1..=3 {
+        cluster.input(id(node), |raft, _| raft.set_disk_fit(false));
+    }
+    cluster.advance(8 * SECOND);
+    assert!(cluster.leader().is_some());
+}
+
+#[test]
 fn a_node_alone_leads_whatever_its_disk_is_like() {
     let mut cluster = Cluster::new(1, config(), 1);
     cluster.input(id(1), |raft, _| raft.set_disk_fit(false));

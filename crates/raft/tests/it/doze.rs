@@ -203,7 +203,7 @@ fn a_follower_dozes_only_for_its_own_leader_and_helps_nobody_against_it() {
 }
 
 #[test]
-fn a_pulse_names_the_groups_that_doze_here_and_these_hear_who_comes_and_goes() {
+fn a_pulse_names_the_groups_that_doze_and_these_hear_who_comes_and_goes() {
     let mut cluster = dozing();
     let mut pulses = look(&mut cluster, &[2]);
     let now = pulses.poll_timeout();
@@ -219,6 +219,11 @@ fn a_pulse_names_the_groups_that_doze_here_and_these_hear_who_comes_and_goes() {
     );
     cluster.input(id(2), |follower, _| pulses.look_at(GROUP, follower));
     assert_eq!(pulses.on_timeout(now.after(BEAT)), Some(pulse(&[1])));
+    cluster.input(id(1), |leader, _| pulses.look_at(GROUP, leader));
+    assert_eq!(
+        pulses.on_timeout(now.after(2 * BEAT)),
+        Some(pulse(&[1, 7, 1]))
+    );
 }
 
 #[test]

@@ -443,3 +443,149 @@ pub(crate) fn an_idle_leader_renews_its_lease_with_entries() {
         .cached_entry(cluster.raft(id(1)).last_index());
     assert!(newest.is_none_or(|entry| entry.payload == Payload::Noop));
 }
+
+#[test]
+fn a_new_leader_wakes_and_takes_writes_at_the_very_end_of_the_old_lease() {
+    let mut cluster = under(LeasePolicy::WaitOut(LEASE));
+    let leader = succeed(&mut cluster);
+    assert_eq!(cluster.raft(leader).inherited(), None);
+    let from = cluster.raft(leader).commits_from().unwrap();
+    let moment = Duration::from_nanos(1);
+    cluster.advance(from.since(cluster.clock(leader)) - moment);
+    assert_eq!(cluster.propose(leader, "a"), Err(ProposeError::LeaseWait));
+    assert_eq!(cluster.raft(leader).poll_timeout(), Some(from));
+    cluster.skip(moment);
+    cluster.propose(leader, "a").unwrap();
+    assert_eq!(cluster.raft(leader).commits_from(), None);
+}
+
+#[test]
+fn an_inheritance_ends_on_time_and_with_the_first_commit() {
+    let mut cluster = under(LOG);
+    let leader = succeed(&mut cluster);
+    let until = inherited(&cluster, leader).unwrap().until;
+    assert_eq!(cluster.raft(leader).inherited_now(until), None);
+    cluster.advance(LEASE.duration);
+    assert_eq!(cluster.raft(leader).inherited(), None);
+}
+
+#[test]
+fn a_read_at_the_very_end_of_a_lease_asks_the_others() {
+    let mut cluster = under(LOG);
+    let until = cluster.raft(id(1)).lease_until().unwrap();
+    cluster.take_events();
+    cluster
+        .input(id(1), |raft, _| raft.read_index(until, raft::ReadToken(1)))
+        .unwrap();
+    assert_eq!((cluster.take_events(), cluster.wire.len()), (vec![], 2));
+}
+
+#[test]
+fn with_the_true_time_alone_an_old_lease_counts_from_when_its_entry_was_made_however_late_that_came()
+ {
+    let wait = |(before, clock)| {
+        let mut cluster = Cluster::new(3, config(), 1);
+        cluster.elect(id(1));
+        let change = |cluster: &mut Cluster, policy| {
+            let change = MembershipChange::Lease(policy);
+            cluster
+                .input(id(1), |raft, now| raft.propose_membership(now, &change))
+                .unwrap();
+        };
+        change(&mut cluster, before);
+        cluster.advance(300 * MS);
+        let true_now = cluster.now.as_nanos();
+        let reading = TrueTime {
+            earliest: true_now,
+            latest: true_now,
+        };
+        for node in [1, 2, 3].map(id) {
+            cluster.input(node, |raft, now| raft.on_true_time(now, Some(reading)));
+        }
+        change(&mut cluster, LeasePolicy::Log(LEASE, clock));
+        let made = cluster.now;
+        cluster.skip(800 * MS);
+        // Nobody hears that it is committed.
+        cluster.held.extend([(id(2), id(1)), (id(3), id(1))]);
+        cluster.settle();
+        let leader = succeed(&mut cluster);
+        let from = cluster.raft(leader).commits_from().unwrap();
+        from.since(made).as_millis() / 100
+    };
+    let cases = [
+        (LeasePolicy::Off, LeaseClock::Interval),
+        (LeasePolicy::Off, LeaseClock::Drift),
+        (LOG, LeaseClock::Interval),
+    ];
+    assert_eq!(cases.map(wait), [50, 58, 58]);
+}
+
+#[test]
+fn a_ticket_that_was_taken_back_makes_no_lease_void() {
+    for (revoked, left) in [(0, Duration::ZERO), (1, 3_000 * MS)] {
+        let (mut raft, now) = (node(1), Instant::EPOCH.after(20_000 * MS));
+        raft.on_message(
+            now,
+            id(2),
+            AppendEntries {
+                revoked,
+                ..heartbeat(2, 5_000 * MS)
+            }
+            .into(),
+        );
+        let ticket = TransferTicket {
+            term: Term::new(2),
+            number: 1,
+            void: true,
+        };
+        assert_eq!(
+            ask_with(
+                &mut raft,
+                now.after(2_000 * MS),
+                3,
+                Duration::ZERO,
+                Some(ticket)
+            ),
+            left
+        );
+    }
+}
+
+#[test]
+fn a_learner_that_is_told_to_campaign_does_not() {
+    let mut cluster = under(LOG);
+    let change = MembershipChange::Demote(id(3));
+    cluster
+        .input(id(1), |raft, now| raft.propose_membership(now, &change))
+        .unwrap();
+    cluster.settle();
+    let order = TimeoutNow {
+        term: Term::new(1),
+        number: 1,
+        void_at: LogIndex::ZERO,
+    };
+    cluster.input(id(3), |raft, now| raft.on_message(now, id(1), order.into()));
+    assert_eq!(cluster.raft(id(3)).role(), RoleKind::Follower);
+}
+
+#[test]
+fn a_new_leader_commits_between_two_heartbeats_if_the_old_lease_ends_there() {
+    let duration = 2_345 * MS;
+    let mut cluster = under(LeasePolicy::Log(
+        Lease { duration, ..LEASE },
+        LeaseClock::Drift,
+    ));
+    cluster.propose(id(1), "a").unwrap();
+    cluster.settle();
+    let leader = succeed(&mut cluster);
+    // Only its first entry gets to the other one.
+    cluster
+        .nodes
+        .get_mut(&id(5 - leader.get()))
+        .unwrap()
+        .disk_held = true;
+    let from = cluster.raft(leader).commits_from().unwrap();
+    cluster.advance(from.since(cluster.clock(leader)));
+    assert!(cluster.raft(leader).read_floor().is_some());
+    assert_eq!(cluster.raft(leader).inherited(), None);
+}

@@ -193,3 +193,44 @@ fn a_shrunk_cache_keeps_what_a_follower_lacks_for_as_long_as_there_is_room() {
         assert_eq!([everywhere, lacked, open].map(is_kept), kept);
     }
 }
+
+#[test]
+fn a_node_tells_what_it_was_configured_with() {
+    let config = Config {
+        promote_lag_max: 7,
+        ..config()
+    };
+    assert_eq!(
+        *Cluster::new(1, config.clone(), 1).raft(id(1)).config(),
+        config
+    );
+}
+
+#[test]
+fn a_leader_with_too_many_reads_refuses_those_of_followers() {
+    let mut cluster = Cluster::new(
+        3,
+        Config {
+            lease: None,
+            ..config()
+        },
+        1,
+    );
+    cluster.elect(id(1));
+    cluster.input(id(1), |raft, now| {
+        for token in 0..READS_PENDING_MAX as u64 {
+            raft.read_index(now, ReadToken(token)).unwrap();
+        }
+        let (term, batch) = (raft.term(), 7);
+        raft.on_message(now, id(2), raft::ReadIndex { term, batch }.into());
+        assert_eq!(
+            raft.poll_transmit().unwrap().message,
+            raft::ReadIndexReply {
+                term,
+                batch,
+                index: None
+            }
+            .into()
+        );
+    });
+}

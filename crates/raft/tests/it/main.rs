@@ -8,9 +8,11 @@ mod disk;
 mod doze;
 mod leases;
 mod limits;
+mod nonsense;
 mod notices;
 #[cfg(feature = "planted")]
 mod planted;
+mod pulls;
 mod quorum_brute;
 mod random;
 mod returning;

@@ -21,11 +21,11 @@ pub(crate) fn t(term: u64) -> Term {
     Term::new(term)
 }
 
-fn i(index: u64) -> LogIndex {
+pub(crate) fn i(index: u64) -> LogIndex {
     LogIndex::new(index)
 }
 
-fn entry(index: u64, term: u64) -> Entry {
+pub(crate) fn entry(index: u64, term: u64) -> Entry {
     Entry {
         index: i(index),
         term: t(term),
@@ -60,7 +60,12 @@ fn restored(terms: &[u64], hard_state: HardState) -> Restored {
     }
 }
 
-fn append(term: u64, prev: (u64, u64), entries: Vec<Entry>, commit: u64) -> AppendEntries {
+pub(crate) fn append(
+    term: u64,
+    prev: (u64, u64),
+    entries: Vec<Entry>,
+    commit: u64,
+) -> AppendEntries {
     AppendEntries {
         term: t(term),
         session: Session(1),
@@ -75,7 +80,7 @@ fn append(term: u64, prev: (u64, u64), entries: Vec<Entry>, commit: u64) -> Appe
 }
 
 /// Everything a node wants to send, its disk working.
-fn sent(raft: &mut Raft) -> Vec<Message> {
+pub(crate) fn sent(raft: &mut Raft) -> Vec<Message> {
     let mut sent = Vec::new();
     loop {
         raft.check_invariants();
