@@ -42,6 +42,7 @@ pub(crate) struct Cut<C = Vec<Changed>> {
 impl Cut<ChangedList> {
     /// Begins a checkpoint between two entries; none is under way.
     pub(crate) fn new(live: &mut State) -> Self {
+        live.store.settle_answers();
         Self {
             saved: Saved {
                 applied: live.applied,

@@ -37,6 +37,8 @@ use crate::options::Options;
 const FORMAT_VERSION: u32 = 1;
 /// The first word of `CURRENT`.
 const MAGIC: &str = "kontiki-engine";
+/// The next `CURRENT`, before it counts.
+const STAGED: &str = "CURRENT.new";
 /// Checkpoints that wait to be merged.
 const LEVEL_0_TABLES_MAX: u8 = 8;
 /// How often an LSM that was just closed is tried to be opened, and the pause in between.
@@ -142,7 +144,12 @@ impl Disk {
                 remove_generation(&generation_path(dir, stale))?;
             }
         }
-        Self::open_generation(dir, generation, options)
+let disk = Self::open_generation(dir, generation, options)?;
+let staged = dir.join(STAGED);
+match fs::remove_file(&staged) {
+Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &staged)(error)),
+_ => Ok(disk),
+}
     }
 
     /// Makes the first generation, also where a crash interrupted that before.
@@ -498,7 +505,7 @@ fn write_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
 
 /// Writes what is to be `CURRENT`, under another name.
 fn stage_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
-    let staged = dir.join("CURRENT.new");
+    let staged = dir.join(STAGED);
     let write = || -> io::Result<()> {
         let mut file = fs::File::create(&staged)?;
         writeln!(file, "{MAGIC} {FORMAT_VERSION} generation {generation}")?;
@@ -511,7 +518,7 @@ fn stage_current(dir: &Path, generation: u64) -> Result<(), EngineError> {
 fn replace_current(dir: &Path) -> Result<(), EngineError> {
     let path = dir.join("CURRENT");
     let replaced =
-        fs::rename(dir.join("CURRENT.new"), &path).and_then(|()| fs::File::open(dir)?.sync_all());
+        fs::rename(dir.join(STAGED), &path).and_then(|()| fs::File::open(dir)?.sync_all());
     // Never `DiskFull`, which says that nothing happened.
     replaced.map_err(|source| EngineError::File {
         action: "replace",

@@ -27,7 +27,7 @@ const FRONT: usize = 3;
 pub(crate) const ENTRY_OVERHEAD_BYTES: usize = 40;
 
 /// A record or tombstone.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Entry(Box<[u8]>);
 
 impl Entry {

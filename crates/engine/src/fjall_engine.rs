@@ -253,6 +253,9 @@ impl FjallEngine {
                 let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
                 let key = command.first_key().map(Located::new);
                 keys.extend(key);
+                if let (Command::Once(once), Some(key)) = (&command, key) {
+                    keys.push(Located::of_answer(key.slot, once.name.bytes));
+                }
                 chunk.push((command, key));
             }
             let mut state = self.state.write();
@@ -360,7 +363,7 @@ impl FjallEngine {
         let is_fit = store.photo.is_none()
             && store.complete
             && store.resident_bytes <= photo_bytes_max
-            // Whoever changes a slot copies it, and others wait.
+            // Whoever changes much of a slot copies it, and others wait.
             && store.slots.iter().all(Slot::is_small);
         is_fit.then(|| PhotoStream::begin(&self.state, &mut state))
     }
@@ -554,6 +557,7 @@ impl Engine for FjallEngine {
         let state = self.state.read();
         let key = state.store.deadlines.first().map(|(deadline, _)| *deadline);
         let others = [
+            state.store.fresh.earliest_ms(),
             state.machine.next_lock_end(),
             state.machine.restores_until(),
         ];
@@ -576,9 +580,9 @@ impl Engine for FjallEngine {
         let store = &state.store;
         EngineStats {
             keys: store.keys - store.answers.count,
-            expiring_keys: store.deadlines.len() as u64,
+            expiring_keys: store.deadlines.len() as u64 + store.fresh.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
-            data_bytes: store.data_bytes,
+            data_bytes: store.data_bytes + store.fresh.bytes(),
             resident_keys: store.resident_keys,
             resident_bytes: store.resident_bytes,
             history_bytes,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_core::layout::split_key;
 use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
+use kv_core::{Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine, hash_slot};
 use parking_lot::RwLockReadGuard;
 use stdx::LogIndex;
 
@@ -161,6 +161,15 @@ impl<'a> FjallView<'a> {
     ) -> Result<Exported, EngineError> {
         let store = self.store();
         let mut exported = Exported::default();
+        if cursor == 0 {
+            // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
+            let fresh = store.fresh.iter();
+            for (key, meta, value) in fresh.filter(|(key, ..)| slots.contains(hash_slot(key))) {
+                exported.add(key, meta, value);
+            }
+        }
+        // On top of those, so that the cursor moves.
+        let bytes_max = bytes_max.saturating_add(exported.records.len());
         let mut at = Position::from_cursor(cursor);
         while let Some(position) = at.filter(|_| exported.records.len() < bytes_max) {
             if !slots.contains(position.slot) {
@@ -168,6 +177,7 @@ impl<'a> FjallView<'a> {
                 continue;
             }
             let (keys, end) = if store.complete {
+                store.slots.slot(position.slot).warm();
                 let (table, end) = store.slots.slot(position.slot).range(position.order);
                 let records = table.iter().filter(|entry| !entry.is_tombstone());
                 let keys = records.map(|entry| Cow::Borrowed(entry.key()));
@@ -192,7 +202,14 @@ impl<'a> FjallView<'a> {
 
     /// The record of a key, whatever it is.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
-        self.store().find(Located::new(key))
+        let key = Located::new(key);
+        match self.store().fresh.find(key) {
+            Some((meta, value)) => Ok(Some(Found {
+                meta,
+                value: value.into(),
+            })),
+            None => self.store().find(key),
+        }
     }
 
     pub(crate) fn keys(

@@ -45,6 +45,7 @@ mod evenly;
 mod export;
 mod fjall_engine;
 mod fjall_view;
+mod fresh;
 mod history;
 mod listing;
 mod load;

@@ -1,6 +1,6 @@
 //! Snapshots from memory: the records as they are between two entries, read while more are applied.
 //!
-//! Nothing is copied when one begins. Whoever changes a slot that was not read yet copies it first. So a
+//! Nothing is copied when one begins. Whoever changes a record that was not read yet copies it first. So a
 //! snapshot costs no checkpoint and no look at the disk, and at most as much memory as the records take;
 //! where that is much, or some records are only on disk, the last checkpoint is read instead.
 
@@ -14,12 +14,16 @@ use stdx::{LogIndex, Term};
 
 use crate::copies::Copies;
 use crate::engine::SnapshotSource;
+use crate::entry::Entry;
 use crate::fjall_engine::State;
-use crate::slots::Slots;
+use crate::slots::{Located, Slot, Slots};
 use crate::snapshot::{Header, Writer};
 
 /// Records copied out under one hold of the lock, about: some tens of microseconds.
 const CHUNK: usize = 256;
+
+/// Records of a slot that are copied one by one. Each is compared with all others; from there on the whole slot is copied.
+const SINGLES_MAX: usize = 16;
 
 /// What a snapshot that is being read still needs of a store.
 #[derive(Debug, Default)]
@@ -28,11 +32,34 @@ pub(crate) struct Photo {
     safe: SlotSet,
     /// Those that were changed before they were read, as they had been.
     copies: BTreeMap<u16, Copies>,
+    /// Records of other slots that were changed, as they had been; a tombstone for one that is new.
+    singles: BTreeMap<u16, Vec<Entry>>,
     /// All others, if everything was replaced.
     left: Option<Slots>,
 }
 
 impl Photo {
+    /// Keeps a record, or that there is none, before that changes.
+    #[inline]
+    pub(crate) fn keep_record(&mut self, key: Located<'_>, slots: &Slots) {
+        if !self.safe.contains(key.slot) && self.left.is_none() {
+            self.copy_record(key, slots);
+        }
+    }
+
+    #[cold]
+    fn copy_record(&mut self, key: Located<'_>, slots: &Slots) {
+        let singles = self.singles.entry(key.slot).or_default();
+        if singles.iter().any(|it| it.key() == key.bytes) {
+            return;
+        }
+        if singles.len() == SINGLES_MAX {
+            return self.copy(key.slot, slots);
+        }
+        let old = slots.find(key).cloned();
+        singles.push(old.unwrap_or_else(|| Entry::tombstone(0, key.bytes)));
+    }
+
     /// Keeps what is in a slot, before that changes.
     #[inline]
     pub(crate) fn keep(&mut self, slot: u16, slots: &Slots) {
@@ -45,7 +72,7 @@ impl Photo {
     fn copy(&mut self, slot: u16, slots: &Slots) {
         self.safe.insert(slot);
         let mut copies = Copies::default();
-        copy(slot, slots, &mut copies);
+        copy(slots.slot(slot), self.singles.remove(&slot), &mut copies);
         self.copies.insert(slot, copies);
     }
 
@@ -58,25 +85,22 @@ impl Photo {
     /// Hands over a slot.
     fn take(&mut self, slot: u16, slots: &Slots, into: &mut Copies) {
         self.safe.insert(slot);
-        match self.copies.remove(&slot) {
-            Some(kept) => into.append(&kept),
-            None => copy(slot, self.left.as_ref().unwrap_or(slots), into),
+        if let Some(kept) = self.copies.remove(&slot) {
+            return into.append(&kept);
         }
+        let slots = self.left.as_ref().unwrap_or(slots);
+        copy(slots.slot(slot), self.singles.remove(&slot), into);
     }
 }
 
-fn copy(slot: u16, slots: &Slots, into: &mut Copies) {
-    let entries = || slots.slot(slot).iter();
-    // Each is somewhere else in memory: the waits for it overlap when nothing else is done.
-    let (mut sum, mut count, mut bytes) = (0_u8, 0, 0);
-    for entry in entries() {
-        sum = sum.wrapping_add(entry.touch());
-        count += 1;
-        bytes += entry.len();
-    }
-    std::hint::black_box(sum);
-    into.reserve(count, bytes);
-    for entry in entries().filter(|entry| !entry.is_tombstone()) {
+/// Copies a slot as it was before some of its records were changed.
+fn copy(slot: &Slot, singles: Option<Vec<Entry>>, into: &mut Copies) {
+    let singles = singles.unwrap_or_default();
+    slot.warm();
+    into.reserve(slot.iter().count(), slot.iter().map(Entry::len).sum());
+    let is_same = |entry: &&Entry| singles.iter().all(|old| old.key() != entry.key());
+    let entries = slot.iter().filter(is_same).chain(&singles);
+    for entry in entries.filter(|entry| !entry.is_tombstone()) {
         into.push(entry);
     }
 }
@@ -100,6 +124,7 @@ impl PhotoStream {
     /// a photo.
     pub(crate) fn begin(shared: &Arc<RwLock<State>>, state: &mut State) -> Self {
         assert!(state.store.photo.is_none());
+        state.store.settle_answers();
         state.store.photo = Some(Box::default());
         let header = Header {
             index: state.applied,

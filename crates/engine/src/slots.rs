@@ -7,6 +7,7 @@
 //! ranges of the order.
 
 use hashbrown::HashTable;
+use kv_core::once::answer_key;
 use kv_core::{SLOT_COUNT, hash_slot};
 
 use crate::cursor::{ORDER_BITS, hash_key, order_of};
@@ -34,6 +35,15 @@ impl<'k> Located<'k> {
             bytes,
             slot: hash_slot(bytes),
             hash: hash_key(bytes),
+        }
+    }
+
+    /// Where the answer to a request is, without its key: enough for [`Slots::warm`].
+    pub(crate) fn of_answer(slot: u16, name: &[u8]) -> Self {
+        Self {
+            bytes: &[],
+            slot,
+            hash: hash_key(&answer_key(slot, name)),
         }
     }
 }
@@ -208,6 +218,14 @@ impl Slot {
             .table_mut(hash)
             .find_entry(hash, |entry| entry.key() == key);
         found.ok().map(|occupied| occupied.remove().0)
+    }
+
+    /// Brings the entries of a small slot into the processor's cache. Each is somewhere else in memory: the waits for it overlap
+    /// when nothing else is done.
+    pub(crate) fn warm(&self) {
+        if let Self::One(table) = self {
+            std::hint::black_box(table.iter().map(Entry::touch).fold(0, u8::wrapping_add));
+        }
     }
 
     /// Whether it is quickly copied.

@@ -19,6 +19,7 @@ use kv_core::{Kind, ListPage, ListQuery, Meta, Record, SlotSet, Table};
 use crate::disk::{Disk, Saved};
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
+use crate::fresh::Fresh;
 use crate::photo::Photo;
 use crate::slots::{Located, Slots};
 
@@ -109,6 +110,8 @@ pub(crate) struct Store {
     pub(crate) data_bytes: u64,
     /// Those among them that are answers.
     pub(crate) answers: Answers,
+    /// More answers, which nothing else here counts or lists.
+    pub(crate) fresh: Fresh,
     /// Entries in memory and what they take.
     pub(crate) resident_keys: u64,
     pub(crate) resident_bytes: u64,
@@ -143,6 +146,7 @@ impl Store {
             keys: saved.keys,
             data_bytes: saved.data_bytes,
             answers: Answers::default(),
+            fresh: Fresh::default(),
             resident_keys,
             resident_bytes,
             epoch: DIRTY_EVEN,
@@ -155,11 +159,18 @@ impl Store {
         }
     }
 
-    /// Has to be called before what is in a slot changes.
+    /// Makes the latest answers records like others.
+    pub(crate) fn settle_answers(&mut self) {
+        for (key, meta, value) in std::mem::take(&mut self.fresh).iter() {
+            self.write(Located::new(key), value, |_| meta);
+        }
+    }
+
+    /// Has to be called before a record changes.
     #[inline]
-    fn keep_for_photo(&mut self, slot: u16) {
+    fn keep_for_photo(&mut self, key: Located<'_>) {
         if let Some(photo) = &mut self.photo {
-            photo.keep(slot, &self.slots);
+            photo.keep_record(key, &self.slots);
         }
     }
 
@@ -283,7 +294,9 @@ impl Store {
             Checkpoint::Idle,
             "an entry handed over may not be on disk yet"
         );
-        self.keep_for_photo(slot);
+        if let Some(photo) = &mut self.photo {
+            photo.keep(slot, &self.slots);
+        }
         let (mut keys, mut bytes, mut records) = (0, 0, 0);
         self.slots.slot_mut(slot).retain(|entry| {
             let stays = entry.is_dirty() || keep(crate::cursor::hash_key(entry.key()));
@@ -328,7 +341,7 @@ impl Store {
         value: &[u8],
         next: impl FnOnce(Option<Meta>) -> Meta,
     ) -> Meta {
-        self.keep_for_photo(key.slot);
+        self.keep_for_photo(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             let meta = next(None);
@@ -419,7 +432,10 @@ impl Table for Store {
 
     fn get(&mut self, key: Located<'_>) -> Result<Option<Record<'_>>, EngineError> {
         self.load(key)?;
-        let found = self.slots.find(key).and_then(Entry::value);
+        let found = self
+            .fresh
+            .find(key)
+            .or_else(|| self.slots.find(key)?.value());
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
 
@@ -444,12 +460,23 @@ impl Table for Store {
     }
 
     fn answers(&self) -> (u64, u64) {
-        (self.answers.count, self.answers.bytes)
+        (
+            self.answers.count + self.fresh.count(),
+            self.answers.bytes + self.fresh.bytes(),
+        )
     }
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
         self.load(key)?;
-        self.write(key, value, |_| meta);
+        self.fresh.remove(key);
+        if Fresh::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
+            if self.fresh.is_full() {
+                self.settle_answers();
+            }
+            self.fresh.insert(key, meta, value);
+        } else {
+            self.write(key, value, |_| meta);
+        }
         Ok(())
     }
 
@@ -463,6 +490,9 @@ impl Table for Store {
         if !self.complete {
             self.load(key)?;
         }
+        if self.fresh.find(key).is_some() {
+            self.settle_answers();
+        }
         let written = self.write(key, value, |old| Meta {
             kind: Kind::String,
             version: old.map_or_else(first, |meta| meta.version + 1),
@@ -472,8 +502,11 @@ impl Table for Store {
     }
 
     fn remove(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {
+        if let Some(meta) = self.fresh.remove(key) {
+            return Ok(Some(meta.version));
+        }
         self.load(key)?;
-        self.keep_for_photo(key.slot);
+        self.keep_for_photo(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             return Ok(None);
@@ -512,25 +545,27 @@ impl Table for Store {
     }
 
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, EngineError> {
-        let (mut keys, mut seen) = (Vec::new(), SlotSet::default());
-        for slot in slots.iter() {
-            if self.emptied.contains(slot) {
-                continue;
-            }
+        self.settle_answers();
+        let (mut keys, mut count) = (Vec::new(), 0);
+        let mut left = slots.clone();
+        left.remove(&self.emptied);
+        for slot in left.iter() {
+            self.slots.slot(slot).warm();
             self.for_each_record(slot, &mut |key| {
                 keys.push(key.to_vec());
-                keys.len() < count_max
+                count += 1;
+                count < count_max
             })?;
-            if keys.len() == count_max {
+            for key in keys.drain(..) {
+                let (bytes, hash) = (&key[..], crate::cursor::hash_key(&key));
+                self.remove(Located { bytes, slot, hash })?;
+            }
+            if count == count_max {
                 break;
             }
-            seen.insert(slot);
+            self.emptied.insert(slot);
         }
-        for key in &keys {
-            self.remove(Located::new(key))?;
-        }
-        self.emptied.add(&seen);
-        Ok(keys.len())
+        Ok(count)
     }
 
     fn clear(&mut self) -> Result<(), EngineError> {
@@ -541,6 +576,7 @@ impl Table for Store {
         self.replaces_disk = true;
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
+        self.fresh = Fresh::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;
@@ -557,6 +593,9 @@ impl Table for Store {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, EngineError> {
+        if self.fresh.earliest_ms().is_some_and(|it| it <= now_ms) {
+            self.settle_answers();
+        }
         for count in 0..count_max {
             match self.deadlines.first() {
                 Some((deadline, _)) if *deadline <= now_ms => {}

@@ -169,6 +169,9 @@ impl Batch {
     /// When `request` is not one command.
     pub fn push_once(&mut self, name: RequestName<'_>, request: &Self) {
         assert_eq!(request.count, 1, "a name belongs to one command");
+        // With the numbers around the name, as a rule.
+        self.bytes
+            .reserve(name.bytes.len() + request.bytes.len() + 16);
         put_name(&mut self.bytes, name);
         self.bytes.put_slice(&request.bytes);
         self.count += 1;

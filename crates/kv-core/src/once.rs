@@ -43,10 +43,16 @@ const PREFIX: &[u8] = b"\0{";
 #[must_use]
 pub fn answer_key(slot: u16, name: &[u8]) -> Vec<u8> {
     debug_assert!(slot < SLOT_COUNT);
-    [PREFIX, &tag_of(slot), b"}", name].concat()
+    let [high, low] = tag_of(slot);
+    let front = [PREFIX[0], PREFIX[1], high, low, b'}'];
+    let mut key = Vec::with_capacity(front.len() + name.len());
+    key.extend_from_slice(&front);
+    key.extend_from_slice(name);
+    key
 }
 
 /// Whether a key could be that of an answer. Only its record's type tells for certain.
+#[inline]
 #[must_use]
 pub fn may_be_answer(key: &[u8]) -> bool {
     key.starts_with(PREFIX) && key.get(4) == Some(&b'}')

@@ -4,6 +4,8 @@
 //! CRC16 (XMODEM) of the key, or of the part between the first `{` and the next `}` if
 //! that part is not empty (a *hash tag*), modulo 16,384.
 
+use std::sync::LazyLock;
+
 /// The number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
@@ -83,6 +85,12 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
 /// Two bytes that belong to a slot and can stand in a hash tag.
 #[must_use]
 pub(crate) fn tag_of(slot: u16) -> [u8; 2] {
+    // Every request with a name needs several.
+    static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| (0..SLOT_COUNT).map(find_tag).collect());
+    TAGS[usize::from(slot)]
+}
+
+fn find_tag(slot: u16) -> [u8; 2] {
     // Four pairs of bytes belong to each slot: the CRC of two bytes is one to one.
     let mut crc = slot;
     loop {

@@ -272,3 +272,20 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
         pair.compare_all();
     }
 }
+
+#[test]
+fn a_smaller_budget_counts_without_another_entry_and_loses_nothing() {
+    let mut pair = Pair::new(1, 2_000, 1 << 30);
+    pair.workload.clears = false;
+    (0..300).for_each(|_| pair.apply());
+    pair.checkpoint();
+    let before = pair.real.stats();
+    pair.real.set_budget(engine::Budget {
+        memory_bytes_max: ByteSize::bytes(before.resident_bytes / 2),
+        history_bytes_max: ByteSize::bytes(before.history_bytes / 2),
+    });
+    let after = pair.real.stats();
+    assert!((1..=before.resident_bytes / 2).contains(&after.resident_bytes));
+    assert!((1..=before.history_bytes / 2).contains(&after.history_bytes));
+    pair.compare_all();
+}

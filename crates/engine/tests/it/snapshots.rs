@@ -26,7 +26,7 @@ fn some_pairs(count: usize) -> Vec<(String, Vec<u8>)> {
         .collect()
 }
 
-fn bytes_of(engine: &dyn Engine) -> Vec<u8> {
+pub(crate) fn bytes_of(engine: &dyn Engine) -> Vec<u8> {
     let mut bytes = Vec::new();
     engine.snapshot().unwrap().read_to_end(&mut bytes).unwrap();
     bytes
@@ -167,4 +167,35 @@ fn every_cut_and_every_flipped_bit_is_refused_and_changes_nothing() {
     drop(engine);
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
     assert_eq!(bytes_of(&engine), snapshot);
+}
+
+#[test]
+fn a_snapshot_has_a_slot_as_it_was_however_many_of_its_records_change() {
+    let pairs = |numbers: std::ops::Range<u8>, value: u8| -> Vec<_> {
+        numbers
+            .map(|it| (format!("{{tag}}{it}"), vec![value]))
+            .collect()
+    };
+    let dir = temporary();
+    let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    let write = |pairs: Vec<_>| {
+        engine
+            .apply(
+                engine.applied().next(),
+                Term::new(1),
+                &payload(&pairs),
+                None,
+            )
+            .unwrap();
+    };
+    write(pairs(0..30, 0));
+    for changed in [28..33, 10..60] {
+        let before = bytes_of(&engine);
+        let mut snapshot = engine.snapshot().unwrap();
+        write(pairs(changed.clone(), 1));
+        write(pairs(changed, 2));
+        let mut read = Vec::new();
+        snapshot.read_to_end(&mut read).unwrap();
+        assert_eq!(read, before);
+    }
 }

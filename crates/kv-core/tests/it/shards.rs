@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use kv_core::limits::{PARTS_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::shards::{Decision, PartStep, Phase, ShiftStep};
 use kv_core::{
-    Command, Compare, Expiry, ListQuery, Part, Put, Reply, ReplyError, Shift, SlotSet,
-    StateMachine, Transaction, hash_slot,
+    Command, Compare, Expiry, ListQuery, Once, Part, Put, Reply, ReplyError, RequestName, Shift,
+    SlotSet, StateMachine, Transaction, hash_slot,
 };
 
 use crate::table::{MapTable, apply, record};
@@ -415,4 +415,50 @@ fn keys_are_held_for_so_many_bytes_of_parts_and_no_more() {
     let length = left - (size(part("e", 100_000)) - 100_000);
     assert_eq!(hold("e", length + 1), HELD);
     assert_eq!(hold("e", length), Reply::Integer(1));
+}
+
+#[test]
+fn one_attempt_at_a_request_is_decided_for_and_the_others_get_its_answer() {
+    let (mut group, slot) = (Group::new(), hash_slot(b"a"));
+    let name = |sequence| RequestName {
+        bytes: b"session",
+        sequence,
+        previous: None,
+        keep_ms: 1_000,
+    };
+    let first = [
+        &Reply::Error(ReplyError::AnswerNotKept).encoded()[..],
+        b"note",
+    ]
+    .concat();
+    let claim = |sequence, decision| PartStep::Claim {
+        slot,
+        decision,
+        name: name(sequence),
+        answer: &first,
+    };
+    let known = Reply::Value(Some(first.clone().into()));
+    for (attempt, wanted, reply) in [
+        ("in vain", Decision::Forget, Reply::Integer(0)),
+        ("in vain", Decision::Then, Reply::Integer(0)),
+        ("runs", Decision::Otherwise, Reply::Integer(2)),
+        ("runs", Decision::Otherwise, Reply::Integer(2)),
+        ("later", Decision::Then, known.clone()),
+        ("in vain", Decision::Forget, known),
+    ] {
+        assert_eq!(group.part_of(attempt, claim(5, wanted)), reply, "{attempt}");
+    }
+    for (sequence, text) in [(4, "too old"), (5, "final"), (5, "too late")] {
+        let step = PartStep::Answer {
+            slot,
+            name: name(sequence),
+            answer: &value(text).encoded(),
+        };
+        assert_eq!(group.part(step), Reply::Ok);
+    }
+    let again = Once {
+        name: name(5),
+        command: Command::Increment { key: b"a", by: 1 },
+    };
+    assert_eq!(group.run(&Command::Once(Box::new(again))), value("final"));
 }
