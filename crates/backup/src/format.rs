@@ -7,8 +7,8 @@ pub(crate) const VERSION: u32 = 1;
 /// The most digits that are taken for a version.
 pub(crate) const VERSION_DIGITS_MAX: usize = 9;
 
-/// What a block holds before it is compressed.
-pub(crate) const BLOCK_BYTES: usize = 1 << 20;
+/// What a block holds before it is compressed, at most.
+pub(crate) const BLOCK_BYTES_MAX: usize = 1 << 20;
 /// What stands before a block.
 pub(crate) const HEADER_BYTES: usize = 16;
 

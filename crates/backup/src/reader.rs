@@ -5,7 +5,8 @@ use std::io::{self, Read};
 use crate::about::About;
 use crate::error::BackupError;
 use crate::format::{
-    ABOUT, BLOCK_BYTES, END, HEADER_BYTES, Header, LZ4, MAGIC, PLAIN, VERSION, VERSION_DIGITS_MAX,
+    ABOUT, BLOCK_BYTES_MAX, END, HEADER_BYTES, Header, LZ4, MAGIC, PLAIN, VERSION,
+    VERSION_DIGITS_MAX,
 };
 
 /// Reads a backup: the file goes in, the bytes of the snapshot come out. Its end is reported only once
@@ -87,7 +88,7 @@ impl<R: Read> Reader<R> {
             plain: number(8),
         };
         let length = header.stored as usize;
-        if length > BLOCK_BYTES || header.plain as usize > BLOCK_BYTES {
+        if length > BLOCK_BYTES_MAX || header.plain as usize > BLOCK_BYTES_MAX {
             return Err(self.damaged("a block is too long"));
         }
         self.stored.resize(length, 0);

@@ -3,7 +3,10 @@
 use std::io::{self, Write};
 
 use crate::about::About;
-use crate::format::{ABOUT, BLOCK_BYTES, END, Header, LZ4, MAGIC, PLAIN, VERSION};
+use crate::format::{ABOUT, END, Header, LZ4, MAGIC, PLAIN, VERSION};
+
+/// What is compressed at once: a node that shares the processor waits a fraction of a millisecond for it.
+const BLOCK_BYTES: usize = 256 << 10;
 
 /// Blocks that aren't compressed after one that didn't become smaller by an eighth: what can't be
 /// compressed costs next to nothing then.

@@ -31,7 +31,9 @@ use place::Place;
 /// Nodes that may fail one after the other in the middle of it.
 const ATTEMPTS: u32 = 3;
 /// Pieces that wait to be written.
-const PIECES_MAX: usize = 4;
+const PIECES_MAX: usize = 16;
+/// Niceness of the thread that checks and compresses them: a node on the same machine goes first.
+const NICENESS: i32 = 5;
 
 /// Save everything that the cluster holds, while writes go on.
 ///
@@ -179,6 +181,10 @@ fn write(
     about: &About,
     mut received: mpsc::Receiver<Option<Bytes>>,
 ) -> Result<Copied> {
+    // Of the calling thread alone (see setpriority(2)). It is refused to whoever is nicer already.
+    if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
+        tracing::debug!(%error, "the priority stays as it is");
+    }
     let mut target = place.create(force, bytes)?;
     let mut pieces = iter::from_fn(|| match received.blocking_recv() {
         Some(piece) => piece.map(Ok),

@@ -5,7 +5,9 @@
 //! a write does.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use engine::{Engine, EngineError, SnapshotSource, Union};
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
@@ -20,14 +22,19 @@ use tonic::{Code, Status};
 use super::reason::failed;
 use super::status;
 use crate::node::Handle;
+use crate::node::handle::Shared;
 use crate::shards::supply::{Supply, SupplyError};
 
 /// Backups that a node sends at once: each keeps old data on its disk.
 const BACKUPS_MAX: usize = 2;
 /// Bytes of one piece: a block of the file, which whoever writes it needn't put together then.
-const PIECE_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 256 << 10;
+/// While others write, one piece goes in so much time, which makes 160 MB/s: in short bursts that they hardly wait for.
+const PIECE_PERIOD: Duration = Duration::from_micros(1_640);
+/// So long after a write more are expected, and so much of a delay is made up for.
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
 /// Pieces that wait for the client.
-const PIECES_MAX: usize = 2;
+const PIECES_MAX: usize = 8;
 /// Niceness of a thread that sends a backup: where processors are short, it gets a quarter of what a request gets.
 const NICENESS: i32 = 5;
 
@@ -88,6 +95,7 @@ impl Backups {
                 ..pb::BackupBegun::default()
             },
             pieces,
+            node: Arc::clone(handle.shared.node()),
             closing: self.closing.clone(),
             _permit: permit,
         };
@@ -139,6 +147,7 @@ struct Sending {
     begun: pb::BackupBegun,
     pieces: mpsc::Sender<Result<pb::BackupResponse, Status>>,
     closing: watch::Receiver<bool>,
+    node: Arc<Shared>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -151,6 +160,14 @@ impl Sending {
         }
     }
 
+    /// Changes with every write, to whichever group.
+    fn applied_bytes(&self) -> u64 {
+        let replicas = self.node.replicas.all().into_iter();
+        replicas
+            .map(|it| it.applied_bytes.load(Ordering::Relaxed))
+            .sum()
+    }
+
     fn send(&self, data: Data) -> Result<(), Status> {
         let data_bytes = data.bytes();
         let mut snapshot = data.snapshot().map_err(|error| refuse(&error))?;
@@ -159,7 +176,9 @@ impl Sending {
             data_bytes,
             ..self.begun.clone()
         });
+        let mut pace = Pace::new(Instant::now(), self.applied_bytes());
         loop {
+            thread::sleep(pace.pause(Instant::now(), || self.applied_bytes()));
             if *self.closing.borrow() {
                 let text = "the node is shutting down: begin again at another one";
                 return Err(failed(Code::Unavailable, text, "SHUTTING_DOWN"));
@@ -178,6 +197,41 @@ impl Sending {
                 return Ok(());
             }
         }
+    }
+}
+
+/// When the pieces of a backup go.
+struct Pace {
+    looked: Instant,
+    applied_bytes: u64,
+    is_busy: bool,
+    due: Instant,
+}
+
+impl Pace {
+    const fn new(now: Instant, applied_bytes: u64) -> Self {
+        Self {
+            looked: now,
+            applied_bytes,
+            is_busy: true,
+            due: now,
+        }
+    }
+
+    /// How long to wait before the next piece.
+    fn pause(&mut self, now: Instant, applied_bytes: impl FnOnce() -> u64) -> Duration {
+        if now >= self.looked + LOOK_PERIOD {
+            let before = std::mem::replace(&mut self.applied_bytes, applied_bytes());
+            self.is_busy = before != self.applied_bytes;
+            self.due = self.due.max(now - LOOK_PERIOD);
+            self.looked = now;
+        }
+        self.due = if self.is_busy {
+            self.due + PIECE_PERIOD
+        } else {
+            now
+        };
+        self.due.saturating_duration_since(now)
     }
 }
 
@@ -240,4 +294,23 @@ pub(super) async fn restore(
         outcome: outcome.into(),
         count: u64::try_from(count).unwrap_or(0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_pauses_only_while_others_write() {
+        let began = Instant::now();
+        let (mut pace, mut now) = (Pace::new(began, 0), began);
+        for written in 1..=100 {
+            now += pace.pause(now, || written);
+        }
+        assert_eq!(now - began, 100 * PIECE_PERIOD);
+        for _ in 0..1_000 {
+            now += pace.pause(now, || 100);
+        }
+        assert!(now - began < 100 * PIECE_PERIOD + 3 * LOOK_PERIOD);
+    }
 }
