@@ -18,7 +18,7 @@ use progress::Display;
 use serde::Serialize;
 use shard_change::Change;
 use stdx::ByteSize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::client::{ClientArgs, committed};
 use crate::error::Hint;
@@ -27,7 +27,7 @@ pub(crate) use progress::Leaving;
 pub(crate) use sizing::{ShownSizing, spread};
 
 /// How often it is looked how many slots are on their way.
-const PERIOD: Duration = Duration::from_millis(100);
+const PERIOD: Duration = Duration::from_millis(25);
 
 /// Spread the data over several groups of nodes
 ///
@@ -385,6 +385,7 @@ async fn plan(client: &Client, change: Option<Planned>) -> Result<()> {
 async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
     let mut display = Display::new();
     loop {
+        let asked = Instant::now();
         let present = committed(client.shards(None).await)?;
         if present.number > next.number {
             display.end();
@@ -399,7 +400,8 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
             return Ok(present);
         }
         display.show(&present);
-        sleep(PERIOD).await;
+        // The more groups there are, the more a look costs.
+        sleep(PERIOD.max(asked.elapsed() * 4)).await;
     }
 }
 

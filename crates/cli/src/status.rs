@@ -18,6 +18,9 @@ use crate::cluster;
 use crate::error::Hint;
 use crate::shard;
 
+/// More groups than these are only counted.
+const GROUPS_SHOWN_MAX: usize = 8;
+
 /// Show every node: role, term, indexes, lag, disk.
 ///
 /// Exit code 1: the cluster has no leader, or a node does not answer.
@@ -406,14 +409,25 @@ impl Cluster {
         if self.groups.len() < 2 && self.sizing.is_none() {
             return String::new();
         }
-        let groups = self.groups.iter().map(|group| {
-            let leader = group
-                .leader
-                .map_or_else(|| "nobody".to_owned(), |leader| format!("node {leader}"));
-            format!("{}: {} slots, led by {leader}", group.id, group.count)
-        });
-        let groups = groups.chain(self.spread.clone());
-        let groups = groups.collect::<Vec<_>>().join("; ");
+        let name = |leader: Option<u64>| {
+            leader.map_or_else(|| "nobody".to_owned(), |it| format!("node {it}"))
+        };
+        let mut groups = Vec::new();
+        if self.groups.len() <= GROUPS_SHOWN_MAX {
+            groups.extend(
+                self.groups
+                    .iter()
+                    .map(|it| format!("{}: {} slots, led by {}", it.id, it.count, name(it.leader))),
+            );
+        } else {
+            let mut leaders: Vec<_> = self.groups.iter().map(|it| it.leader).collect();
+            leaders.sort_unstable();
+            let led = leaders.chunk_by(|one, next| one == next);
+            groups.extend(led.map(|it| format!("{} led by {}", it.len(), name(it[0]))));
+            groups.push("`kontiki shard query` shows each".to_owned());
+        }
+        groups.extend(self.spread.clone());
+        let groups = groups.join("; ");
         let mut text = format!("\ngroups  {groups}\n");
         for line in self.leaving.iter().filter_map(shard::Leaving::line) {
             text += &format!("moving  {line}\n");

@@ -1,12 +1,10 @@
-//! The cheapest flow through a graph. Costs are compared element by element, the first one counting most, so that no
-//! weight has to be large enough.
+//! The cheapest flow through a graph.
 
 /// What a unit costs on its way.
-pub(crate) type Cost = [i64; 3];
+pub(crate) type Cost = i128;
 
-fn sum(one: Cost, other: Cost) -> Cost {
-    core::array::from_fn(|at| one[at] + other[at])
-}
+/// Three costs, of which any number of a later one is less than an earlier one, as far as sums stay below 2^40.
+pub(crate) const RANKS: [Cost; 3] = [1 << 80, 1 << 40, 1];
 
 #[derive(Clone, Copy, Debug)]
 struct Edge {
@@ -21,7 +19,7 @@ struct Edge {
 
 impl Edge {
     fn cost_of(&self, nth: i64) -> Cost {
-        core::array::from_fn(|at| self.cost[at] + nth * self.rise[at])
+        self.cost + Cost::from(nth) * self.rise
     }
 }
 
@@ -76,20 +74,19 @@ impl Flow {
         while is_better {
             is_better = false;
             for (at, edge) in self.edges.iter().enumerate() {
-                let ahead = (edge.flow < edge.limit).then(|| edge.cost_of(edge.flow));
-                let back = (edge.flow > 0).then(|| edge.cost_of(edge.flow - 1).map(|cost| -cost));
-                for (from, to, cost, units) in [
-                    (edge.from, edge.to, ahead, 1),
-                    (edge.to, edge.from, back, -1),
-                ] {
-                    let Some((cost, (before, ..))) = cost.zip(reached[from]) else {
-                        continue;
-                    };
-                    let cost = sum(before, cost);
-                    if reached[to].is_none_or(|(known, ..)| cost < known) {
-                        reached[to] = Some((cost, at, units));
+                let mut go = |from: usize, to: usize, cost: Cost, units| {
+                    if let Some((before, ..)) = reached[from]
+                        && reached[to].is_none_or(|(known, ..)| before + cost < known)
+                    {
+                        reached[to] = Some((before + cost, at, units));
                         is_better = true;
                     }
+                };
+                if edge.flow < edge.limit {
+                    go(edge.from, edge.to, edge.cost_of(edge.flow), 1);
+                }
+                if edge.flow > 0 {
+                    go(edge.to, edge.from, -edge.cost_of(edge.flow - 1), -1);
                 }
             }
         }

@@ -7,7 +7,7 @@ use stdx::{GroupId, NodeId};
 
 use crate::configuration::{Configuration, HOME};
 use crate::error::ChangeError;
-use crate::flow::{Cost, Flow};
+use crate::flow::{Cost, Flow, RANKS};
 
 /// Replicas of a group for which nobody said how many there are to be.
 const REPLICAS: usize = 3;
@@ -27,9 +27,10 @@ enum Aim {
 impl Aim {
     /// The cost of two replicas in one zone, of two on one node, and of one that moves.
     fn costs(self) -> [Cost; 3] {
+        let [most, less, least] = RANKS;
         match self {
-            Self::Even => [[1, 0, 0], [0, 1, 0], [0, 0, 1]],
-            Self::Still => [[0, 1, 0], [0, 0, 1], [1, 0, 0]],
+            Self::Even => [most, less, least],
+            Self::Still => [less, least, most],
         }
     }
 }
@@ -211,15 +212,25 @@ impl Configuration {
                 nodes,
             });
         }
-        // All others stay where they are.
-        let mut wishes = self.wishes();
-        for wish in wishes.values_mut() {
-            wish.nodes.retain(|node| members.contains(node));
-            wish.replicas = wish.nodes.len();
+        // All others stay where they are, so the best node each time makes the best choice.
+        let wishes = self.wishes();
+        let load = |node| {
+            wishes
+                .values()
+                .filter(|it| it.nodes.contains(&node))
+                .count()
+        };
+        let mut left: Vec<_> = members.into_iter().map(|it| (load(it), it)).collect();
+        let mut chosen = Vec::new();
+        for _ in 0..replicas {
+            let neighbours = |node: &NodeId| {
+                let zones = chosen.iter().filter_map(|it| homes.get(it));
+                zones.filter(|zone| Some(*zone) == homes.get(node)).count()
+            };
+            left.sort_by_key(|(load, node)| (neighbours(node), *load, *node));
+            chosen.push(left.remove(0).1);
         }
-        let nodes = Vec::new();
-        wishes.insert(group, Wish { nodes, replicas });
-        let mut chosen = choose(&wishes, &members, homes, Aim::Still);
-        Ok(chosen.remove(&group).unwrap_or_default())
+        chosen.sort_unstable();
+        Ok(chosen)
     }
 }

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, PATIENCE, Process, run, wait_until};
+use crate::line::read_metrics;
 
 const CLIENTS: usize = 4;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -227,4 +228,41 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
         removed.starts_with("node 4 is no member any longer"),
         "{removed}"
     );
+}
+
+/// Waits until so many groups doze at the nodes that run, a third at least at each.
+fn wait_for_dozing(cluster: &Cluster, groups: u64) {
+    wait_until("groups that doze", || {
+        let running = (0..cluster.len()).filter(|at| cluster.runs(*at));
+        let counts: Vec<u64> = running
+            .map(|at| {
+                let metrics = read_metrics(cluster.port(at, 2));
+                let count = metrics
+                    .lines()
+                    .find_map(|it| it.strip_prefix("kontiki_groups_dozing "));
+                count.map_or(0, |it| it.parse().unwrap())
+            })
+            .collect();
+        counts.iter().sum::<u64>() == groups && counts.iter().all(|it| *it >= groups / 3)
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_groups_doze_and_find_other_leaders_without_being_asked() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 3);
+    let urls: Vec<String> = (0..3).map(|at| cluster.resp_url(at)).collect();
+    shard(&cluster, &["plan", "join", "2", "--count", "9"]);
+    shard(&cluster, &["join", "2", "--count", "9"]);
+    wait_for_dozing(&cluster, 9);
+    cluster.kill_node(1);
+    wait_for_dozing(&cluster, 9);
+    for key in 0..50 {
+        assert_eq!(ask(&urls, 0, &["INCR", &key.to_string()]).await, 1);
+    }
+    cluster.start_node(1);
+    cluster.wait_ready(1);
+    wait_for_dozing(&cluster, 9);
+    assert_eq!(ask(&urls, 1, &["DBSIZE"]).await, 50);
+    cluster.stop();
 }

@@ -155,7 +155,9 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             slots_left,
             progress,
         } = departure;
-        let left_ms = progress.time_left().filter(|_| progress.began_ms > 0);
+        // Slots without data take time, too, and nobody knows how much.
+        let is_known = progress.began_ms > 0 && (progress.left > 0 || slots_left == 0);
+        let left_ms = progress.time_left().filter(|_| is_known);
         pb::Departure {
             group: group.get(),
             slots: progress.slots,

@@ -39,6 +39,10 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// Nodes write their checkpoints by turns: the first one of this many nodes comes so much earlier.
 const TURNS: u64 = 3;
 
+/// A start applies so few entries, with so few changes, sooner than an end writes a checkpoint.
+const REPLAYED_ENTRIES_MAX: u64 = 1_000;
+const REPLAYED_BYTES_MAX: u64 = 64 << 10;
+
 /// A change waits at most so long for a checkpoint.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 
@@ -141,7 +145,8 @@ impl KeeperThread {
             self.watch_disk();
             self.measure();
             if let Some(finish) = end {
-                for replica in self.shared.replicas.all().iter().filter(|_| finish) {
+                let replicas = self.shared.replicas.all();
+                for replica in replicas.iter().filter(|it| finish && is_worth_saving(it)) {
                     if !self.persist(replica, Spares::Keep)? {
                         tracing::warn!("what is not written down will be replayed from the log");
                     }
@@ -321,10 +326,23 @@ impl KeeperThread {
             let index = home.engine.applied().get();
             self.shared.metrics.applied_index.set(index as f64);
         }
+        let replicas = self.shared.replicas.all();
+        let led = || replicas.iter().filter(|it| it.published.is_leading());
+        let dozing = led().filter(|it| it.published.leadership().dozes);
+        metrics::gauge!("kontiki_groups_led").set(led().count() as f64);
+        metrics::gauge!("kontiki_groups_dozing").set(dozing.count() as f64);
         for (peer, bytes, dropped) in self.transport.measure() {
             let peer = peer.get().to_string();
             metrics::gauge!("kontiki_peer_queue_bytes", "peer" => peer.clone()).set(bytes as f64);
             metrics::counter!("kontiki_peer_dropped_total", "peer" => peer).increment(dropped);
         }
     }
+}
+
+/// Whether a node that ends writes a checkpoint of this group. It may have a thousand.
+fn is_worth_saving(replica: &Replica) -> bool {
+    let stats = replica.engine.stats();
+    replica.group == HOME_GROUP
+        || stats.dirty_bytes > REPLAYED_BYTES_MAX
+        || replica.engine.applied().get() > stats.checkpoint_index + REPLAYED_ENTRIES_MAX
 }

@@ -18,11 +18,11 @@ use super::router::Patience;
 use super::tend::ask_patiently;
 use crate::node::{ExecuteError, Handle, describe};
 
-/// Bytes of records in one entry of the other group: others wait while it is applied.
-const PIECE_BYTES: usize = 128 << 10;
+/// Bytes of records that changed meanwhile, in one entry of the other group.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// Pieces on their way at the same time.
-const PIECES_MAX: usize = 4;
+const PIECES_MAX: usize = 8;
 
 /// The pause before slots are frozen of which some keys are held.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
@@ -78,14 +78,14 @@ impl Hands for Hand<'_> {
         let handle = self.handle;
         handle.shared.engine.track(handover.slots.clone());
         let slots = Arc::new(handover.slots.clone());
-        // The records go into the other group's log.
-        let mut pace = Pace::new(handle, 0);
+        let mut pace = Pace::new(handle);
         let mut sending: JoinSet<Sent> = JoinSet::new();
         let mut next = Some(0);
         while let Some(cursor) = next {
+            let stride = pace.stride();
             let (exported, now_ms) = {
                 let view = handle.view();
-                let exported = view.export(&slots, cursor, PIECE_BYTES);
+                let exported = view.export(&slots, cursor, stride.bytes);
                 (exported.map_err(|error| failed(&error))?, view.now_ms())
             };
             let Exported {
@@ -96,15 +96,6 @@ impl Hands for Hand<'_> {
             next = end;
             if records.is_empty() {
                 continue;
-            }
-            if sending.len() >= PIECES_MAX
-                && let Some(sent) = sending.join_next().await
-            {
-                let (is_taken, took) = heard(sent)?;
-                if !is_taken {
-                    return Ok(false);
-                }
-                pace.rest(took).await;
             }
             let step = ShiftStep::Records {
                 round: 0,
@@ -122,6 +113,17 @@ impl Hands for Hand<'_> {
                 }
                 (sent, began.elapsed())
             });
+            let mut slowest = None;
+            while let Some(sent) = match sending.len() {
+                PIECES_MAX.. => sending.join_next().await,
+                _ => sending.try_join_next(),
+            } {
+                let (true, took) = heard(sent)? else {
+                    return Ok(false);
+                };
+                slowest = slowest.max(Some(took));
+            }
+            pace.rest(slowest).await;
         }
         while let Some(sent) = sending.join_next().await {
             if let (false, _) = heard(sent)? {

@@ -2,10 +2,12 @@
 //!
 //! Nobody knows how busy the nodes of two groups are, but entries tell: they take longer while others wait as well.
 
+use core::mem;
 use core::time::Duration;
 
+use kv_core::Change;
 use stdx::LogIndex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::node::Handle;
 
@@ -15,52 +17,86 @@ const USUAL: Duration = Duration::from_millis(10);
 /// The longest pause: slots arrive some day, however busy all are.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// The least pause between two entries while there are clients.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// For so long after a request, more are expected.
+const COMPANY_STAYS: Duration = Duration::from_millis(50);
+
+/// How much is done in one entry. Others wait while it is applied, and every entry costs a sync.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stride {
+    /// Bytes of records that are copied.
+    pub(super) bytes: usize,
+    /// Records that are dropped.
+    pub(super) dropped: u64,
+}
+
+impl Stride {
+    /// Less than a millisecond of a Raft thread.
+    const SHORT: Self = Self {
+        bytes: 48 << 10,
+        dropped: 512,
+    };
+    const LONG: Self = Self {
+        bytes: 512 << 10,
+        dropped: 4_096,
+    };
+}
+
 /// The pace of one hand-over.
 pub(super) struct Pace<'h> {
     handle: &'h Handle,
-    /// Entries that the hand-over itself puts into this group's log for each one that is waited for.
-    own: u64,
-    company: Company,
+    /// What changes when clients ask this node for anything.
+    turn: u32,
+    /// From where on it isn't known whether clients of any node have written to this group.
+    revision: LogIndex,
+    /// Until then there are clients.
+    company_until: Instant,
     added: Added,
 }
 
-/// What changes when clients ask for something: at this node, and anywhere of this group.
-#[derive(Clone, Copy)]
-struct Company {
-    turn: u32,
-    applied: LogIndex,
-}
-
-impl Company {
-    fn of(handle: &Handle) -> Self {
-        Self {
-            turn: handle.shared.shards.requests.turn(),
-            applied: handle.view().applied(),
-        }
-    }
-}
-
 impl<'h> Pace<'h> {
-    pub(super) fn new(handle: &'h Handle, own: u64) -> Self {
+    pub(super) fn new(handle: &'h Handle) -> Self {
         Self {
             handle,
-            own,
-            company: Company::of(handle),
+            turn: handle.shared.shards.requests.turn(),
+            revision: handle.shared.engine.history().next(),
+            // As long as it takes to see some.
+            company_until: Instant::now() + 2 * PAUSE_MIN,
             added: Added::default(),
         }
     }
 
-    /// Waits after an entry that took so long, if others may have waited for it.
-    pub(super) async fn rest(&mut self, took: Duration) {
-        let before = core::mem::replace(&mut self.company, Company::of(self.handle));
-        let entries = self
-            .company
-            .applied
-            .get()
-            .saturating_sub(before.applied.get());
-        let pause = self.added.pause_after(took);
-        if before.turn != self.company.turn || entries > self.own {
-            sleep(pause).await;
+    fn has_company(&mut self) -> bool {
+        let (shared, now) = (&self.handle.shared, Instant::now());
+        let (turn, history) = (shared.shards.requests.turn(), shared.engine.history());
+        let changes = history.since(mem::replace(&mut self.revision, history.next()), 1);
+        let is_unchanged = changes.is_ok_and(|it| {
+            it.revisions
+                .iter()
+                .all(|it| Change::all(&it.changes).all(|it| it.key().is_none()))
+        });
+        if mem::replace(&mut self.turn, turn) != turn || !is_unchanged {
+            self.company_until = now + COMPANY_STAYS;
+        }
+        now < self.company_until
+    }
+
+    /// How much the next entry may do.
+    pub(super) fn stride(&mut self) -> Stride {
+        if self.has_company() {
+            Stride::SHORT
+        } else {
+            Stride::LONG
+        }
+    }
+
+    /// Leaves the nodes to clients for a moment, if there are any. The last entry `took` so long, if it has ended.
+    pub(super) async fn rest(&mut self, took: Option<Duration>) {
+        if self.has_company() {
+            let added = took.map(|took| self.added.pause_after(took));
+            sleep(added.unwrap_or_default().max(PAUSE_MIN)).await;
         }
     }
 }

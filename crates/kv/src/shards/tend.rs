@@ -4,16 +4,13 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::shards::{Shift, ShiftStep, Underway};
+use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{
-    Configuration, DROPPED_MAX, Ending, HELD_MAX, Handover, Outcome, end_part, hand_over,
-};
+use shard_core::{Ending, HELD_MAX, Handover, Outcome, end_part, hand_over};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::ShardError;
 use super::hand::Hand;
 use super::load::spread_by_load;
 use super::members::change_members;
@@ -23,6 +20,7 @@ use super::progress::telling;
 use super::restore::Sealed;
 use super::router::Patience;
 use super::rules::adopt_rules;
+use super::{Known, ShardError};
 use crate::node::watches::tell_watches;
 use crate::node::{ExecuteError, HOME_GROUP, Handle, describe};
 
@@ -228,10 +226,39 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
     if group == HOME_GROUP && handle.view().slots().is_none() && !known.givers.is_empty() {
         told_everybody(handle).await;
     }
-    let shifts = handle.view().shifts();
+    let (shifts, mut gone) = (handle.view().shifts(), Vec::new());
+    // Those that nobody drives any more end as the configuration says.
     for underway in shifts {
-        settle(handle, &known.configuration, &underway).await?;
+        match known.configuration.ending(group, &underway) {
+            None => {}
+            Some(Ending::Take) => drop(shift(handle, group, underway.id, ShiftStep::Take).await?),
+            Some(Ending::Thaw) => drop(shift(handle, group, underway.id, ShiftStep::Thaw).await?),
+            Some(Ending::Drop) => gone.push(underway.id),
+        }
     }
+    end_parts(handle).await?;
+    let moving = async {
+        let (dropped, given) = tokio::join!(drop_slots(handle, &gone), give_slots(handle, &known));
+        dropped.and(given)
+    };
+    // Slots may take long, and can't be frozen while keys are held.
+    let meanwhile = async {
+        loop {
+            sleep(PERIOD).await;
+            if let Err(error) = end_parts(handle).await {
+                tracing::debug!("{group}: {}", describe(&error));
+            }
+        }
+    };
+    tokio::select! {
+    is_more = moving => is_more,
+    never = meanwhile => never,
+    }
+}
+
+/// Lets go of keys that have been held for long.
+async fn end_parts(handle: &Handle) -> Result<(), ShardError> {
+    let group = handle.shared.group;
     let parts = handle.view().parts_older_than(0);
     let slots = handle.view().slots().map(SlotSet::len);
     count(
@@ -245,6 +272,12 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
             end_part(&Across(handle), group, &part).await?;
         }
     }
+    Ok(())
+}
+
+/// Hands over some slots that others should have; whether there may be more.
+async fn give_slots(handle: &Handle, known: &Known) -> Result<bool, ShardError> {
+    let group = handle.shared.group;
     if !known.givers.contains(&group) {
         return Ok(false);
     }
@@ -290,32 +323,26 @@ async fn told_everybody(handle: &Handle) {
     while !is_told() && patience.wait().await {}
 }
 
-/// Ends a shift that nobody drives any more, as the configuration says.
-async fn settle(
-    handle: &Handle,
-    configuration: &Configuration,
-    underway: &Underway,
-) -> Result<(), ShardError> {
-    let group = handle.shared.group;
-    match configuration.ending(group, underway) {
-        None => {}
-        Some(Ending::Take) => drop(shift(handle, group, underway.id, ShiftStep::Take).await?),
-        Some(Ending::Thaw) => drop(shift(handle, group, underway.id, ShiftStep::Thaw).await?),
-        Some(Ending::Drop) => drop_slots(handle, group, underway.id).await?,
-    }
-    Ok(())
-}
-
-/// Removes the records of a shift, a few at a time, so that others get their turn.
-async fn drop_slots(handle: &Handle, group: GroupId, id: u64) -> Result<(), ShardError> {
-    let (count_max, mut pace) = (DROPPED_MAX, Pace::new(handle, 1));
-    loop {
-        let began = Instant::now();
-        match shift(handle, group, id, ShiftStep::Drop { count_max }).await? {
-            Reply::Integer(_) => pace.rest(began.elapsed()).await,
-            _ => return Ok(()),
+/// Removes the records of some shifts, a few at a time, so that others get their turn.
+async fn drop_slots(handle: &Handle, shifts: &[u64]) -> Result<(), ShardError> {
+    for id in shifts {
+        let mut pace = Pace::new(handle);
+        loop {
+            let (began, count_max) = (Instant::now(), pace.stride().dropped);
+            match shift(
+                handle,
+                handle.shared.group,
+                *id,
+                ShiftStep::Drop { count_max },
+            )
+            .await?
+            {
+                Reply::Integer(_) => pace.rest(Some(began.elapsed())).await,
+                _ => break,
+            }
         }
     }
+    Ok(())
 }
 
 /// Has a group do a step, which may be repeated.
@@ -352,11 +379,7 @@ pub(super) async fn ask_patiently(
 /// Hands slots over to another group, while they serve, or ends what somebody else began.
 async fn move_slots(handle: &Handle, handover: &Handover) -> Result<(), ShardError> {
     let Handover {
-        id,
-        slots,
-        from,
-        to,
-        ..
+        slots, from, to, ..
     } = handover;
     let hand = Hand::new(handle);
     let outcome = telling(handle, handover, hand_over(&hand, handover)).await;
@@ -367,7 +390,7 @@ async fn move_slots(handle: &Handle, handover: &Handover) -> Result<(), ShardErr
                 format!("; writes to them waited {} ms", pause.as_millis())
             });
             tracing::info!("slots {slots} went from {from} to {to}{waited}");
-            return drop_slots(handle, *from, *id).await;
+            return Ok(());
         }
         // It is tried again at once, so nobody has to do anything.
         Outcome::Stayed(Some(error)) => {

@@ -185,3 +185,50 @@ fn a_group_goes_to_other_nodes_and_serves_meanwhile() {
         assert_eq!(refused.to_string(), text);
     }
 }
+
+#[test]
+fn many_groups_join_in_one_configuration_up_to_a_limit() {
+    let nodes = || vec![NodeId::new(1)];
+    let first = Configuration::first(nodes());
+    let join = |to: &Configuration, from, count| {
+        to.join_several(GroupId::new(from), count, |it, id| it.join(id, nodes()))
+    };
+    let full = join(&first, 2, 1_023).unwrap();
+    assert_eq!(full.number, 2);
+    let shares = full
+        .wanted_of_each()
+        .into_values()
+        .map(|it| (it.len(), it.ranges().len()));
+    assert_eq!(shares.collect::<Vec<_>>(), [(16, 1); 1_024]);
+    assert_eq!(join(&full, 2_000, 1), Err(ChangeError::TooMany));
+    assert_eq!(join(&first, u32::MAX.into(), 2), Err(ChangeError::NoNumber));
+}
+
+#[test]
+fn old_configurations_make_room_for_new_ones() {
+    for (nodes, changes, kept) in [(1, 1_010, 999), (25_000, 60, 21)] {
+        let mut present = Configuration::first((1..=nodes).map(NodeId::new).collect());
+        let (mut machine, mut table) = (
+            kv_core::StateMachine::default(),
+            kv_core::MapTable::default(),
+        );
+        for _ in 0..changes {
+            let next = present.balance_by_load();
+            let records = next.records_over(&present, machine.system());
+            let writes = records.iter().map(|(name, it)| (&name[..], it.as_deref()));
+            let change = kv_core::SystemChange {
+                expected: Vec::new(),
+                writes: writes.collect(),
+            };
+            let reply = machine.execute_located(
+                &mut table,
+                &kv_core::Command::System(Box::new(change)),
+                None,
+                true,
+            );
+            assert!(matches!(reply, Ok(kv_core::Reply::Version(_))), "{reply:?}");
+            present = next;
+        }
+        assert_eq!(machine.system().list(b"shards/").count(), kept);
+    }
+}

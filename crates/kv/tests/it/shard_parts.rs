@@ -1,0 +1,88 @@
+//! Commands in several groups that are repeated, or whose node fails.
+
+use kv::node::Handle;
+use kv_core::shards::{Decision, Part, PartStep};
+use kv_core::{Command, Once, Reply, RequestName, Transaction, hash_slot};
+
+use crate::cluster::{TestCluster, n};
+use crate::shards::{change, get, group, run, set};
+
+/// In the first half of all slots, and in the second.
+const KEYS: [&str; 2] = ["b", "a"];
+
+fn counting<'a>(keys: &[&'a str]) -> Box<Transaction<'a>> {
+    let then = keys.iter().map(|key| Command::Increment {
+        key: key.as_bytes(),
+        by: 1,
+    });
+    Box::new(Transaction {
+        then: then.collect(),
+        ..Transaction::default()
+    })
+}
+
+async fn once(handle: &Handle, token: &str, command: &Command<'_>) -> Reply {
+    let name = RequestName {
+        bytes: token.as_bytes(),
+        sequence: 0,
+        previous: None,
+        keep_ms: 600_000,
+    };
+    let command = command.clone();
+    run(handle, &Command::Once(Box::new(Once { name, command }))).await
+}
+
+async fn divide(handle: &Handle) {
+    let two = change(handle, |it| it.join(group(2), vec![n(1)])).await;
+    assert_eq!(
+        KEYS.map(|key| two.holder(hash_slot(key.as_bytes()))),
+        [1, 2].map(group)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_runs_once_whether_its_keys_part_or_come_together() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    let both = Command::Transaction(counting(&KEYS));
+    let together = once(&handle, "together", &both).await;
+    divide(&handle).await;
+    assert_eq!(once(&handle, "together", &both).await, together);
+    let apart = once(&handle, "apart", &both).await;
+    assert_eq!(once(&handle, "apart", &both).await, apart);
+    change(&handle, |it| it.leave(group(2))).await;
+    assert_eq!(once(&handle, "apart", &both).await, apart);
+    for key in KEYS {
+        assert_eq!(get(&handle, key).await.as_deref(), Some("2"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_that_a_dead_node_held_can_be_read_though_nobody_writes() {
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    divide(&handle).await;
+    let [key, _] = KEYS;
+    set(&handle, key, "7").await;
+    let slot = hash_slot(key.as_bytes());
+    let hold = PartStep::Hold {
+        decider: slot,
+        part: counting(&[key]),
+    };
+    for step in [
+        hold,
+        PartStep::Decide {
+            slot,
+            decision: Decision::Then,
+        },
+    ] {
+        let part = Command::Part(Box::new(Part { id: b"left", step }));
+        assert_eq!(run(&handle, &part).await, Reply::Integer(1));
+    }
+    cluster
+        .until("the keys are free", |_| {
+            handle.view().parts_older_than(0).is_empty()
+        })
+        .await;
+    assert_eq!(get(&handle, key).await.as_deref(), Some("8"));
+}

@@ -1,0 +1,254 @@
+//! Commands on keys of two groups mean what they mean in one, also when they are repeated after a failure at any step.
+
+use std::pin::pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker};
+
+use bytes::BytesMut;
+use kv_core::{
+    Batch, Command, Compare, Deadline, Expiry, Fence, Fenced, Kind, LockCommand, MapTable, Once,
+    Put, Reply, ReplyError, RequestName, StateMachine, Transaction, begin_payload,
+};
+use shard_core::{Coordinator, end_part, is_moving, run_across};
+use stdx::GroupId;
+
+#[derive(Default)]
+struct Group(StateMachine, MapTable);
+
+impl Group {
+    fn run(&mut self, commands: &Batch) -> Vec<Reply> {
+        let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
+        begin_payload(&mut entry, 1_000);
+        entry.extend_from_slice(commands.bytes());
+        let applied = self.0.apply_entry(&mut self.1, &entry, Some(&mut replies));
+        applied.expect("it was encoded here");
+        replies
+    }
+
+    /// What users see: keys, values and deadlines.
+    fn records(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>, u64)> {
+        let records = self
+            .1
+            .0
+            .iter()
+            .filter(|(_, (meta, _))| meta.kind != Kind::Answer);
+        records.map(|(key, (meta, value))| (key.clone(), value.clone(), meta.expires_ms))
+    }
+}
+
+#[derive(Default)]
+struct State {
+    groups: [Group; 2],
+    asked: usize,
+    /// Questions whose answers are lost. Only the first of them arrives.
+    lost: std::ops::Range<usize>,
+}
+
+/// `b` and `c` are in the first group, `a` and `d` in the second.
+#[derive(Default)]
+struct Two(Mutex<State>);
+
+impl Two {
+    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+        self.0.lock().expect("nobody panics")
+    }
+}
+
+impl Coordinator for Two {
+    type Error = ();
+    type Patience = u8;
+
+    const UNKNOWN: () = ();
+
+    fn holder(&self, slot: u16, _: usize) -> GroupId {
+        GroupId::new(1 + u64::from(slot / 8_192))
+    }
+
+    async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ()> {
+        let mut state = self.state();
+        state.asked += 1;
+        let is_lost = state.lost.contains(&state.asked);
+        if is_lost && state.asked > state.lost.start {
+            return Err(());
+        }
+        let replies = state.groups[usize::from(group.get() == 2)].run(&commands);
+        if is_lost { Err(()) } else { Ok(replies) }
+    }
+
+    fn tell(&self, slot: u16, commands: Batch) {
+        let _is_heard = now(self.ask(self.holder(slot, 0), commands));
+    }
+
+    fn patience(&self) -> u8 {
+        3
+    }
+
+    async fn wait(&self, patience: &mut u8) -> bool {
+        *patience -= 1;
+        *patience > 0
+    }
+
+    fn unique(&self) -> [u8; 16] {
+        (self.state().asked as u128).to_le_bytes()
+    }
+}
+
+fn now<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => unreachable!("nothing waits here"),
+    }
+}
+
+fn batch(command: &Command<'_>) -> Batch {
+    let mut batch = Batch::new();
+    batch.push(command);
+    batch
+}
+
+/// The same records and the same lock, in one group and in two.
+fn both() -> (Group, Two) {
+    let (mut one, two) = (Group::default(), Two::default());
+    let expiry = Expiry::Set(Deadline::After(5_000));
+    for (group, command) in [
+        (
+            1,
+            Command::Put(Put {
+                expiry,
+                ..Put::new(b"a", b"1")
+            }),
+        ),
+        (0, Command::Put(Put::new(b"b", b"2"))),
+        (
+            0,
+            Command::Lock(LockCommand::Acquire {
+                name: b"lock",
+                owner: b"me",
+                ttl_ms: 9_000,
+                wait_ms: 0,
+            }),
+        ),
+    ] {
+        one.run(&batch(&command));
+        two.state().groups[group].run(&batch(&command));
+    }
+    (one, two)
+}
+
+fn commands() -> Vec<Command<'static>> {
+    let count = |key| Command::Increment { key, by: 1 };
+    let if_exists = |key| {
+        Command::Transaction(Box::new(Transaction {
+            compares: vec![Compare::exists(key), Compare::exists(b"a")],
+            then: vec![count(b"a"), count(b"b"), Command::Get { key: b"a" }],
+            otherwise: vec![count(b"d"), count(b"c")],
+        }))
+    };
+    let mut commands = vec![
+        if_exists(b"b"),
+        if_exists(b"c"),
+        Command::Delete {
+            keys: vec![b"a", b"b", b"c"],
+        },
+    ];
+    for flag in [false, true] {
+        for (source, target) in [(b"a", b"b"), (b"a", b"c"), (b"b", b"d"), (b"c", b"d")] {
+            commands.push(Command::Rename {
+                source,
+                target,
+                only_if_absent: flag,
+            });
+            commands.push(Command::MultiPut {
+                pairs: vec![(source, b"8"), (target, b"9")],
+                only_if_none_exists: flag,
+            });
+        }
+    }
+    for token in [1, 7] {
+        let fence = Fence {
+            name: b"lock",
+            token,
+        };
+        commands.push(Command::Fenced(Box::new(Fenced {
+            fence,
+            command: count(b"a"),
+        })));
+    }
+    commands
+}
+
+fn named(command: Command<'_>) -> Command<'_> {
+    let name = RequestName {
+        bytes: b"token",
+        sequence: 0,
+        previous: None,
+        keep_ms: 9_000,
+    };
+    Command::Once(Box::new(Once { name, command }))
+}
+
+#[track_caller]
+fn assert_same(mut one: Group, two: &Two, command: &Command<'_>) {
+    let expected = one.run(&batch(command)).pop();
+    assert_eq!(
+        now(run_across(two, command, 0)).ok(),
+        expected,
+        "{command:?}"
+    );
+    let mut records: Vec<_> = two.state().groups.iter().flat_map(Group::records).collect();
+    records.sort();
+    assert_eq!(records, one.records().collect::<Vec<_>>(), "{command:?}");
+}
+
+#[test]
+fn a_lost_answer_changes_nothing_and_no_decision_is_left_behind() {
+    for (command, lost) in commands()
+        .iter()
+        .flat_map(|it| (0..9).map(move |lost| (it, lost)))
+    {
+        let (one, two) = both();
+        two.state().lost = lost..lost + 1;
+        assert_same(one, &two, command);
+        let state = two.state();
+        let mut keys = state.groups.iter().flat_map(|group| group.1.0.keys());
+        assert!(
+            !keys.any(|key| String::from_utf8_lossy(key).contains("decided")),
+            "{command:?}"
+        );
+    }
+}
+
+#[test]
+fn whoever_repeats_a_request_after_its_node_died_gets_the_answer_and_it_ran_once() {
+    for command in commands().into_iter().map(named) {
+        for death in 1..10 {
+            let (one, two) = both();
+            two.state().lost = death..usize::MAX;
+            let _unheard = now(run_across(&two, &command, 0));
+            two.state().lost = 0..0;
+            for (at, group) in [(0, 1), (1, 2)] {
+                let parts = two.state().groups[at].0.parts_since(u64::MAX);
+                for part in parts {
+                    assert_eq!(now(end_part(&two, GroupId::new(group), &part)), Ok(()));
+                }
+            }
+            assert_same(one, &two, &command);
+        }
+    }
+}
+
+#[test]
+fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not() {
+    let (_, two) = both();
+    let command = Command::Delete {
+        keys: vec![b"a", b"b"],
+    };
+    two.state().lost = 1..usize::MAX;
+    assert_eq!(now(run_across(&two, &command, 0)), Err(()));
+    two.state().lost = 0..0;
+    assert!(now(run_across(&two, &command, 0)).is_ok_and(|reply| is_moving(&reply)));
+    assert_eq!(
+        now(run_across(&two, &Command::Count, 0)),
+        Ok(Reply::Error(ReplyError::AcrossGroups))
+    );
+}
