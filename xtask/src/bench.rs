@@ -28,6 +28,7 @@ mod market;
 mod measure;
 mod miner;
 mod mud;
+mod plot;
 mod process;
 mod program;
 mod redis_cluster;

@@ -5,6 +5,7 @@
 //! and a clock that can be wrong.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -23,6 +24,7 @@ const NAMESPACES: [&str; 6] = [
     "--mount-proc",
 ];
 const TITLE: &str = "When everything breaks";
+const TITLE_OF_GROUPS: &str = "While slots move and everything breaks";
 
 /// Arguments of `cargo xtask chaos`.
 #[derive(Args, Debug)]
@@ -36,6 +38,9 @@ pub(crate) struct ChaosArgs {
     /// How many nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
+    /// With more than one, slots move between the groups all the time; nobody watches, and no member is replaced.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    groups: u16,
     /// Write nothing under docs/.
     #[arg(long)]
     dry: bool,
@@ -69,10 +74,12 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     }
     let seconds = format!("{:.0}", args.minutes * 60.0);
     let (seed, nodes) = (args.seed.to_string(), args.nodes.to_string());
+    let groups = args.groups.to_string();
     let mut env = vec![
         ("KONTIKI_CHAOS_SECONDS", seconds.as_str()),
         ("KONTIKI_CHAOS_SEED", &seed),
         ("KONTIKI_CHAOS_NODES", &nodes),
+        ("KONTIKI_CHAOS_GROUPS", &groups),
         ("KONTIKI_CHAOS_DIRECTORY", place),
     ];
     let run = [&test[..], &["--", TEST, "--exact", "--nocapture"]].concat();
@@ -88,10 +95,22 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     if args.dry {
         return Ok(());
     }
+    save(args, &directory, alone)
+}
+
+/// `alone`: every node had a machine of its own.
+fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
+    let ChaosArgs {
+        seed,
+        nodes,
+        groups,
+        ..
+    } = args;
+    let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
     let command = format!(
-        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes}",
+        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups}",
         args.minutes
     );
     let machines = if alone {
@@ -99,12 +118,17 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
     } else {
         ""
     };
+    let title = if args.groups > 1 {
+        TITLE_OF_GROUPS
+    } else {
+        TITLE
+    };
     let section = format!(
-        "## {TITLE}\n\n\
+        "## {title}\n\n\
         {nodes} real nodes{machines}, and two clients of each kind for {seconds} s\n\
         ([how](internals/simulation.md#real-processes)). There was an order of all calls that explains every answer.\n\n\
         {summary}\nCommand: `{command}`. {}\n",
         report::circumstances()
     );
-    report::save_section(TITLE, &section)
+    report::save_section(title, &section)
 }

@@ -16,6 +16,7 @@ mod files;
 mod layers;
 mod manifests;
 mod markdown;
+mod modules;
 mod sources;
 
 /// Directories that hold nothing of ours.
@@ -178,6 +179,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     sources::check_module_docs,
     sources::check_ascii,
     sources::check_listeners,
+    modules::check,
 ];
 
 fn check(tree: &Tree) -> Vec<Finding> {

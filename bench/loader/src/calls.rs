@@ -1,6 +1,7 @@
 //! One request to one system.
 
 use anyhow::{Result, bail};
+use bytes::Bytes;
 use kontiki::kv_client::KvClient as Kontiki;
 use kontiki::operation::Operation as Kind;
 use kv_proto::kv::v1 as kontiki;
@@ -8,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::session::Session;
 use crate::{System, key, value};
 
 pub mod etcd {
@@ -113,13 +115,14 @@ impl Client {
         number: u64,
         keys: u64,
         bytes: usize,
-        once: Option<kontiki::Once>,
+        session: Option<&mut Session>,
     ) -> Result<(), tonic::Status> {
-        let (name, value) = (key(number), value(bytes, number));
+        let (name, value) = (Bytes::from(key(number)), value(bytes, number));
+        let once = session.map(|session| session.next(name.clone()));
         match self {
             Self::KontikiPipeline(_, pipe) => {
                 let pipe = pipe.as_mut().expect("a client has a pipe");
-                let (key, value) = (name.into(), value.into());
+                let (key, value) = (name, value.into());
                 pipe.run(Kind::Put(kontiki::PutRequest {
                     key,
                     value,
@@ -129,7 +132,7 @@ impl Client {
                 .await?;
             }
             Self::Kontiki(client) => {
-                let (key, value) = (name.into(), value.into());
+                let (key, value) = (name, value.into());
                 client
                     .put(kontiki::PutRequest {
                         key,
@@ -142,7 +145,7 @@ impl Client {
             Self::Etcd(client) => {
                 client
                     .put(etcd::PutRequest {
-                        key: name.into(),
+                        key: name,
                         value: value.into(),
                     })
                     .await?;

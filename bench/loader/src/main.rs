@@ -161,6 +161,9 @@ struct Pairs {
 
 #[derive(clap::Args, Clone, Debug)]
 struct Steady {
+    /// Only keys in these hash slots.
+    #[arg(long, default_value = "0-16383")]
+    slots: kv_core::SlotSet,
     #[arg(long)]
     endpoint: String,
     #[arg(long, default_value_t = 50)]

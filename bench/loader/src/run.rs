@@ -16,8 +16,8 @@ use crate::{Load, System, summary};
 /// Timers have ticks of a millisecond: waking up so late is no fault of the system's.
 pub const TIMER_SLACK: Duration = Duration::from_millis(2);
 
-/// Writes with a session and without take so many turns each.
-const TURNS: f64 = 4.0;
+/// Writes with a session and without take so many turns each: short ones, so that a checkpoint hits both alike.
+const TURNS: f64 = 20.0;
 
 /// What clients do, again and again.
 #[derive(Clone, Copy, Debug)]
@@ -150,7 +150,7 @@ async fn one_client(
             Work::Sessions => {
                 let turns = (end - began).as_secs_f64() / turn;
                 let with = turns as u64 % 2 == 1;
-                let once = with.then(|| session.next(key));
+                let once = with.then_some(&mut session);
                 (usize::from(with), client.put(key, keys, bytes, once).await)
             }
             Work::Transactions => (0, triples.change(&mut client, key, bytes).await),

@@ -5,8 +5,6 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use kv_proto::kv::v1::Once;
 
-use crate::key;
-
 /// A session, with the name of its next write.
 #[derive(Debug)]
 pub struct Session(Once);
@@ -21,11 +19,13 @@ impl Session {
     }
 
     /// The name for a write of this key.
-    pub fn next(&mut self, number: u64) -> Once {
+    pub fn next(&mut self, key: Bytes) -> Once {
         self.0.sequence += 1;
-        let name = self.0.clone();
-        self.0.previous_key = key(number).into();
-        name
+        Once {
+            session: self.0.session.clone(),
+            sequence: self.0.sequence,
+            previous_key: std::mem::replace(&mut self.0.previous_key, key),
+        }
     }
 }
 

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use hdrhistogram::Histogram;
+use kv_core::hash_slot;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -14,6 +15,9 @@ use tokio::time::{Instant, sleep_until};
 use crate::{Steady, key, summary, value};
 
 pub async fn run(args: Steady) -> Result<()> {
+    let mut slots = (0..args.keys).map(|number| hash_slot(&key(number)));
+    let has_keys = slots.any(|slot| args.slots.contains(slot));
+    ensure!(has_keys, "no key is in these slots");
     let began = Instant::now();
     let mut clients = JoinSet::new();
     for client in 0..args.clients {
@@ -64,13 +68,16 @@ async fn write(args: Steady, client: u64, began: Instant) -> Result<Done> {
         sleep_until(due).await;
         let mut request = Vec::new();
         for _ in 0..args.pipeline {
-            number = number
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1);
-            let (key, value) = (
-                key((number >> 33) % args.keys),
-                value(args.value_bytes, number),
-            );
+            let key = loop {
+                number = number
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1);
+                let key = key((number >> 33) % args.keys);
+                if args.slots.contains(hash_slot(&key)) {
+                    break key;
+                }
+            };
+            let value = value(args.value_bytes, number);
             request.extend_from_slice(format!("*3\r\n$3\r\nSET\r\n${}\r\n", key.len()).as_bytes());
             request.extend_from_slice(&key);
             request.extend_from_slice(format!("\r\n${}\r\n", value.len()).as_bytes());

@@ -1,27 +1,19 @@
 //! Draws a leader's death: what succeeded in each moment before, during and after.
-//!
-//! Reads a list of panels as JSON from standard input and writes an SVG to standard output. A
-//! program of its own, so that no other build has to compile what draws.
 
-use std::io;
-
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use plotters::chart::{ChartBuilder, SeriesLabelPosition};
-use plotters::drawing::{DrawingArea, IntoDrawingArea as _};
 use plotters::element::PathElement;
-use plotters::prelude::SVGBackend;
 use plotters::series::LineSeries;
-use plotters::style::{Color as _, IntoFont as _, RGBColor, WHITE};
+use plotters::style::{Color as _, IntoFont as _, WHITE};
 use serde::Deserialize;
 
-const WIDTH: u32 = 880;
-const PANEL_HEIGHT: u32 = 170;
-const READS: RGBColor = RGBColor(31, 119, 180);
-const WRITES: RGBColor = RGBColor(214, 90, 20);
+use crate::{Area, BLUE, ORANGE};
+
+pub const HEIGHT: u32 = 170;
 
 /// One series, counted from the leader's death.
 #[derive(Debug, Deserialize)]
-struct Panel {
+pub struct Panel {
     name: String,
     bucket_ms: f64,
     first_ms: f64,
@@ -43,7 +35,7 @@ impl Panel {
         series.iter().enumerate().map(point).collect()
     }
 
-    fn draw(&self, area: &DrawingArea<SVGBackend<'_>, plotters::coord::Shift>) -> Result<()> {
+    pub fn draw(&self, area: &Area<'_>) -> Result<()> {
         let top = self.top();
         let last = (self.first_ms + self.reads.len() as f64 * self.bucket_ms) / 1_000.0;
         let mut chart = ChartBuilder::on(area)
@@ -60,8 +52,8 @@ impl Panel {
             .x_label_formatter(&|second| format!("{second} s"))
             .draw()?;
         for (name, series, colour) in [
-            ("reads", &self.reads, READS),
-            ("writes", &self.writes, WRITES),
+            ("reads", &self.reads, BLUE),
+            ("writes", &self.writes, ORANGE),
         ] {
             let line = LineSeries::new(self.points(series, top), colour.stroke_width(1));
             chart
@@ -77,22 +69,4 @@ impl Panel {
             .draw()?;
         Ok(())
     }
-}
-
-fn main() -> Result<()> {
-    let panels: Vec<Panel> = serde_json::from_reader(io::stdin())?;
-    let count = u32::try_from(panels.len())?;
-    let mut text = String::new();
-    {
-        let size = (WIDTH, PANEL_HEIGHT * count.max(1));
-        let root = SVGBackend::with_string(&mut text, size).into_drawing_area();
-        root.fill(&WHITE)?;
-        for (panel, area) in panels.iter().zip(root.split_evenly((panels.len(), 1))) {
-            let drawn = panel.draw(&area);
-            drawn.map_err(|error| anyhow!("{}: {error}", panel.name))?;
-        }
-        root.present()?;
-    }
-    println!("{text}");
-    Ok(())
 }

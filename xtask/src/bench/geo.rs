@@ -7,7 +7,6 @@
 //! has no processor to run out of and runs everywhere.
 
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -202,7 +201,6 @@ fn measure(policies: &[Policy], quick: bool) -> Result<Vec<Measured>> {
 
 /// Draws the series of all policies below each other.
 fn draw(results: &[Measured], images: &Path, name: &str) -> Result<PathBuf> {
-    let plots = bench::build_peer("plots")?;
     let panel = |policy: Policy| {
         let found = results.iter().find(|it| it.policy == policy.name())?;
         Some(Panel {
@@ -211,19 +209,7 @@ fn draw(results: &[Measured], images: &Path, name: &str) -> Result<PathBuf> {
         })
     };
     let panels: Vec<Panel<'_>> = Policy::ALL.into_iter().filter_map(panel).collect();
-    let mut program = Command::new(&plots)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .with_context(|| plots.display().to_string())?;
-    let mut input = program.stdin.take().context("its input is piped")?;
-    input.write_all(&serde_json::to_vec(&panels)?)?;
-    drop(input);
-    let output = program.wait_with_output()?;
-    ensure!(output.status.success(), "drawing: {}", output.status);
-    fs::create_dir_all(images)?;
     let path = images.join(format!("{name}.svg"));
-    fs::write(&path, output.stdout).with_context(|| path.display().to_string())?;
-    println!("written: {}", path.display());
+    bench::plot::draw("failover", &panels, &path)?;
     Ok(path)
 }

@@ -31,7 +31,7 @@ fn is_test(path: &str) -> bool {
 }
 
 /// The part before an inline test module.
-fn code_lines(text: &str) -> usize {
+pub(super) fn code_lines(text: &str) -> usize {
     let mut count = 0;
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {
@@ -44,7 +44,7 @@ fn code_lines(text: &str) -> usize {
     count
 }
 
-fn rust(tree: &Tree) -> impl Iterator<Item = &Source> {
+pub(super) fn rust(tree: &Tree) -> impl Iterator<Item = &Source> {
     tree.files.iter().filter(|file| file.is("rs"))
 }
 
@@ -225,6 +225,26 @@ mod tests {
         ] {
             let lines = run(check_listeners, path, text);
             assert_eq!(lines.len(), found, "{path}: {lines:?}");
+        }
+    }
+
+    #[test]
+    fn the_node_knows_no_door() {
+        for (file, used, found) in [
+            ("node/group", "grpc", 1),
+            ("grpc", "node", 0),
+            ("http", "grpc", 0),
+            ("new", "node", 1),
+        ] {
+            let (path, text) = (
+                format!("crates/kv/src/{file}.rs"),
+                format!("use crate::{used}::Any;"),
+            );
+            assert_eq!(
+                run(crate::tidy::modules::check, &path, &text).len(),
+                found,
+                "{file}"
+            );
         }
     }
 

@@ -4,7 +4,7 @@
 //! whoever watched must have been told each change once.
 //!
 //! `cargo xtask chaos` runs it for minutes, on machines of its own. Environment: `KONTIKI_CHAOS_SECONDS`,
-//! `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_DIRECTORY` (an empty one, for what the nodes
+//! `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_GROUPS`, `KONTIKI_CHAOS_DIRECTORY` (an empty one, for what the nodes
 //! say, every call and the summary).
 
 mod breaker;
@@ -13,6 +13,7 @@ mod doors;
 mod history;
 mod holders;
 mod machines;
+mod mover;
 mod watcher;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use self::history::Outcome;
 pub(crate) use self::machines::Machines;
 use self::watcher::Watcher;
 use crate::cluster::{Cluster, LINE_DOOR};
+use crate::shards::shard;
 
 /// Time between two faults, on average. An election takes about one second.
 const GAP: Duration = Duration::from_secs(3);
@@ -43,11 +45,12 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     let seconds = setting("KONTIKI_CHAOS_SECONDS", 12);
     let seed = setting("KONTIKI_CHAOS_SEED", 1);
     let count = u16::try_from(setting("KONTIKI_CHAOS_NODES", 3)).expect("a few nodes");
+    let groups = setting("KONTIKI_CHAOS_GROUPS", 1);
     let kept = std::env::var_os("KONTIKI_CHAOS_DIRECTORY").map(PathBuf::from);
     let temporary = tempfile::tempdir().unwrap();
     let directory = kept.as_deref().unwrap_or_else(|| temporary.path());
     let machines = Machines::new(directory, count);
-    let weights = breaker::weights(machines.as_ref());
+    let weights = breaker::weights(machines.as_ref(), groups);
     println!("seed {seed}, {seconds} s, {count} nodes, faults: {weights}");
     let mut prng = Prng::from_seed(seed);
     let plan = Plan::draw(&mut prng, &weights, Duration::from_secs(seconds), GAP);
@@ -58,10 +61,20 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     }
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     let cluster = Cluster::start_on(machines, directory, count, &args);
+    if groups > 1 {
+        shard(
+            &cluster,
+            &["join", "2", "--count", &(groups - 1).to_string()],
+        );
+    }
     let load = Load::new();
     let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();
-    let watcher = Watcher::default().run(Arc::clone(&load), doors::grpc(&addresses));
-    let watcher = tokio::spawn(watcher);
+    let beside = tokio::spawn(watch_or_move(
+        Arc::clone(&load),
+        doors::grpc(&addresses),
+        groups,
+        seed,
+    ));
     let mut clients = start_clients(&cluster, &load, &mut prng);
 
     let mut breaker = Breaker::new(cluster);
@@ -72,11 +85,11 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     while let Some(ended) = clients.join_next().await {
         ended.expect("a client goes on whatever happens");
     }
-    let watcher = watcher.await.expect("every change was told, once");
+    let beside = beside.await.expect("every change was told, once");
     clients::read_all(&load, &doors::grpc(&addresses)).await;
     let done = breaker.stop().await;
     let locks = load.held.check();
-    let mut summary = summary(&load, &done, &watcher);
+    let mut summary = summary(&load, &done, &beside);
     summary.push_str(&format!("{locks} times somebody took a lock.\n"));
     println!("\n{summary}");
 
@@ -93,6 +106,25 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     if let Some(kept) = &kept {
         fs::write(kept.join("summary.md"), summary).expect("a file for the summary");
     }
+}
+
+/// One group is watched; between several, slots move. What came of it, as a sentence.
+async fn watch_or_move(
+    load: Arc<Load>,
+    client: kv::client::Client,
+    groups: u64,
+    seed: u64,
+) -> String {
+    if groups > 1 {
+        let moves = mover::move_slots(load, client, groups, Prng::from_seed(seed)).await;
+        return format!("Slots were given to one of {groups} groups {moves} times.");
+    }
+    let Watcher {
+        changes,
+        begun_anew,
+        ..
+    } = Watcher::default().run(load, client).await;
+    format!("A watch told {changes} changes, and began anew {begun_anew} times.")
 }
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -164,7 +196,7 @@ const CLIENTS: [(&str, &str); 8] = [
 ];
 
 /// What happened, as a table.
-fn summary(load: &Load, done: &BTreeMap<&'static str, u32>, watcher: &Watcher) -> String {
+fn summary(load: &Load, done: &BTreeMap<&'static str, u32>, beside: &str) -> String {
     let mut text = String::from(
         "| clients | answered | compared in vain, or fenced off | not executed | unknown |\n| --- | ---: | ---: | ---: | ---: |\n",
     );
@@ -193,11 +225,9 @@ fn summary(load: &Load, done: &BTreeMap<&'static str, u32>, watcher: &Watcher) -
         .map(|(what, times)| format!("{what} {times}"))
         .collect();
     text.push_str(&format!(
-        "\nNodes: {}. The longest time without a write was {:.1} s. A watch told {} changes, and began anew {} times.\n",
+        "\nNodes: {}. The longest time without a write was {:.1} s. {beside}\n",
         done.join(", "),
         load.history.longest_pause(),
-        watcher.changes,
-        watcher.begun_anew,
     ));
     text
 }

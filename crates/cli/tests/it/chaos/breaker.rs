@@ -21,12 +21,13 @@ const LEAP: u32 = 1_200;
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// What can be done to the nodes here, and how often each is.
-pub(crate) fn weights(machines: Option<&Machines>) -> Weights {
+pub(crate) fn weights(machines: Option<&Machines>, groups: u64) -> Weights {
     let weights = Weights::none(&[REPLACE])
         .with("crash", 6)
         .with("crash-all", 1)
         .with("pause", 4)
-        .with(REPLACE, 1);
+        // A node that has other groups can't be removed.
+        .with(REPLACE, (groups == 1).into());
     if machines.is_none() {
         return weights;
     }

@@ -1,0 +1,45 @@
+//! An administrator who has slots move from group to group all the time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv::client::{Client, Outcome};
+use kv_core::SLOT_COUNT;
+use kv_proto::shard::v1::change_request::Change;
+use kv_proto::shard::v1::{Move, SlotRange};
+use stdx::Prng;
+use tokio::time::sleep;
+
+use super::clients::Load;
+
+/// A part of all slots moves at once.
+const PARTS: u64 = 8;
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Gives slots to other groups until the load is over, whether the last ones have arrived or not. How often that was taken.
+pub(crate) async fn move_slots(
+    load: Arc<Load>,
+    client: Client,
+    groups: u64,
+    mut prng: Prng,
+) -> u64 {
+    let mut moves = 0;
+    while !load.is_over() {
+        let part = prng.below(PARTS);
+        let [first, end] = [part, part + 1]
+            .map(|it| u32::try_from(it * u64::from(SLOT_COUNT) / PARTS).expect("a slot"));
+        let change = Change::Move(Move {
+            slots: vec![SlotRange {
+                first,
+                last: end - 1,
+            }],
+            group: 1 + prng.below(groups),
+        });
+        moves += u64::from(matches!(
+            client.change_shards(change, false).await,
+            Outcome::Committed(_)
+        ));
+        sleep(PAUSE).await;
+    }
+    moves
+}
