@@ -144,12 +144,14 @@ impl Disk {
                 remove_generation(&generation_path(dir, stale))?;
             }
         }
-let disk = Self::open_generation(dir, generation, options)?;
-let staged = dir.join(STAGED);
-match fs::remove_file(&staged) {
-Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &staged)(error)),
-_ => Ok(disk),
-}
+        let disk = Self::open_generation(dir, generation, options)?;
+        let staged = dir.join(STAGED);
+        match fs::remove_file(&staged) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(file_error("remove", &staged)(error))
+            }
+            _ => Ok(disk),
+        }
     }
 
     /// Makes the first generation, also where a crash interrupted that before.

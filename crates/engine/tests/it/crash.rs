@@ -131,12 +131,12 @@ fn a_killed_engine_is_brought_back_by_the_log() {
 
 #[test]
 fn a_generation_that_was_about_to_count_leaves_nothing_behind() {
-let dir = temporary();
-die_once(dir.path(), 0, &mut Prng::from_seed(0));
-let staged = dir.path().join("CURRENT.new");
-std::fs::write(&staged, "kontiki-engine 1 gen").unwrap();
-FjallEngine::open(dir.path(), options()).unwrap();
-assert!(!staged.exists());
+    let dir = temporary();
+    die_once(dir.path(), 0, &mut Prng::from_seed(0));
+    let staged = dir.path().join("CURRENT.new");
+    std::fs::write(&staged, "kontiki-engine 1 gen").unwrap();
+    FjallEngine::open(dir.path(), options()).unwrap();
+    assert!(!staged.exists());
 }
 
 fn compare(engine: &FjallEngine, model: &MemoryEngine) {

@@ -102,13 +102,21 @@ impl Handle {
         })
     }
 
-    /// The node that leads a slot's group, if it isn't this one and its door is known.
+    /// The node that leads a slot's group, if it isn't this one, its door is known, and the slot stays.
     pub(crate) fn leader_elsewhere(&self, slot: u16) -> Option<Place> {
         if !self.is_sharded() {
             return None;
         }
         let known = self.shared.shards.known()?;
-        let leader = self.leader_of(known.configuration.holder(slot))?;
+        let configuration = &known.configuration;
+        let holder = configuration.holder(slot);
+        // Nodes hear one after the other that a slot has arrived. Until the last one has, they would send clients to and fro, and
+        // go-redis gives up after three times (`MaxRedirects`).
+        let mut handovers = configuration.handovers.iter();
+        if configuration.wanted(slot) != holder || handovers.any(|it| it.slots.contains(slot)) {
+            return None;
+        }
+        let leader = self.leader_of(holder)?;
         if leader == self.shared.identity.node {
             return None;
         }

@@ -53,7 +53,7 @@ impl Clients {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_sends_clients_where_their_keys_went() {
-    let cluster = TestCluster::started(3).await;
+    let mut cluster = TestCluster::started(3).await;
     let options = Options {
         listen: "127.0.0.1:0".to_owned(),
         shows_leaders: true,
@@ -94,4 +94,14 @@ async fn a_node_sends_clients_where_their_keys_went() {
         assert_eq!(clients.named_by(leader, key).await, leader);
         assert!(clients.set(leader, key).await.is_ok());
     }
+    // A slot on its way is served wherever a client asks. This one never arrives: its new group has no node that runs.
+    cluster.shut_down(n(3)).await;
+    let leaving = handle.change_shards(|it| it.join(group(4), vec![n(3)])?.assign(&slot, group(4)));
+    within("the change", leaving).await.unwrap();
+    within("node 1 to serve it", async {
+        while clients.set(1, key).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
 }

@@ -589,3 +589,12 @@ fn a_new_leader_commits_between_two_heartbeats_if_the_old_lease_ends_there() {
     assert!(cluster.raft(leader).read_floor().is_some());
     assert_eq!(cluster.raft(leader).inherited(), None);
 }
+
+#[test]
+fn a_leader_that_is_waited_out_steps_down_the_moment_its_lease_ends() {
+    let mut cluster = under(LeasePolicy::WaitOut(LEASE));
+    cluster.cut_all(&[id(1)], &[id(2), id(3)]);
+    let until = cluster.raft(id(1)).lease_until().unwrap();
+    cluster.advance(until.since(cluster.clock(id(1))));
+    assert_eq!(cluster.raft(id(1)).role(), RoleKind::Follower);
+}
