@@ -8,6 +8,7 @@
 //! * [`tend`] has the leaders of groups hand over slots ([`hand`]), and end what others left half done;
 //! * [`progress`] tells how far that is, and [`pace`] how fast it may be;
 //! * [`members`] has them change the nodes of their groups, and [`rules`] take over the cluster's lease policy and zones;
+//! * [`leaders`] spreads them over the nodes;
 //! * [`requests`] counts what is asked of slots, and [`load`] has slots and groups follow it;
 //! * [`halt`] has all groups stand still for a moment, and [`supply`] gets their snapshots of it: a backup;
 //! * [`restore`] fills all groups from one;
@@ -20,6 +21,7 @@ mod change;
 pub(crate) mod follow;
 mod halt;
 mod hand;
+mod leaders;
 mod load;
 mod members;
 mod pace;

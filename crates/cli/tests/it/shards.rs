@@ -266,3 +266,29 @@ async fn idle_groups_doze_and_find_other_leaders_without_being_asked() {
     assert_eq!(ask(&urls, 1, &["DBSIZE"]).await, 50);
     cluster.stop();
 }
+
+#[test]
+fn nodes_restart_in_turn_and_no_request_fails() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 3);
+    shard(&cluster, &["join", "2", "--count", "6"]);
+    wait_for_dozing(&cluster, 6);
+    for at in 0..3 {
+        let client = redis::Client::open(cluster.resp_url((at + 1) % 3)).unwrap();
+        let mut connection = client.get_connection().unwrap();
+        std::thread::scope(|scope| {
+            let restart = scope.spawn(|| {
+                cluster.interrupt_node(at);
+                cluster.start_node(at);
+                cluster.wait_ready(at);
+            });
+            for key in (0..).take_while(|_| !restart.is_finished()) {
+                let set = redis::cmd("SET").arg(key).arg(1).exec(&mut connection);
+                set.unwrap_or_else(|error| panic!("while node {} restarts: {error}", at + 1));
+            }
+        });
+        // For as long as it may have promised before, a node that has started votes for nobody.
+        wait_for_dozing(&cluster, 6);
+    }
+    cluster.stop();
+}

@@ -168,12 +168,18 @@ impl Handle {
 /// Tells the others what this node's clocks show, again and again, and the log whose are wrong.
 pub(crate) async fn tell_time(handle: Handle) {
     let own = handle.shared.time.node;
-    let mut astray = BTreeSet::new();
+    let (mut suspects, mut astray) = (BTreeSet::new(), BTreeSet::new());
     loop {
         handle.transport.tell_clocks();
         for (node, ahead_ms) in handle.clock_errors() {
             let is_astray = ahead_ms.unsigned_abs() > ASTRAY_MS;
             let whose = if node == own { " (this node)" } else { "" };
+            if !is_astray {
+                suspects.remove(&node);
+            } else if suspects.insert(node) {
+                // What others said while this node was starting has waited for it, and makes their clocks look late.
+                continue;
+            }
             if is_astray && astray.insert(node) {
                 tracing::warn!(
                     "the time of day of {node}{whose} is {}: set its clock, or check its chrony or \

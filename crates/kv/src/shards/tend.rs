@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::hand::Hand;
+use super::leaders::Succession;
 use super::load::spread_by_load;
 use super::members::change_members;
 use super::pace::Pace;
@@ -32,12 +33,6 @@ const HANDOVER_BYTES: u64 = 32 << 20;
 
 /// So few slots may always go together.
 const SLOTS_LEAST: u64 = 64;
-
-/// How long a leader leads at least before another node may be the better one.
-const HAND_ON_PAUSE: Duration = Duration::from_secs(3);
-
-/// Entries that a node may lack and still take over.
-const LAG_MAX: u64 = 1_000;
 
 /// The pause before slots are handed over again that could not be.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -119,7 +114,7 @@ async fn tend(handle: Handle, home: Handle) {
     let mut news = handle.shared.shards.watch();
     let mut rules = home.shared.published.watch_members();
     let mut leadership = handle.shared.published.watch_leadership();
-    let mut stays_until = Instant::now() + HAND_ON_PAUSE;
+    let mut succession = Succession::default();
     let mut sealed = Sealed::default();
     loop {
         let role = *leadership.borrow_and_update();
@@ -131,13 +126,10 @@ async fn tend(handle: Handle, home: Handle) {
             }
             match lead_once(&handle, &home).await {
                 Ok(true) => continue,
-                Ok(false) if Instant::now() >= stays_until => {
-                    if hand_on(&handle).await {
-                        stays_until = Instant::now() + HAND_ON_PAUSE;
-                    }
-                    looks_again = !role.dozes || !is_at_rest(&handle);
+                Ok(false) => {
+                    let is_waiting = succession.look(&handle).await;
+                    looks_again = is_waiting || !role.dozes || !is_at_rest(&handle);
                 }
-                Ok(false) => {}
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }
         }
@@ -159,6 +151,7 @@ async fn tend(handle: Handle, home: Handle) {
         if role.serves && !handle.shared.published.leadership().serves {
             // The next leader counts them.
             count(group, 0, 0);
+            succession = Succession::default();
         }
     }
 }
@@ -181,37 +174,6 @@ fn is_at_rest(handle: &Handle) -> bool {
     });
     let view = handle.view();
     is_placed && view.sealed_restore().is_none() && view.parts_older_than(0).is_empty()
-}
-
-/// Leaders are spread over the nodes: each group has one that leads it when all are well. Whether that was asked to.
-async fn hand_on(handle: &Handle) -> bool {
-    let group = handle.shared.group;
-    let known = handle.shared.shards.known();
-    let Some(known) = known.filter(|_| group != HOME_GROUP && handle.is_sharded()) else {
-        return false;
-    };
-    let snapshot = handle.shared.published.snapshot();
-    let nodes = known.configuration.groups.get(&group);
-    let nodes = nodes.filter(|group| group.before.is_empty());
-    let mut nodes = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
-    let rank = |node: &_| snapshot.membership.zones.rank(*node);
-    let best = nodes.iter().map(rank).min();
-    nodes.retain(|node| Some(rank(node)) == best);
-    let nth = usize::try_from(group.get() - 1).unwrap_or(0);
-    let Some(next) = nodes.get(nth % nodes.len().max(1)) else {
-        return false;
-    };
-    // Not the present: a group that dozes hears nobody.
-    let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
-    let is_well = snapshot.progress.iter().any(|peer| {
-        let is_heard = latest.is_some_and(|it| it.since(peer.last_heard) < PERIOD);
-        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_heard
-    });
-    // If it doesn't take over, this node leads on.
-    if is_well && let Err(error) = handle.transfer(Some(*next)).await {
-        tracing::info!("{next} doesn't lead {group}: {error}");
-    }
-    is_well
 }
 
 /// Does what is next about slots and keys that are held; whether there may be more.
