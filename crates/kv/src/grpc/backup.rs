@@ -29,8 +29,8 @@ use crate::shards::supply::{Supply, SupplyError};
 const BACKUPS_MAX: usize = 2;
 /// Bytes of one piece: a block of the file, which whoever writes it needn't put together then.
 const PIECE_BYTES: usize = 256 << 10;
-/// While others write, one piece goes in so much time, which makes 160 MB/s: in short bursts that they hardly wait for.
-const PIECE_PERIOD: Duration = Duration::from_micros(1_640);
+/// While others write, one piece goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
+const PIECE_PERIOD: Duration = Duration::from_micros(1_940);
 /// So long after a write more are expected, and so much of a delay is made up for.
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 /// Pieces that wait for the client.
