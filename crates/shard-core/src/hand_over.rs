@@ -13,6 +13,7 @@
 //! them, behind which it takes nothing any more. So nobody serves the slots for as long as two entries take, one of each
 //! group, and the configuration can follow when it likes.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 
 use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
@@ -32,6 +33,18 @@ pub const DROPPED_MAX: u64 = 1_024;
 
 /// The name under which a group is asked whether it serves a slot.
 const QUESTION: &[u8] = b"hand-over";
+
+/// The longest that a leader stands back.
+const STANDING_BACK_MAX: Duration = Duration::from_secs(5);
+
+/// How long one of so many `givers` waits whose attempt to begin a hand-over `took` so long, and came too late.
+///
+/// One configuration follows the other. If all tried again at once, each new one would cost an entry for every giver.
+#[must_use]
+pub fn standing_back(givers: usize, took: Duration, random: u64) -> Duration {
+    let turns = u32::try_from(random % givers.max(1) as u64).unwrap_or(u32::MAX);
+    took.saturating_mul(turns).min(STANDING_BACK_MAX)
+}
 
 /// What whoever hands slots over can do: a node, or a simulated one.
 pub trait Hands: Sync {

@@ -30,7 +30,7 @@ mod sizing;
 pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_across};
 pub use configuration::{Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
-pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
+pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over, standing_back};
 pub use load::Loads;
 pub use places::Homes;
 pub use progress::{Journey, Progress};

@@ -1,12 +1,14 @@
 //! The leader of a group, or who takes itself for that: what `kv::shards::tend` does.
 
 use core::time::Duration;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kv_core::layout::put_record;
 use kv_core::shards::{Decision, Part, PartStep, Shift, ShiftStep};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::{Configuration, Ending, HELD_MAX, Handover, Hands, Outcome, end_part, hand_over};
+use shard_core::{
+    Configuration, Ending, HELD_MAX, Handover, Hands, Outcome, end_part, hand_over, standing_back,
+};
 use stdx::GroupId;
 
 use crate::change::{configure, read};
@@ -116,18 +118,24 @@ impl Leader {
             return Ok(true);
         }
         let count_max = lock(&self.world).slots_at_once();
-        let begun = Mutex::new(None);
-        let begin = |latest: &Configuration| {
-            let (next, handover) = latest.begin_handover(group, count_max)?;
-            *begun.lock().expect("no task panics") = Some(handover);
-            Some(next)
-        };
-        if !configure(&self.world, self.server, until, begin).await? {
+        let Some((next, handover)) = certain.configuration.begin_handover(group, count_max) else {
             return Ok(false);
+        };
+        let began = lock(&self.world).now;
+        let begin =
+            |latest: &Configuration| (*latest == certain.configuration).then(|| next.clone());
+        if configure(&self.world, self.server, until, begin).await? {
+            lock(&self.world).summary.handovers += 1;
+            self.move_slots(&handover).await?;
+        } else {
+            let took = lock(&self.world).now.since(began);
+            let random = lock(&self.world).prng.below(u64::MAX);
+            rest(
+                &self.world,
+                standing_back(certain.givers.len(), took, random),
+            )
+            .await;
         }
-        let begun = begun.into_inner().expect("no task panics");
-        lock(&self.world).summary.handovers += 1;
-        self.move_slots(&begun.expect("it was just begun")).await?;
         Ok(true)
     }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{Ending, HELD_MAX, Handover, Outcome, end_part, hand_over};
+use shard_core::{Ending, HELD_MAX, Handover, Outcome, end_part, hand_over, standing_back};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -23,7 +23,7 @@ use super::router::Patience;
 use super::rules::adopt_rules;
 use super::{Known, ShardError};
 use crate::node::watches::tell_watches;
-use crate::node::{ExecuteError, HOME_GROUP, Handle, describe};
+use crate::node::{ExecuteError, HOME_GROUP, Handle, describe, random};
 
 /// How often a group's leader looks for what was left half done.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -213,8 +213,8 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
         }
     };
     tokio::select! {
-    is_more = moving => is_more,
-    never = meanwhile => never,
+        is_more = moving => is_more,
+        never = meanwhile => never,
     }
 }
 
@@ -258,9 +258,18 @@ async fn give_slots(handle: &Handle, known: &Known) -> Result<bool, ShardError> 
     let Some((next, handover)) = certain.configuration.begin_handover(group, slots_max) else {
         return Ok(false);
     };
-    if handle.write_shards(&certain, &next).await? {
-        drop(turn);
+    let began = Instant::now();
+    let is_begun = handle.write_shards(&certain, &next).await?;
+    drop(turn);
+    if is_begun {
         move_slots(handle, &handover).await?;
+    } else {
+        sleep(standing_back(
+            certain.givers.len(),
+            began.elapsed(),
+            random(),
+        ))
+        .await;
     }
     Ok(true)
 }

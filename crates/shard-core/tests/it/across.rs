@@ -42,6 +42,8 @@ struct State {
     asked: usize,
     /// Questions whose answers are lost. Only the first of them arrives.
     lost: std::ops::Range<usize>,
+    /// A question that runs nowhere, and gets this reply.
+    put_off: Option<(usize, Reply)>,
 }
 
 /// `b` and `c` are in the first group, `a` and `d` in the second.
@@ -67,6 +69,9 @@ impl Coordinator for Two {
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ()> {
         let mut state = self.state();
         state.asked += 1;
+        if let Some((_, reply)) = state.put_off.clone().filter(|it| it.0 == state.asked) {
+            return Ok(vec![reply]);
+        }
         let is_lost = state.lost.contains(&state.asked);
         if is_lost && state.asked > state.lost.start {
             return Err(());
@@ -251,4 +256,35 @@ fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not
         now(run_across(&two, &Command::Count, 0)),
         Ok(Reply::Error(ReplyError::AcrossGroups))
     );
+}
+
+#[test]
+fn keys_that_are_held_and_slots_that_have_left_are_asked_for_again() {
+    let command = Command::Delete {
+        keys: vec![b"a", b"b"],
+    };
+    // Two groups hold, one decides, two finish.
+    for put_off in [
+        (2, Reply::Error(ReplyError::Held)),
+        (3, Reply::Error(ReplyError::Elsewhere)),
+        (4, Reply::Nil),
+    ] {
+        let (one, two) = both();
+        two.state().put_off = Some(put_off);
+        assert_same(one, &two, &command);
+    }
+}
+
+#[test]
+fn a_key_that_changed_after_it_was_read_is_renamed_by_another_attempt() {
+    let command = Command::Rename {
+        source: b"b",
+        target: b"d",
+        only_if_absent: false,
+    };
+    let (one, two) = both();
+    // Behind the two looks: its compare doesn't hold.
+    two.state().put_off = Some((3, Reply::Integer(0)));
+    assert!(now(run_across(&two, &command, 0)).is_ok_and(|reply| is_moving(&reply)));
+    assert_same(one, &two, &command);
 }

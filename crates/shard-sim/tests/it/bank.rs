@@ -35,3 +35,9 @@ fn ten_groups_write_seven_times_as_much_as_one_at_least() {
         "{one:?} {ten:?}"
     );
 }
+
+#[test]
+fn twenty_groups_that_give_slots_at_once_do_not_stand_in_each_others_way() {
+    let twenty = Scale::of(20).expect("nothing fails");
+    assert!(twenty.rebalance.as_secs() < 9, "{twenty:?}");
+}
