@@ -3,22 +3,20 @@
 use core::time::Duration;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use kv_core::layout::put_record;
-use kv_core::shards::{Decision, Part, PartStep, Shift, ShiftStep};
+use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::{
-    Configuration, Ending, HELD_MAX, Handover, Hands, Outcome, end_part, hand_over, standing_back,
-};
+use shard_core::{Configuration, Ending, Handover, Hands, Outcome, hand_over, standing_back};
 use stdx::GroupId;
 
 use crate::change::{configure, read};
-use crate::coordinator::Router;
 use crate::group::{Replica, Server};
-use crate::world::HOME;
+use crate::world::{HOME, Known};
 use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
 
 /// How often a leader looks for what was left half done, if it hears nothing.
-const PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 
 /// The pause before slots are handed over again that could not be.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -51,8 +49,7 @@ pub(crate) async fn tend(world: Shared, server: Server) {
             continue;
         }
         // There is nothing to do, or something isn't known: it is looked at again.
-        let period = PERIOD / lock(&world).haste();
-        let until = lock(&world).now.after(period);
+        let until = lock(&world).now.after(PERIOD);
         while leader.leads() && leader.heard_version() == heard && lock(&world).now < until {
             turn().await;
         }
@@ -83,9 +80,11 @@ impl Leader {
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 
-    async fn drop_slots(&self, id: u64) -> Result<(), Lost> {
+    async fn drop_slots(&self, shifts: &[u64]) -> Result<(), Lost> {
         let count_max = DROPPED_MAX;
-        while let Reply::Integer(_) = self.shift(id, ShiftStep::Drop { count_max }).await? {}
+        for id in shifts {
+            while let Reply::Integer(_) = self.shift(*id, ShiftStep::Drop { count_max }).await? {}
+        }
         Ok(())
     }
 
@@ -96,6 +95,7 @@ impl Leader {
             self.shift(0, ShiftStep::Found).await?;
         }
         let known = Arc::clone(lock(&self.world).heard(self.server));
+        let mut gone = Vec::new();
         for underway in self.look(|it| it.machine.shifts()) {
             let id = underway.id;
             match known.configuration.ending(group, &underway) {
@@ -103,10 +103,16 @@ impl Leader {
                 Some(Ending::Thaw) if self.planted() == Some(Planted::FreezeForgotten) => {}
                 Some(Ending::Take) => drop(self.shift(id, ShiftStep::Take).await?),
                 Some(Ending::Thaw) => drop(self.shift(id, ShiftStep::Thaw).await?),
-                Some(Ending::Drop) => self.drop_slots(id).await?,
+                Some(Ending::Drop) => gone.push(id),
             }
         }
-        self.end_parts().await?;
+        let (dropped, given) = join(self.drop_slots(&gone), self.give_slots(&known)).await;
+        dropped.and(given)
+    }
+
+    /// Hands over some slots that others should have; whether there may be more.
+    async fn give_slots(&self, known: &Known) -> Result<bool, Lost> {
+        let group = self.server.group;
         if !known.givers.contains(&group) {
             return Ok(false);
         }
@@ -139,39 +145,13 @@ impl Leader {
         Ok(true)
     }
 
-    /// Lets go of keys that have been held for long.
-    async fn end_parts(&self) -> Result<(), Lost> {
-        let group = self.server.group;
-        let held_max = HELD_MAX / lock(&self.world).haste();
-        let held_ms = u64::try_from(held_max.as_millis()).expect("it is short");
-        let since_ms = lock(&self.world).clock_ms(group) - held_ms;
-        for part in self.look(|it| it.machine.parts_since(since_ms)) {
-            match self.planted() {
-                Some(Planted::KeysHeldForEver) => {}
-                Some(Planted::DecisionUnasked) => {
-                    let step = PartStep::Finish {
-                        slot: part.slot,
-                        decision: Decision::Forget,
-                        keep_ms: 0,
-                    };
-                    let mut batch = Batch::new();
-                    batch.push(&Command::Part(Box::new(Part { id: &part.id, step })));
-                    self.run(group, batch).await?;
-                }
-                _ => end_part(&Router::new(&self.world, self.server), group, &part).await?,
-            }
-        }
-        Ok(())
-    }
-
     async fn move_slots(&self, handover: &Handover) -> Result<(), Lost> {
         let outcome = hand_over(self, handover).await;
         self.look(|replica| replica.changes.track(SlotSet::default()));
-        if let Outcome::Moved = outcome? {
-            return self.drop_slots(handover.id).await;
+        if outcome? != Outcome::Moved {
+            // The other group may still have to clean up, or has no leader.
+            rest(&self.world, RETRY_PAUSE).await;
         }
-        // The other group may still have to clean up, or has no leader.
-        rest(&self.world, RETRY_PAUSE).await;
         Ok(())
     }
 

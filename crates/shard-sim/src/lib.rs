@@ -11,6 +11,7 @@
 //!
 //! [`run`] does all of this at once, and [`run_bank`] with clients who move money. A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
 
+mod abandoned;
 mod bank;
 mod change;
 mod checks;

@@ -6,10 +6,12 @@ use core::time::Duration;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use futures_util::future::join;
 use kv_core::{Batch, Command, Put, Reply, SlotSet, hash_slot};
 use shard_core::Configuration;
 use stdx::{GroupId, Prng};
 
+use crate::abandoned::end_abandoned;
 use crate::bank::{audit, transfer};
 use crate::change::{administrate, command};
 use crate::clients::{ask, count, name, once, share};
@@ -113,7 +115,10 @@ impl Story {
         };
         for (server, starts) in started {
             let tends = tend(Arc::clone(&self.world), server);
-            self.spawn(Owner::Server(server, starts), tends);
+            let ends = end_abandoned(Arc::clone(&self.world), server);
+            self.spawn(Owner::Server(server, starts), async {
+                join(tends, ends).await;
+            });
         }
         if self.tasks.is_empty() {
             return Ok(());

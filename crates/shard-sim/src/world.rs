@@ -81,6 +81,8 @@ pub(crate) struct World {
     pub(crate) started: Vec<Server>,
     /// What somebody began and doesn't wait for; each becomes a task.
     pub(crate) errands: Vec<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Parts of transactions that a server is about to end.
+    pub(crate) ending: BTreeSet<(Server, Box<[u8]>)>,
     /// Nothing fails any more, and nobody begins anything.
     pub(crate) is_calm: bool,
     /// What each key should be that somebody counts under.
@@ -113,6 +115,7 @@ impl World {
             recoveries: Vec::new(),
             started: servers,
             errands: Vec::new(),
+            ending: BTreeSet::new(),
             is_calm: false,
             sums: BTreeMap::new(),
             written: 0,

@@ -59,7 +59,14 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "shard-sim",
-        uses: &["bytes", "kv-core", "shard-core", "sim", "stdx"],
+        uses: &[
+            "bytes",
+            "futures-util",
+            "kv-core",
+            "shard-core",
+            "sim",
+            "stdx",
+        ],
         tests_use: &[],
     },
     Layer {

@@ -3,7 +3,7 @@
 mod halt;
 mod parts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
@@ -41,7 +41,7 @@ pub(super) struct Shards {
     /// Parts that aren't finished, by the command's name.
     parts: BTreeMap<Box<[u8]>, Held>,
     /// Their keys.
-    keys: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    keys: BTreeSet<Box<[u8]>>,
     /// Their bytes.
     bytes: usize,
     /// The latest halt, if it wasn't ended.
@@ -88,7 +88,7 @@ impl Shards {
             last: vec![0; usize::from(SLOT_COUNT)],
             underway: BTreeMap::new(),
             parts: BTreeMap::new(),
-            keys: BTreeMap::new(),
+            keys: BTreeSet::new(),
             bytes: 0,
             halt: None,
         }
@@ -115,7 +115,7 @@ impl Shards {
     fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
         if !self.here.contains(hash_slot(key)) {
             Some(ReplyError::Elsewhere)
-        } else if self.keys.contains_key(key) {
+        } else if self.keys.contains(key) {
             Some(ReplyError::Held)
         } else {
             None
@@ -157,7 +157,7 @@ impl Shards {
         if !slots.is_subset(&self.here) || !self.is_due(id, slots) {
             return Reply::Nil;
         }
-        if self.keys.keys().any(|key| slots.contains(hash_slot(key))) {
+        if self.keys.iter().any(|key| slots.contains(hash_slot(key))) {
             return Reply::Integer(0);
         }
         self.here.remove(slots);
@@ -254,7 +254,7 @@ impl Shards {
 
     fn keep(&mut self, id: &[u8], held: Held, part: &Transaction<'_>) {
         for_each_key(part, |key| {
-            self.keys.insert(key.into(), id.into());
+            self.keys.insert(key.into());
         });
         self.bytes += id.len() + held.part.len();
         self.parts.insert(id.into(), held);
@@ -263,7 +263,10 @@ impl Shards {
     fn let_go(&mut self, id: &[u8]) -> Option<Held> {
         let held = self.parts.remove(id)?;
         self.bytes -= id.len() + held.part.len();
-        self.keys.retain(|_, by| **by != *id);
+        let part = take_transaction(&mut &*held.part).expect("it was decoded when it was kept");
+        for_each_key(&part, |key| {
+            self.keys.remove(key);
+        });
         Some(held)
     }
 }

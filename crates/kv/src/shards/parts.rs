@@ -1,11 +1,22 @@
-//! What [`shard_core::run_across`] needs of a node.
+//! Commands on keys of several groups: what [`shard_core::run_across`] needs of a node, and the end of those that nobody
+//! drives any more.
 
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use kv_core::shards::HeldPart;
 use kv_core::{Batch, Reply};
-use shard_core::{Coordinator, ask_slot};
+use shard_core::{Coordinator, HELD_MAX, ask_slot, end_part};
 use stdx::GroupId;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::router::Patience;
-use crate::node::{ExecuteError, HOME_GROUP, Handle, random};
+use super::tend::PERIOD;
+use crate::node::{ExecuteError, HOME_GROUP, Handle, describe, random};
+
+/// Parts that the leader of one group ends at the same time.
+const ENDING_MAX: usize = 1_024;
 
 /// A node that runs a command in several groups.
 pub(super) struct Across<'h>(pub(super) &'h Handle);
@@ -45,4 +56,54 @@ impl Coordinator for Across<'_> {
     fn unique(&self) -> [u8; 16] {
         (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
     }
+}
+
+/// Lets go of keys that have been held for long, while this node leads their group.
+///
+/// The slot that decides about a part may be in a group that is down, or frozen until this very leader has handed it over. So
+/// no part waits for another one, and hand-overs wait for none.
+pub(super) async fn end_abandoned(handle: Handle) {
+    let mut leadership = handle.shared.published.watch_leadership();
+    let (mut ending, mut names) = (JoinSet::new(), BTreeSet::new());
+    let mut has_counted = false;
+    loop {
+        let role = *leadership.borrow_and_update();
+        let leads = role.serves && handle.was_sharded();
+        let parts = match leads {
+            true => handle.view().parts_older_than(0),
+            false => Vec::new(),
+        };
+        // Else the next leader counts them.
+        if core::mem::replace(&mut has_counted, leads) || leads {
+            let group = handle.shared.group.get().to_string();
+            let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+            metrics::gauge!("kontiki_transactions_unfinished", "group" => group).set(count);
+        }
+        // A group wakes up before it holds keys.
+        let looks_again = role.serves && !(role.dozes && parts.is_empty());
+        while let Some(name) = ending.try_join_next() {
+            names.remove(&name.expect("nobody ends these tasks, and they don't panic"));
+        }
+        // Not by the time of the last entry: there may be none after the part's own.
+        let now_ms = handle.now_ms();
+        let held = |part: &HeldPart| Duration::from_millis(now_ms.saturating_sub(part.since_ms));
+        for part in parts.into_iter().filter(|part| held(part) >= HELD_MAX) {
+            if names.len() < ENDING_MAX && names.insert(part.id.clone()) {
+                ending.spawn(end(handle.clone(), part));
+            }
+        }
+        tokio::select! {
+            _ = leadership.changed() => {}
+            () = sleep(PERIOD), if looks_again => {}
+        }
+    }
+}
+
+/// One attempt; the part's name.
+async fn end(handle: Handle, part: HeldPart) -> Box<[u8]> {
+    let group = handle.shared.group;
+    if let Err(error) = end_part(&Across(&handle), group, &part).await {
+        tracing::debug!("{group} holds keys for longer: {}", describe(&error));
+    }
+    part.id
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{Ending, HELD_MAX, Handover, Outcome, end_part, hand_over, standing_back};
+use shard_core::{Ending, Handover, Outcome, hand_over, standing_back};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -16,7 +16,7 @@ use super::leaders::Succession;
 use super::load::spread_by_load;
 use super::members::change_members;
 use super::pace::Pace;
-use super::parts::Across;
+use super::parts::end_abandoned;
 use super::progress::telling;
 use super::restore::Sealed;
 use super::router::Patience;
@@ -26,7 +26,7 @@ use crate::node::watches::tell_watches;
 use crate::node::{ExecuteError, HOME_GROUP, Handle, describe, random};
 
 /// How often a group's leader looks for what was left half done.
-const PERIOD: Duration = Duration::from_secs(1);
+pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
 /// About how much data is handed over at once: the less, the shorter nobody serves it.
 const HANDOVER_BYTES: u64 = 32 << 20;
@@ -86,6 +86,7 @@ pub(crate) async fn tend_groups(handle: Handle) {
                             } else {
                                 tasks.spawn(tell_watches(handle.clone()));
                             }
+                            tasks.spawn(end_abandoned(handle.clone()));
                             tasks.spawn(tend(handle, home));
                         }
                     }
@@ -150,7 +151,7 @@ async fn tend(handle: Handle, home: Handle) {
         }
         if role.serves && !handle.shared.published.leadership().serves {
             // The next leader counts them.
-            count(group, 0, 0);
+            count_slots(group, 0);
             succession = Succession::default();
         }
     }
@@ -172,11 +173,10 @@ fn is_at_rest(handle: &Handle) -> bool {
         let group = known.configuration.groups.get(&handle.shared.group);
         group.is_none_or(|it| it.before.is_empty())
     });
-    let view = handle.view();
-    is_placed && view.sealed_restore().is_none() && view.parts_older_than(0).is_empty()
+    is_placed && handle.view().sealed_restore().is_none()
 }
 
-/// Does what is next about slots and keys that are held; whether there may be more.
+/// Does what is next about slots; whether there may be more.
 async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
     let group = handle.shared.group;
     let Some(known) = handle.shared.shards.known() else {
@@ -198,43 +198,10 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
             Some(Ending::Drop) => gone.push(underway.id),
         }
     }
-    end_parts(handle).await?;
-    let moving = async {
-        let (dropped, given) = tokio::join!(drop_slots(handle, &gone), give_slots(handle, &known));
-        dropped.and(given)
-    };
-    // Slots may take long, and can't be frozen while keys are held.
-    let meanwhile = async {
-        loop {
-            sleep(PERIOD).await;
-            if let Err(error) = end_parts(handle).await {
-                tracing::debug!("{group}: {}", describe(&error));
-            }
-        }
-    };
-    tokio::select! {
-        is_more = moving => is_more,
-        never = meanwhile => never,
-    }
-}
-
-/// Lets go of keys that have been held for long.
-async fn end_parts(handle: &Handle) -> Result<(), ShardError> {
-    let group = handle.shared.group;
-    let parts = handle.view().parts_older_than(0);
     let slots = handle.view().slots().map(SlotSet::len);
-    count(
-        group,
-        slots.unwrap_or_else(|| SLOT_COUNT.into()),
-        parts.len(),
-    );
-    for part in parts {
-        // Not by the time of the last entry: there may be none after the part's own.
-        if Duration::from_millis(handle.now_ms().saturating_sub(part.since_ms)) >= HELD_MAX {
-            end_part(&Across(handle), group, &part).await?;
-        }
-    }
-    Ok(())
+    count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
+    let (dropped, given) = tokio::join!(drop_slots(handle, &gone), give_slots(handle, &known));
+    dropped.and(given)
 }
 
 /// Hands over some slots that others should have; whether there may be more.
@@ -274,12 +241,9 @@ async fn give_slots(handle: &Handle, known: &Known) -> Result<bool, ShardError> 
     Ok(true)
 }
 
-/// Tells metrics how the group is.
-fn count(group: GroupId, slots: usize, parts: usize) {
-    let group = group.get().to_string();
-    let gauge = |count| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    metrics::gauge!("kontiki_group_slots", "group" => group.clone()).set(gauge(slots));
-    metrics::gauge!("kontiki_transactions_unfinished", "group" => group).set(gauge(parts));
+fn count_slots(group: GroupId, slots: usize) {
+    let slots = u32::try_from(slots).expect("there are few slots");
+    metrics::gauge!("kontiki_group_slots", "group" => group.get().to_string()).set(slots);
 }
 
 /// Waits until all nodes have heard that there are groups, as far as they hear anything: who hasn't asks this group
