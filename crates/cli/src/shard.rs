@@ -3,6 +3,7 @@
 mod progress;
 mod sizing;
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use stdx::ByteSize;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{ClientArgs, committed};
+use crate::counted::counted;
 use crate::error::Hint;
 
 pub(crate) use progress::Leaving;
@@ -418,6 +420,9 @@ pub(crate) struct Shown {
     pub(crate) by_load: bool,
     /// How the number of groups follows the load; null if it doesn't.
     pub(crate) sizing: Option<ShownSizing>,
+    /// Nodes that have yet to get their part of the groups, and those that get none.
+    newcomers: Vec<u64>,
+    drained: Vec<u64>,
     pub(crate) groups: Vec<ShownGroup>,
     /// What leaves them, or has left them because of this configuration.
     pub(crate) leaving: Vec<Leaving>,
@@ -454,6 +459,8 @@ impl Shown {
             unsettled: configuration.unsettled,
             by_load: configuration.by_load,
             sizing: configuration.sizing.map(ShownSizing::from),
+            newcomers: configuration.newcomers.clone(),
+            drained: configuration.drained.clone(),
             groups: groups.collect(),
             leaving: Leaving::of(configuration),
         }
@@ -471,16 +478,8 @@ fn table(configuration: &Configuration) -> String {
     if configuration.unsettled > 0 {
         text += &format!(", {} slots on their way", configuration.unsettled);
     }
-    for group in configuration
-        .groups
-        .iter()
-        .filter(|it| !it.before.is_empty())
-    {
-        text += &format!(
-            ", group {} comes from the nodes {}",
-            group.id,
-            list(&group.before)
-        );
+    for line in about_nodes(configuration) {
+        text += &format!("\n{line}");
     }
     for line in Leaving::of(configuration).iter().filter_map(Leaving::line) {
         text += &format!("\n{line}");
@@ -510,6 +509,31 @@ fn table(configuration: &Configuration) -> String {
         );
     }
     text
+}
+
+/// What becomes of nodes, a line each.
+pub(crate) fn about_nodes(configuration: &Configuration) -> Vec<String> {
+    let mut comings = BTreeMap::<u64, u64>::new();
+    let mut goings = comings.clone();
+    for Group { nodes, before, .. } in &configuration.groups {
+        let come = nodes
+            .iter()
+            .filter(|it| !before.is_empty() && !before.contains(it));
+        come.for_each(|node| *comings.entry(*node).or_default() += 1);
+        let go = before.iter().filter(|it| !nodes.contains(it));
+        go.for_each(|node| *goings.entry(*node).or_default() += 1);
+    }
+    let changes = [("is getting", comings), ("is giving up", goings)];
+    let changes = changes.into_iter().flat_map(|(does, counts)| {
+        let counts = counts.into_iter();
+        counts.map(move |(node, count)| format!("node {node} {does} {}", counted(count, "replica")))
+    });
+    let new = configuration.newcomers.iter().map(|node| {
+        format!("node {node} is new: it gets its part when it votes, all nodes with replicas are up, and nothing moves")
+    });
+    let drained = configuration.drained.iter();
+    let drained = drained.map(|node| format!("node {node} is drained"));
+    changes.chain(new).chain(drained).collect()
 }
 
 fn list(nodes: &[u64]) -> String {

@@ -59,6 +59,9 @@ struct Cluster {
     sizing: Option<shard::ShownSizing>,
     /// What leaves groups, or has left them since that was last changed.
     leaving: Vec<shard::Leaving>,
+    /// Nodes that get or give up replicas, are new or drained.
+    #[serde(skip)]
+    about_nodes: Vec<String>,
     /// Members that did not answer, and why.
     unreachable: BTreeMap<u64, String>,
 }
@@ -195,6 +198,7 @@ async fn collect(args: &ClientArgs) -> Result<Cluster> {
             let shown = shard::Shown::new(&groups);
             cluster = Cluster {
                 spread: shard::spread(&groups),
+                about_nodes: shard::about_nodes(&groups),
                 by_load: shown.by_load,
                 sizing: shown.sizing,
                 groups: shown.groups,
@@ -431,6 +435,9 @@ impl Cluster {
         let mut text = format!("\ngroups  {groups}\n");
         for line in self.leaving.iter().filter_map(shard::Leaving::line) {
             text += &format!("moving  {line}\n");
+        }
+        for line in &self.about_nodes {
+            text += &format!("nodes   {line}\n");
         }
         text
     }

@@ -6,11 +6,13 @@
 //! holders u32   | each: group u64, the slots that it should have, the slots that it has
 //! hand-overs u32| each: id u64, slots, from u64, to u64; with PASSING whether it passes, u8
 //! with SIZED    | fewest groups u32, most u32, a full one's requests a second u64, its bytes u64
+//! with EMPTY    | the newcomers, and the nodes that are drained
 //! nodes         | count u32, each u64
 //! ```
 //!
 //! The version is 1, and PASSING more while slots are passing, CHANGED more once a group has other nodes than it began
-//! with, `BY_LOAD` more if slots are spread by load, SIZED more if the number of groups follows it. A node that doesn't know it keeps to what it knew before.
+//! with, `BY_LOAD` more if slots are spread by load, SIZED more if the number of groups follows it, EMPTY more while nodes
+//! are new or drained. A node that doesn't know it keeps to what it knew before.
 //! Integers are little-endian, slots as `kv_core::SlotSet::encode` writes them.
 
 use std::collections::BTreeMap;
@@ -36,6 +38,9 @@ const BY_LOAD: u8 = 4;
 /// What is added if the number of groups follows the load.
 const SIZED: u8 = 8;
 
+/// What is added while nodes are new or drained.
+const EMPTY: u8 = 16;
+
 impl Configuration {
     /// Appends the binary form.
     ///
@@ -47,10 +52,12 @@ impl Configuration {
         let passes = self.handovers.iter().any(|it| it.passes);
         let mut groups = self.groups.values();
         let is_changed = groups.any(|it| it.founders != it.nodes || !it.before.is_empty());
+        let has_empty = !(self.newcomers.is_empty() && self.drained.is_empty());
         let more = u8::from(passes) * PASSING
             + u8::from(is_changed) * CHANGED
             + u8::from(self.by_load) * BY_LOAD
-            + u8::from(self.sizing.is_some()) * SIZED;
+            + u8::from(self.sizing.is_some()) * SIZED
+            + u8::from(has_empty) * EMPTY;
         buf.put_u8(VERSION + more);
         buf.put_u64_le(self.number);
         buf.put_u64_le(self.last_handover);
@@ -90,6 +97,12 @@ impl Configuration {
             buf.put_u64_le(sizing.requests());
             buf.put_u64_le(sizing.bytes());
         }
+        if has_empty {
+            for nodes in [&self.newcomers, &self.drained] {
+                buf.put_u32_le(count(nodes.len()));
+                nodes.iter().for_each(|node| buf.put_u64_le(node.get()));
+            }
+        }
     }
 
     /// Reads what [`Self::encode`] wrote, all of it.
@@ -100,7 +113,7 @@ impl Configuration {
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut input;
         let version = input.try_get_u8().map_err(truncated)?;
-        if !(VERSION..=VERSION + PASSING + CHANGED + BY_LOAD + SIZED).contains(&version) {
+        if !(VERSION..=VERSION + PASSING + CHANGED + BY_LOAD + SIZED + EMPTY).contains(&version) {
             return Err(DecodeError::Unknown {
                 what: "version of a configuration",
                 value: u64::from(version),
@@ -108,23 +121,7 @@ impl Configuration {
         }
         let more = version - VERSION;
         let (number, last_handover) = (take(input)?, take(input)?);
-        let mut groups = BTreeMap::new();
-        for _ in 0..input.try_get_u32_le().map_err(truncated)? {
-            let id = GroupId::new(take(input)?);
-            let takes_part = input.try_get_u8().map_err(truncated)? != 0;
-            let nodes = take_nodes(input)?;
-            let (founders, before) = match more & CHANGED {
-                0 => (nodes.clone(), Vec::new()),
-                _ => (take_nodes(input)?, take_nodes(input)?),
-            };
-            let group = Group {
-                nodes,
-                takes_part,
-                founders,
-                before,
-            };
-            groups.insert(id, group);
-        }
+        let groups = take_groups(input, more)?;
         let nobody = vec![None; usize::from(SLOT_COUNT)];
         let (mut wanted, mut held) = (nobody.clone(), nobody);
         for _ in 0..input.try_get_u32_le().map_err(truncated)? {
@@ -150,6 +147,10 @@ impl Configuration {
             0 => None,
             _ => Some(take_sizing(input)?),
         };
+        let (newcomers, drained) = match more & EMPTY {
+            0 => (Vec::new(), Vec::new()),
+            _ => (take_nodes(input)?, take_nodes(input)?),
+        };
         if !input.is_empty() {
             return Err(DecodeError::Trailing { count: input.len() });
         }
@@ -160,6 +161,8 @@ impl Configuration {
             last_handover,
             by_load: more & BY_LOAD != 0,
             sizing,
+            newcomers: newcomers.into_iter().collect(),
+            drained: drained.into_iter().collect(),
             wanted: all_of(wanted)?,
             held: all_of(held)?,
         })
@@ -174,6 +177,27 @@ fn all_of(owners: Vec<Option<GroupId>>) -> Result<Vec<GroupId>, DecodeError> {
         what: "number of slots with an owner",
         value: known,
     })
+}
+
+fn take_groups(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, Group>, DecodeError> {
+    let mut groups = BTreeMap::new();
+    for _ in 0..input.try_get_u32_le().map_err(truncated)? {
+        let id = GroupId::new(take(input)?);
+        let takes_part = input.try_get_u8().map_err(truncated)? != 0;
+        let nodes = take_nodes(input)?;
+        let (founders, before) = match more & CHANGED {
+            0 => (nodes.clone(), Vec::new()),
+            _ => (take_nodes(input)?, take_nodes(input)?),
+        };
+        let group = Group {
+            nodes,
+            takes_part,
+            founders,
+            before,
+        };
+        groups.insert(id, group);
+    }
+    Ok(groups)
 }
 
 fn take_sizing(input: &mut &[u8]) -> Result<Sizing, DecodeError> {

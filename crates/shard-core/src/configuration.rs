@@ -97,6 +97,10 @@ pub struct Configuration {
     pub by_load: bool,
     /// How the number of groups follows their load, if it does.
     pub sizing: Option<Sizing>,
+    /// Members that came later, and have yet to get their part of the groups: see [`Self::fill`].
+    pub newcomers: BTreeSet<NodeId>,
+    /// Members that get no replica unless an administrator gives them one.
+    pub drained: BTreeSet<NodeId>,
     // Invariant of both: SLOT_COUNT groups that are in `groups`.
     pub(crate) wanted: Vec<GroupId>,
     pub(crate) held: Vec<GroupId>,
@@ -114,6 +118,8 @@ impl Configuration {
             last_handover: 0,
             by_load: false,
             sizing: None,
+            newcomers: BTreeSet::new(),
+            drained: BTreeSet::new(),
             wanted: vec![HOME; usize::from(SLOT_COUNT)],
             held: vec![HOME; usize::from(SLOT_COUNT)],
         }
@@ -202,8 +208,9 @@ impl Configuration {
     /// When one of them is still needed.
     pub fn without(&self, node: NodeId) -> Result<Option<Self>, ChangeError> {
         let mut next = self.next();
+        // Else it might be filled just before it goes.
+        let mut is_changed = next.newcomers.remove(&node) && next.drained.insert(node);
         let others = next.groups.iter_mut().filter(|(id, _)| **id != HOME);
-        let mut is_changed = false;
         for (id, group) in others.filter(|(_, group)| group.hosts().any(|it| it == node)) {
             if self.needs_nodes(*id) {
                 return Err(ChangeError::Needed { node, group: *id });
@@ -241,6 +248,7 @@ impl Configuration {
             _ => {}
         }
         let mut next = self.next();
+        next.drained.retain(|node| !nodes.contains(node));
         let known = next.groups.entry(group);
         known.or_insert_with(|| Group::new(nodes)).takes_part = true;
         next.spread();
@@ -263,6 +271,7 @@ impl Configuration {
         // Spread once: then each new group gets slots that are neighbours.
         let mut next = Self {
             groups: joined.groups,
+            drained: joined.drained,
             ..self.next()
         };
         next.spread();
@@ -295,6 +304,7 @@ impl Configuration {
         let mut before: Vec<_> = known.hosts().collect();
         before.sort_unstable();
         known.before = before;
+        next.drained.retain(|node| !nodes.contains(node));
         known.nodes = nodes;
         Ok(next)
     }

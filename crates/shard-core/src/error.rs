@@ -53,7 +53,7 @@ pub enum ChangeError {
         group: GroupId,
     },
     /// Each replica of a group is on a node of its own.
-    #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them", group.get())]
+    #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them{}", group.get(), beside(drained))]
     FewNodes {
         /// The group.
         group: GroupId,
@@ -61,6 +61,8 @@ pub enum ChangeError {
         replicas: usize,
         /// The nodes that there are.
         nodes: usize,
+        /// Those that don't count.
+        drained: Vec<NodeId>,
     },
     /// Only members have replicas.
     #[error("node {} is no member of the cluster", node.get())]
@@ -109,6 +111,16 @@ pub enum ChangeError {
         /// The group.
         group: GroupId,
     },
+}
+
+fn beside(drained: &[NodeId]) -> String {
+    match drained {
+        [] => String::new(),
+        nodes => format!(
+            " (drained: {}, until `kontiki shard balance --nodes`)",
+            list(nodes)
+        ),
+    }
 }
 
 fn list(nodes: &[NodeId]) -> String {

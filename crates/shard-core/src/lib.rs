@@ -5,7 +5,7 @@
 //! hand over slots until the second is the same, which makes no new number: see [`hand_over()`].
 //!
 //! Which nodes have the replicas of a group is chosen by the administrator, or so that nodes and zones have like shares
-//! ([`Configuration::spread_nodes`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
+//! ([`Configuration::spread_nodes`]); a new node gets its part by itself ([`Configuration::fill`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
 //! load ([`Configuration::resize`]).
 //!
 //! A command on keys of several groups runs in all of them or in none: see [`run_across`].

@@ -1,7 +1,7 @@
 //! Which nodes have which group's replicas: no two of a group in one zone, as many on each node as on the others, and few
 //! that move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::{GroupId, NodeId};
 
@@ -17,19 +17,21 @@ pub type Homes = BTreeMap<NodeId, String>;
 
 /// What matters more.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Aim {
+enum Aim<'a> {
     /// That zones and nodes are used evenly.
     Even,
+    /// The same, but replicas go to none but these nodes.
+    Fill(&'a BTreeSet<NodeId>),
     /// That replicas stay where they are.
     Still,
 }
 
-impl Aim {
+impl Aim<'_> {
     /// The cost of two replicas in one zone, of two on one node, and of one that moves.
     fn costs(self) -> [Cost; 3] {
         let [most, less, least] = RANKS;
         match self {
-            Self::Even => [most, less, least],
+            Self::Even | Self::Fill(_) => [most, less, least],
             Self::Still => [less, least, most],
         }
     }
@@ -46,7 +48,7 @@ fn choose(
     wishes: &BTreeMap<GroupId, Wish>,
     nodes: &[NodeId],
     homes: &Homes,
-    aim: Aim,
+    aim: Aim<'_>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
     let [in_zone, on_node, moves] = aim.costs();
     let free = Cost::default();
@@ -64,6 +66,10 @@ fn choose(
         flow.edge([source, group], replicas, free, free);
         let mut zones = BTreeMap::new();
         for (node, place) in nodes.iter().zip(&places) {
+            let is_new = !wish.nodes.contains(node);
+            if is_new && matches!(aim, Aim::Fill(empty) if !empty.contains(node)) {
+                continue;
+            }
             let home = homes.get(node);
             let alone = home.is_none().then_some(node);
             let zone = *zones.entry((home, alone)).or_insert_with(|| {
@@ -71,7 +77,6 @@ fn choose(
                 flow.edge([group, zone], replicas, free, in_zone);
                 zone
             });
-            let is_new = !wish.nodes.contains(node);
             let cost = if is_new { moves } else { free };
             choices.push((*id, *node, flow.edge([zone, *place], 1, cost, free)));
         }
@@ -88,8 +93,24 @@ fn choose(
 
 impl Configuration {
     /// The members of the cluster: the first group is on all of them.
-    fn members(&self) -> &[NodeId] {
+    #[must_use]
+    pub fn members(&self) -> &[NodeId] {
         self.groups.get(&HOME).map_or(&[], |home| &home.nodes)
+    }
+
+    /// The members that may get replicas without being named.
+    fn candidates(&self) -> Vec<NodeId> {
+        let members = self.members().iter().copied();
+        members.filter(|it| !self.drained.contains(it)).collect()
+    }
+
+    fn few_nodes(&self, group: GroupId, replicas: usize, nodes: usize) -> ChangeError {
+        ChangeError::FewNodes {
+            group,
+            replicas,
+            nodes,
+            drained: self.drained.iter().copied().collect(),
+        }
     }
 
     /// The groups that need their nodes, but for the first, with as many replicas as they have.
@@ -108,14 +129,10 @@ impl Configuration {
         wishes: &BTreeMap<GroupId, Wish>,
         nodes: &[NodeId],
         homes: &Homes,
-        aim: Aim,
+        aim: Aim<'_>,
     ) -> Result<Self, ChangeError> {
         if let Some((group, wish)) = wishes.iter().find(|(_, it)| it.replicas > nodes.len()) {
-            return Err(ChangeError::FewNodes {
-                group: *group,
-                replicas: wish.replicas,
-                nodes: nodes.len(),
-            });
+            return Err(self.few_nodes(*group, wish.replicas, nodes.len()));
         }
         let mut next = self.clone();
         for (group, nodes) in choose(wishes, nodes, homes, aim) {
@@ -128,9 +145,42 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Gives every node its part of the groups: no two replicas of a group are in one zone if that is possible, then no node has
-    /// more than another if that is, and then the fewest move. With `replicas` each group gets so many. The same
-    /// configuration if nothing changes.
+    /// The same in a cluster that has these members now, in ascending order. Who wasn't one before is a newcomer.
+    #[must_use]
+    pub fn with_members(mut self, members: &[NodeId]) -> Self {
+        if let Some(home) = self.groups.get_mut(&HOME) {
+            let new = members.iter().filter(|it| !home.nodes.contains(it));
+            self.newcomers.extend(new);
+            members.clone_into(&mut home.nodes);
+            members.clone_into(&mut home.founders);
+        }
+        for nodes in [&mut self.newcomers, &mut self.drained] {
+            nodes.retain(|it| members.contains(it));
+        }
+        self
+    }
+
+    /// Gives the newcomers among the `ready` nodes their part, as [`Self::spread_nodes`] would; no other node gets anything.
+    ///
+    /// `None` if there is none, or not yet: while something is on its way, or a node that has replicas isn't ready. A group would be
+    /// weaker if it gave up a node that is up, and kept one that is down.
+    #[must_use]
+    pub fn fill(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
+        let (wishes, empty) = (self.wishes(), &self.newcomers & ready);
+        let mut hosts = wishes.values().flat_map(|it| &it.nodes);
+        if empty.is_empty() || !self.is_at_rest() || !hosts.all(|it| ready.contains(it)) {
+            return None;
+        }
+        let next = self.place_all(&wishes, self.members(), homes, Aim::Fill(&empty));
+        Some(Self {
+            newcomers: &self.newcomers - &empty,
+            ..next.ok()?
+        })
+    }
+
+    /// Gives every node its part of the groups, also those that were drained: no two replicas of a group are in one zone if that
+    /// is possible, then no node has more than another if that is, and then the fewest move. With `replicas` each group gets so
+    /// many. The number stays if none moves.
     ///
     /// # Errors
     ///
@@ -144,11 +194,15 @@ impl Configuration {
         for wish in wishes.values_mut() {
             wish.replicas = replicas.unwrap_or(wish.replicas);
         }
-        self.place_all(&wishes, self.members(), homes, Aim::Even)
+        Ok(Self {
+            newcomers: BTreeSet::new(),
+            drained: BTreeSet::new(),
+            ..self.place_all(&wishes, self.members(), homes, Aim::Even)?
+        })
     }
 
     /// Has other nodes take over all groups that a node has, but for the first. All other replicas stay. With `replicas` those
-    /// groups get so many. The same configuration if it has none.
+    /// groups get so many. The node stays empty afterwards. The number stays if it has none.
     ///
     /// # Errors
     ///
@@ -159,16 +213,19 @@ impl Configuration {
         homes: &Homes,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        let mut others = self.members().to_vec();
-        others.retain(|it| *it != node);
-        if others.len() == self.members().len() {
+        if !self.members().contains(&node) {
             return Err(ChangeError::NoMember { node });
         }
+        let mut others = self.candidates();
+        others.retain(|it| *it != node);
         let mut wishes = self.wishes();
         for wish in wishes.values_mut().filter(|it| it.nodes.contains(&node)) {
             wish.replicas = replicas.unwrap_or(wish.replicas);
         }
-        self.place_all(&wishes, &others, homes, Aim::Still)
+        let mut next = self.place_all(&wishes, &others, homes, Aim::Still)?;
+        next.newcomers.remove(&node);
+        next.drained.insert(node);
+        Ok(next)
     }
 
     /// Takes a group in as [`Self::join`] does, on the nodes that have least, in different zones if that is possible. A group that
@@ -201,16 +258,11 @@ impl Configuration {
         replicas: Option<usize>,
         may_have: impl Fn(NodeId) -> bool,
     ) -> Result<Vec<NodeId>, ChangeError> {
-        let replicas = replicas.unwrap_or_else(|| REPLICAS.min(self.members().len()));
-        let mut members = self.members().to_vec();
+        let mut members = self.candidates();
+        let replicas = replicas.unwrap_or_else(|| members.len().clamp(1, REPLICAS));
         members.retain(|node| may_have(*node));
         if replicas > members.len() {
-            let nodes = members.len();
-            return Err(ChangeError::FewNodes {
-                group,
-                replicas,
-                nodes,
-            });
+            return Err(self.few_nodes(group, replicas, members.len()));
         }
         // All others stay where they are, so the best node each time makes the best choice.
         let wishes = self.wishes();

@@ -189,7 +189,7 @@ impl Configuration {
 
     /// Takes a group in that gets its part of the load.
     fn grow(&self, mut weights: Vec<u64>, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
-        let (group, nodes) = self.newcomer(homes, ready)?;
+        let (group, nodes) = self.next_group(homes, ready)?;
         let mut next = self.join(group, nodes).ok()?;
         next.wanted.clone_from(&self.wanted);
         let fair = weights.iter().sum::<u64>() / u64::from(next.count());
@@ -200,7 +200,12 @@ impl Configuration {
     }
 
     /// The group that takes part next: one that left, if all of its nodes are there, else a new one.
-    fn newcomer(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<(GroupId, Vec<NodeId>)> {
+    fn next_group(
+        &self,
+        homes: &Homes,
+        ready: &BTreeSet<NodeId>,
+    ) -> Option<(GroupId, Vec<NodeId>)> {
+        let ready = ready - &self.drained;
         let is_ready = |nodes: &[NodeId]| nodes.iter().all(|node| ready.contains(node));
         let mut left = self.groups.iter().filter(|(id, group)| {
             **id != HOME && !group.takes_part && !group.nodes.is_empty() && is_ready(&group.nodes)

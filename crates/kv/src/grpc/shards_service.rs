@@ -176,6 +176,8 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
         departures: departures.collect(),
         groups: groups.collect(),
         by_load: configuration.by_load,
+        newcomers: configuration.newcomers.iter().map(|it| it.get()).collect(),
+        drained: configuration.drained.iter().map(|it| it.get()).collect(),
         sizing: configuration.sizing.map(|sizing| pb::Sizing {
             least: sizing.least(),
             most: sizing.most(),

@@ -53,15 +53,13 @@ impl Handle {
         let home = home.as_ref().unwrap_or(self);
         let members = home.shared.published.snapshot().membership.members();
         let members: Vec<_> = members.into_iter().collect();
-        let Some(mut known) = read(system) else {
+        let Some(known) = read(system) else {
             return Known::new(0, Configuration::first(members));
         };
-        // All of them belong to it, whoever came or went.
-        if let Some(home) = known.configuration.groups.get_mut(&HOME_GROUP) {
-            home.founders.clone_from(&members);
-            home.nodes = members;
+        Known {
+            configuration: known.configuration.with_members(&members),
+            ..known
         }
-        known
     }
 
     /// The configuration with a number, or the latest.

@@ -4,16 +4,16 @@
 //! that up. It moves slots when it is worth it ([`Configuration::relieve`]), and has groups come and go where that is wanted
 //! ([`Configuration::resize`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use kv_core::{Batch, Command, SLOT_COUNT, SystemChange};
 use shard_core::{Configuration, Loads, Trend};
-use stdx::NodeId;
 use tokio::time::sleep;
 
+use super::members::ready;
 use super::{RECORD, ShardError};
-use crate::node::{HOME_GROUP, Handle, clock};
+use crate::node::{HOME_GROUP, Handle};
 
 /// What all have told is looked at after so many times that nodes told it: loads last longer than that, or aren't worth a move.
 const PATIENCE: u32 = 3;
@@ -118,16 +118,6 @@ impl Watch {
         }
         loads
     }
-}
-
-/// The nodes that could take a group in now.
-fn ready(handle: &Handle) -> BTreeSet<NodeId> {
-    let progress = handle.shared.published.snapshot().progress;
-    let (now, silence) = (clock::now(), handle.shared.config.raft.election_timeout_max);
-    let others = progress.iter();
-    let others = others.filter(|it| !it.unfit && now.since(it.last_heard) <= silence);
-    let own = handle.shared.identity.node;
-    others.map(|it| it.id).chain([own]).collect()
 }
 
 fn announce(present: &Configuration, next: &Configuration) {

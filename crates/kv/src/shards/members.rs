@@ -2,17 +2,25 @@
 //!
 //! Its leader takes in who is new, without a vote; gives it one when it has caught up; and only then lets others go. If it
 //! has to go itself, it hands over first, and the next leader does the rest.
+//!
+//! The leader of the home group sees nodes come, and has the configuration give them their part.
+
+use std::collections::BTreeSet;
 
 use raft::MembershipChange;
+use stdx::NodeId;
 
 use super::ShardError;
 use super::hand::configure;
-use crate::node::{AdminError, HOME_GROUP, Handle};
+use crate::node::{AdminError, HOME_GROUP, Handle, clock};
 
 /// Does the next step; whether there may be more.
 pub(super) async fn change_members(handle: &Handle) -> Result<bool, ShardError> {
     let group = handle.shared.group;
-    let known = handle.shared.shards.known().filter(|_| group != HOME_GROUP);
+    if group == HOME_GROUP {
+        return welcome(handle).await;
+    }
+    let known = handle.shared.shards.known();
     let wanted = known
         .as_ref()
         .and_then(|known| known.configuration.groups.get(&group));
@@ -50,4 +58,41 @@ pub(super) async fn change_members(handle: &Handle) -> Result<bool, ShardError> 
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Writes down who has come and gone, and fills new nodes; whether anything changed.
+async fn welcome(home: &Handle) -> Result<bool, ShardError> {
+    let Some(known) = home.shared.shards.known() else {
+        return Ok(false);
+    };
+    let membership = home.shared.published.snapshot().membership;
+    let members: Vec<_> = membership.members().into_iter().collect();
+    let stored = &known.configuration;
+    if stored.newcomers.is_empty() && stored.members() == members {
+        return Ok(false);
+    }
+    let present = stored.clone().with_members(&members);
+    // A learner is still busy with the home group, or is meant to have nothing else.
+    let mut ready = ready(home);
+    ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
+    let next = present.fill(&home.homes(), &ready).unwrap_or(present);
+    if next == *stored || !home.write_shards(&known, &next).await? {
+        return Ok(false);
+    }
+    if next.number != stored.number {
+        let moving = next.groups.values().filter(|it| !it.before.is_empty());
+        let count = moving.count();
+        tracing::info!("{count} groups move a replica, so that new nodes have their part");
+    }
+    Ok(true)
+}
+
+/// The nodes that could take a group in now, as the leader of the home group sees them.
+pub(super) fn ready(home: &Handle) -> BTreeSet<NodeId> {
+    let progress = home.shared.published.snapshot().progress;
+    let (now, silence) = (clock::now(), home.shared.config.raft.election_timeout_max);
+    let others = progress.iter();
+    let others = others.filter(|it| !it.unfit && now.since(it.last_heard) <= silence);
+    let own = home.shared.identity.node;
+    others.map(|it| it.id).chain([own]).collect()
 }

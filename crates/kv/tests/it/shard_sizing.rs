@@ -1,4 +1,4 @@
-//! Groups come by themselves while there is much to do, and go when there isn't.
+//! Groups come by themselves while there is much to do, and go when there isn't. New nodes get their part of them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,10 +7,12 @@ use std::time::Duration;
 use kv::node::Handle;
 use kv::shards::{Configuration, Sizing};
 use kv_core::{Batch, Command};
+use shard_core::Homes;
 use tokio::task::JoinSet;
 
 use crate::cluster::{TestCluster, n, within};
-use crate::shards::{get, group, set};
+use crate::members::joining;
+use crate::shards::{change, get, group, set};
 
 const KEYS: usize = 300;
 
@@ -18,18 +20,18 @@ fn key(number: usize) -> String {
     format!("key-{number}")
 }
 
-/// Waits until so many groups have all slots, and nothing is on its way.
-async fn until_groups(handle: &Handle, count: usize) -> Configuration {
-    within(&format!("{count} groups"), async {
+/// Waits until something is so, and nothing is on its way.
+async fn until(
+    handle: &Handle,
+    what: &str,
+    is_so: impl Fn(&Configuration) -> bool,
+) -> Configuration {
+    within(what, async {
         loop {
-            let taking_part = |it: &Configuration| {
-                let groups = it.groups.values().filter(|group| group.takes_part);
-                groups.count()
-            };
             // A leader may just be changing.
             if let Ok(configuration) = handle.shards(None).await
                 && configuration.is_at_rest()
-                && taking_part(&configuration) == count
+                && is_so(&configuration)
             {
                 return configuration;
             }
@@ -37,6 +39,13 @@ async fn until_groups(handle: &Handle, count: usize) -> Configuration {
         }
     })
     .await
+}
+
+/// Waits until so many groups have all slots.
+async fn until_groups(handle: &Handle, count: usize) -> Configuration {
+    let has_them =
+        |it: &Configuration| it.groups.values().filter(|it| it.takes_part).count() == count;
+    until(handle, &format!("{count} groups"), has_them).await
 }
 
 /// Asks for all keys, again and again.
@@ -95,5 +104,36 @@ async fn groups_come_with_the_load_and_go_with_it() {
     for number in 0..KEYS {
         let found = get(&handle, &key(number)).await;
         assert_eq!(found, Some(number.to_string()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_node_is_filled_by_itself_and_a_drained_one_is_not() {
+    let mut cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    for id in 2..=5 {
+        change(&handle, |it| it.join(group(id), vec![n(1)])).await;
+    }
+    for number in 0..100 {
+        set(&handle, &format!("key-{number}"), "1").await;
+    }
+    let on = |it: &Configuration, node| {
+        let others = it.groups.values().skip(1);
+        others.filter(|group| group.nodes == [n(node)]).count()
+    };
+    let config = joining(&cluster, n(2), n(1));
+    let node = cluster.try_start_with(config).await.unwrap();
+    cluster.nodes.insert(n(2), node);
+    until(&handle, "the new node's part", |it| on(it, 2) == 2).await;
+    change(&handle, |it| it.drain(n(2), &Homes::new(), None)).await;
+    until(&handle, "an empty node", |it| on(it, 1) == 4).await;
+    let config = joining(&cluster, n(3), n(1));
+    let node = cluster.try_start_with(config).await.unwrap();
+    cluster.nodes.insert(n(3), node);
+    let last = until(&handle, "the third node's part", |it| on(it, 3) == 2).await;
+    assert_eq!(on(&last, 2), 0);
+    for number in 0..100 {
+        let found = get(&cluster.handle(n(2)), &format!("key-{number}")).await;
+        assert_eq!(found.as_deref(), Some("1"));
     }
 }

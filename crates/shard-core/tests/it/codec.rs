@@ -43,7 +43,7 @@ fn what_the_first_release_wrote_is_read_and_written_as_ever() {
 fn every_addition_has_its_bit_and_damage_is_no_disaster() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
     let sizing = Sizing::new(2, 9, Some(5_000), Some(1 << 30)).unwrap();
-    for bits in 0..16_u8 {
+    for bits in 0..32_u8 {
         let mut configuration = Configuration::first(nodes(&[1, 2, 3]));
         configuration = configuration.join(group(2), nodes(&[1, 2])).unwrap();
         if bits & 1 != 0 {
@@ -55,6 +55,15 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
         }
         configuration.by_load = bits & 4 != 0;
         configuration.sizing = Some(sizing).filter(|_| bits & 8 != 0);
+        if bits & 16 != 0 {
+            let (new, drained): (&[u64], &[u64]) = match bits % 3 {
+                0 => (&[4, 5], &[]),
+                1 => (&[4], &[5]),
+                _ => (&[], &[4]),
+            };
+            configuration.newcomers.extend(nodes(new));
+            configuration.drained.extend(nodes(drained));
+        }
         let mut bytes = encoded(&configuration);
         assert_eq!(bytes[0], 1 + bits);
         assert_eq!(Configuration::decode(&bytes), Ok(configuration));
@@ -62,7 +71,7 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
             assert!(Configuration::decode(&bytes[..end]).is_err());
         }
         // All additions at once are enough for this. What isn't refused may be nonsense, but doesn't end the program.
-        for at in 0..bytes.len() * usize::from(bits / 15) {
+        for at in 0..bytes.len() * usize::from(bits / 31) {
             for flipped in [1, 0x80] {
                 bytes[at] ^= flipped;
                 let read = Configuration::decode(&bytes);

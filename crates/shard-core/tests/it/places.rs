@@ -197,3 +197,74 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
     let there = two.placed(group(2), &nodes([1, 2])).unwrap();
     assert_eq!(there.without(NodeId::new(3)), Ok(None));
 }
+
+fn set(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
+    nodes(ids).into_iter().collect()
+}
+
+#[test]
+fn a_newcomer_is_filled_once_and_no_other_node_gets_anything() {
+    // Node 3 has too few, as somebody wanted it.
+    let before = vec![nodes([1, 2]); 6];
+    let four = cluster(3, &before).with_members(&nodes(1..=4));
+    assert_eq!(four.newcomers, set([4]));
+    let filled = four.fill(&Homes::new(), &set(1..=4)).unwrap();
+    let on = |node| {
+        let all = placed(&filled).into_iter().flatten();
+        all.filter(|it| it.get() == node).count()
+    };
+    assert_eq!([1, 2, 3, 4].map(on), [4, 4, 0, 4]);
+    assert_eq!(filled.number, four.number + 1);
+    assert!(filled.with_members(&nodes(1..=4)).newcomers.is_empty());
+    // There is nothing to get where the first group is the only one.
+    let alone = cluster(3, &[]).with_members(&nodes(1..=4));
+    assert_eq!(alone.fill(&Homes::new(), &set([4])), Some(cluster(4, &[])));
+}
+
+#[test]
+fn a_newcomer_waits_until_all_is_well() {
+    let before = vec![nodes(1..=3); 4];
+    let five = cluster(3, &before).with_members(&nodes(1..=5));
+    let fill = |it: &Configuration, ready| it.fill(&Homes::new(), &ready);
+    assert_eq!(fill(&five, set(1..=3)), None, "they are not there");
+    assert_eq!(fill(&five, set([1, 2, 4, 5])), None, "a host is down");
+    let moving = five.balance();
+    assert_eq!(fill(&moving, set(1..=5)), None, "slots move");
+    let one = fill(&five, set(1..=4)).unwrap();
+    assert_eq!(one.newcomers, set([5]));
+    assert!(!placed(&one).concat().contains(&NodeId::new(5)));
+    // Who is about to go, or was drained, gets nothing.
+    let leaving = five.without(NodeId::new(4)).unwrap().unwrap();
+    let drained = leaving.drain(NodeId::new(5), &Homes::new(), None).unwrap();
+    assert_eq!(fill(&drained, set(1..=5)), None);
+    let gone = drained.with_members(&nodes([1, 2, 3, 5]));
+    assert_eq!(gone.drained, set([5]));
+    assert_eq!(gone.with_members(&nodes(1..=5)).newcomers, set([4]));
+}
+
+#[test]
+fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
+    let homes = Homes::new();
+    let five = cluster(5, &[nodes([1, 2, 4]), nodes([1, 2, 5])]);
+    let drained = five.drain(NodeId::new(4), &homes, None).unwrap();
+    let drained = drained.drain(NodeId::new(5), &homes, None).unwrap();
+    let more = drained.join_anywhere(group(4), &homes, None).unwrap();
+    assert_eq!(placed(&more), vec![nodes(1..=3); 3]);
+    assert_eq!(
+        more.drain(NodeId::new(3), &homes, None)
+            .unwrap_err()
+            .to_string(),
+        "group 2 can't have 3 replicas: there are 2 nodes for them \
+         (drained: 4, 5, until `kontiki shard balance --nodes`)"
+    );
+    let named = more.place(group(2), nodes([1, 2, 4])).unwrap();
+    assert_eq!(named.drained, set([5]));
+    let named = more.join_several(group(5), 2, |it, id| it.join(id, nodes([5])));
+    assert_eq!(named.unwrap().drained, set([4]));
+    let even = more.spread_nodes(&homes, None).unwrap();
+    assert!(even.drained.is_empty());
+    assert_eq!(
+        placed(&even).concat().iter().collect::<BTreeSet<_>>().len(),
+        5
+    );
+}
