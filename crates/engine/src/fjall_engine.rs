@@ -261,6 +261,12 @@ impl FjallEngine {
             let mut state = self.state.write();
             let live = &mut *state;
             live.store.slots.warm(&keys);
+            live.store
+                .fresh
+                .warm(chunk.iter().filter_map(|(command, _)| match command {
+                    Command::Once(once) => Some(once.name.bytes),
+                    _ => None,
+                }));
             let machine = &mut live.machine;
             let mut table = Recorded {
                 table: &mut live.store,

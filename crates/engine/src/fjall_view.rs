@@ -203,7 +203,7 @@ impl<'a> FjallView<'a> {
     /// The record of a key, whatever it is.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
-        match self.store().fresh.find(key) {
+        match self.store().fresh.find(key.bytes) {
             Some((meta, value)) => Ok(Some(Found {
                 meta,
                 value: value.into(),

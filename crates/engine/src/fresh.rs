@@ -3,88 +3,143 @@
 //! A busy session's answer lives for a few milliseconds, each time in another slot. To put it there, into the list of changes and
 //! among the deadlines, and to take it out again, would cost more than the write that it answers. So it stays in this small table
 //! until the table is full, something may expire, or all records are looked at.
+//!
+//! What counts is how often it waits for memory. So answers stand in the table itself, and are placed by their session's name alone:
+//! the last one, which goes, is where the next one is looked for.
 
 use hashbrown::HashTable;
-use kv_core::once::may_be_answer;
+use hashbrown::hash_table::Entry;
+use kv_core::once::name_in;
 use kv_core::{Kind, Meta};
 
 use crate::cursor::hash_key;
-use crate::entry::Entry;
-use crate::slots::Located;
 
 /// More than sessions that write at once, and few enough for the processor's cache.
 const COUNT_MAX: usize = 2_048;
 
-/// Longer answers are no answers to plain writes.
-const VALUE_BYTES_MAX: usize = 64;
+/// Room for key and value, in two lines of the cache. Longer answers are no answers to plain writes.
+const BYTES_MAX: usize = 118;
 
-/// Answers for whose keys the store has nothing else, in memory or on disk.
+/// Answers for whose keys the store has nothing else, in memory or on disk; one of a session at most.
 #[derive(Debug, Default)]
 pub(crate) struct Fresh {
-    entries: HashTable<Entry>,
+    answers: HashTable<Answer>,
     /// Of their keys and values.
     bytes: u64,
     /// None of them expires before.
     earliest_ms: Option<u64>,
 }
 
+/// In this order, so that the usual one is all in the first line.
+#[derive(Debug)]
+#[repr(C, align(64))]
+struct Answer {
+    expires_ms: u64,
+    key_end: u8,
+    value_end: u8,
+    bytes: [u8; BYTES_MAX],
+}
+
+impl Answer {
+    fn key(&self) -> &[u8] {
+        &self.bytes[..self.key_end.into()]
+    }
+
+    fn record(&self) -> (Meta, &[u8]) {
+        let meta = Meta {
+            kind: Kind::Answer,
+            version: 0,
+            expires_ms: self.expires_ms,
+        };
+        (
+            meta,
+            &self.bytes[self.key_end.into()..self.value_end.into()],
+        )
+    }
+}
+
+/// Where a key is in the table, if it can be there.
+#[inline]
+fn place_of(key: &[u8]) -> Option<u64> {
+    name_in(key).map(hash_key)
+}
+
 impl Fresh {
     /// Whether a record is of the kind that is kept here.
     pub(crate) fn takes(key: &[u8], meta: Meta, value: &[u8]) -> bool {
         meta.kind == Kind::Answer
+            && meta.version == 0
             && meta.expires_ms != 0
-            && value.len() <= VALUE_BYTES_MAX
-            && may_be_answer(key)
+            && key.len() + value.len() <= BYTES_MAX
+            && name_in(key).is_some()
     }
 
-    /// Adds an answer whose key is not here.
-    pub(crate) fn insert(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
-        self.bytes += (key.bytes.len() + value.len()) as u64;
+    /// Adds an answer that it [takes](Self::takes). False if its session has one here: those of a client that never says which one
+    /// may go would all be in one place.
+    pub(crate) fn insert(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> bool {
+        let place = |key: &[u8]| place_of(key).expect("it has a name");
+        let is_its = |it: &Answer| name_in(it.key()) == name_in(key);
+        let Entry::Vacant(free) = self.answers.entry(place(key), is_its, |it| place(it.key()))
+        else {
+            return false;
+        };
+        let length = key.len() + value.len();
+        let end = |at| u8::try_from(at).expect("it is short");
+        let mut answer = Answer {
+            expires_ms: meta.expires_ms,
+            key_end: end(key.len()),
+            value_end: end(length),
+            bytes: [0; BYTES_MAX],
+        };
+        answer.bytes[..key.len()].copy_from_slice(key);
+        answer.bytes[key.len()..length].copy_from_slice(value);
+        self.bytes += length as u64;
         self.earliest_ms = Some(self.earliest_ms.unwrap_or(u64::MAX).min(meta.expires_ms));
-        let entry = Entry::record(0, key.bytes, meta, value);
-        self.entries
-            .insert_unique(key.hash, entry, |it| hash_key(it.key()));
+        free.insert(answer);
+        true
     }
 
+    /// Whether it was there.
     #[inline]
-    pub(crate) fn remove(&mut self, key: Located<'_>) -> Option<Meta> {
-        if !may_be_answer(key.bytes) {
-            return None;
-        }
-        let found = self
-            .entries
-            .find_entry(key.hash, |it| it.key() == key.bytes);
-        let (entry, _) = found.ok()?.remove();
-        let (meta, value) = entry.value()?;
-        self.bytes -= (key.bytes.len() + value.len()) as u64;
-        if self.entries.is_empty() {
+    pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
+        let Some(Ok(found)) =
+            place_of(key).map(|at| self.answers.find_entry(at, |it| it.key() == key))
+        else {
+            return false;
+        };
+        let (answer, _) = found.remove();
+        self.bytes -= u64::from(answer.value_end);
+        if self.answers.is_empty() {
             self.earliest_ms = None;
         }
-        Some(meta)
+        true
     }
 
     #[inline]
-    pub(crate) fn find(&self, key: Located<'_>) -> Option<(Meta, &[u8])> {
-        if !may_be_answer(key.bytes) {
-            return None;
-        }
-        self.entries
-            .find(key.hash, |it| it.key() == key.bytes)?
-            .value()
+    pub(crate) fn find(&self, key: &[u8]) -> Option<(Meta, &[u8])> {
+        let found = self.answers.find(place_of(key)?, |it| it.key() == key);
+        found.map(Answer::record)
+    }
+
+    /// Brings the answers of some sessions into the processor's cache, with waits that overlap.
+    pub(crate) fn warm<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
+        let found = names.filter_map(|name| self.answers.find(hash_key(name), |_| true));
+        std::hint::black_box(found.fold(0, |sum, it| sum ^ it.key_end ^ it.bytes[BYTES_MAX - 1]));
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
-        self.entries
-            .iter()
-            .filter_map(|it| it.value().map(|(meta, value)| (it.key(), meta, value)))
+        self.answers.iter().map(|it| {
+            let (meta, value) = it.record();
+            (it.key(), meta, value)
+        })
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.entries.len() >= COUNT_MAX
+        self.answers.len() >= COUNT_MAX
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.entries.len() as u64
+        self.answers.len() as u64
     }
 
     pub(crate) const fn bytes(&self) -> u64 {

@@ -434,7 +434,7 @@ impl Table for Store {
         self.load(key)?;
         let found = self
             .fresh
-            .find(key)
+            .find(key.bytes)
             .or_else(|| self.slots.find(key)?.value());
         Ok(found.map(|(meta, value)| Record { meta, value }))
     }
@@ -468,15 +468,16 @@ impl Table for Store {
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
         self.load(key)?;
-        self.fresh.remove(key);
+        self.fresh.remove(key.bytes);
         if Fresh::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
             if self.fresh.is_full() {
                 self.settle_answers();
             }
-            self.fresh.insert(key, meta, value);
-        } else {
-            self.write(key, value, |_| meta);
+            if self.fresh.insert(key.bytes, meta, value) {
+                return Ok(());
+            }
         }
+        self.write(key, value, |_| meta);
         Ok(())
     }
 
@@ -490,7 +491,7 @@ impl Table for Store {
         if !self.complete {
             self.load(key)?;
         }
-        if self.fresh.find(key).is_some() {
+        if self.fresh.find(key.bytes).is_some() {
             self.settle_answers();
         }
         let written = self.write(key, value, |old| Meta {
@@ -502,8 +503,8 @@ impl Table for Store {
     }
 
     fn remove(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {
-        if let Some(meta) = self.fresh.remove(key) {
-            return Ok(Some(meta.version));
+        if self.fresh.remove(key.bytes) {
+            return Ok(Some(0));
         }
         self.load(key)?;
         self.keep_for_photo(key);

@@ -11,6 +11,8 @@
 //! * a *session* that numbers its requests and sends one at a time: each answer replaces the one
 //!   before, so an idle session costs one small record.
 
+use smallvec::SmallVec;
+
 use crate::command::Command;
 use crate::slot::{SLOT_COUNT, tag_of};
 
@@ -39,14 +41,19 @@ pub struct RequestName<'a> {
 /// What the keys of answers begin with. The tag behind it sends them to a slot.
 const PREFIX: &[u8] = b"\0{";
 
+/// The bytes of an answer's key before the name.
+const FRONT: usize = PREFIX.len() + 3;
+
+/// The key of an answer. Every request with a name needs several, so usual ones take no allocation.
+pub type AnswerKey = SmallVec<[u8; 64]>;
+
 /// The key under which an answer is kept in a slot.
 #[must_use]
-pub fn answer_key(slot: u16, name: &[u8]) -> Vec<u8> {
+pub fn answer_key(slot: u16, name: &[u8]) -> AnswerKey {
     debug_assert!(slot < SLOT_COUNT);
     let [high, low] = tag_of(slot);
     let front = [PREFIX[0], PREFIX[1], high, low, b'}'];
-    let mut key = Vec::with_capacity(front.len() + name.len());
-    key.extend_from_slice(&front);
+    let mut key = AnswerKey::from_slice(&front);
     key.extend_from_slice(name);
     key
 }
@@ -55,5 +62,13 @@ pub fn answer_key(slot: u16, name: &[u8]) -> Vec<u8> {
 #[inline]
 #[must_use]
 pub fn may_be_answer(key: &[u8]) -> bool {
-    key.starts_with(PREFIX) && key.get(4) == Some(&b'}')
+    name_in(key).is_some()
+}
+
+/// The name in such a key.
+#[inline]
+#[must_use]
+pub fn name_in(key: &[u8]) -> Option<&[u8]> {
+    let (front, name) = key.split_at_checked(FRONT)?;
+    (front.starts_with(PREFIX) && front.ends_with(b"}")).then_some(name)
 }

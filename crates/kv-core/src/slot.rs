@@ -4,8 +4,6 @@
 //! CRC16 (XMODEM) of the key, or of the part between the first `{` and the next `}` if
 //! that part is not empty (a *hash tag*), modulo 16,384.
 
-use std::sync::LazyLock;
-
 /// The number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
@@ -85,12 +83,7 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
 /// Two bytes that belong to a slot and can stand in a hash tag.
 #[must_use]
 pub(crate) fn tag_of(slot: u16) -> [u8; 2] {
-    // Every request with a name needs several.
-    static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| (0..SLOT_COUNT).map(find_tag).collect());
-    TAGS[usize::from(slot)]
-}
-
-fn find_tag(slot: u16) -> [u8; 2] {
+    // A table of all would be slower: most look-ups in it would wait for memory.
     // Four pairs of bytes belong to each slot: the CRC of two bytes is one to one.
     let mut crc = slot;
     loop {
@@ -105,11 +98,8 @@ fn find_tag(slot: u16) -> [u8; 2] {
 /// The two bytes whose CRC this is: the calculation backwards.
 fn without_two_bytes(mut crc: u16) -> u16 {
     for _ in 0..16 {
-        crc = if crc & 1 == 0 {
-            crc >> 1
-        } else {
-            ((crc ^ POLYNOMIAL) >> 1) | 0x8000
-        };
+        // Without a branch, which would be mispredicted every other time.
+        crc = (crc >> 1) ^ ((crc & 1) * (POLYNOMIAL >> 1 | 0x8000));
     }
     crc
 }

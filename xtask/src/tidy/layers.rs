@@ -36,7 +36,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-core",
-        uses: &["bytes", "stdx", "thiserror", "xxhash-rust"],
+        uses: &["bytes", "smallvec", "stdx", "thiserror", "xxhash-rust"],
         // Itself, with the feature that plants bugs.
         tests_use: &["expect-test", "kv-core", "sim"],
     },

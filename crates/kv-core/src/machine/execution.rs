@@ -107,6 +107,10 @@ impl<T: Table> Execution<'_, T> {
     }
 
     fn put(&mut self, put: &Put<'_>) -> Result<Reply, T::Error> {
+        if put.is_plain() {
+            self.overwrite(self.table.key(put.key), put.value)?;
+            return Ok(Reply::Ok);
+        }
         let deadline = match self.resolve(put.expiry) {
             Ok(deadline) => deadline,
             Err(error) => return Ok(Reply::Error(error)),

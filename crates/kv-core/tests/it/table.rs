@@ -45,5 +45,8 @@ pub(crate) fn full_of_answers(ends_ms: u64) -> MapTable {
         expires_ms: ends_ms,
     };
     let value = vec![0; usize::try_from(ANSWERS_BYTES_MAX).unwrap()];
-    MapTable(BTreeMap::from([(answer_key(0, b"other"), (meta, value))]))
+    MapTable(BTreeMap::from([(
+        answer_key(0, b"other").to_vec(),
+        (meta, value),
+    )]))
 }

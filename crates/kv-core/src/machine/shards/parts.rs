@@ -7,7 +7,7 @@ use crate::codec::{put_transaction, take_transaction};
 use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::machine::execution::Execution;
-use crate::once::{RequestName, answer_key};
+use crate::once::{AnswerKey, RequestName, answer_key};
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::shards::{Decision, Part, PartStep};
 use crate::slot::hash_slot;
@@ -227,10 +227,10 @@ impl<T: Table> Execution<'_, T> {
     }
 }
 
-fn decision_key(slot: u16, id: &[u8]) -> Vec<u8> {
+fn decision_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[b"\0decided ", id].concat())
 }
 
-fn finished_key(slot: u16, id: &[u8]) -> Vec<u8> {
+fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {
     answer_key(slot, &[b"\0part ", id].concat())
 }
