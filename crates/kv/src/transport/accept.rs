@@ -166,7 +166,7 @@ async fn converse(transport: &Transport, stream: Stream) -> Result<(), FrameErro
     writer.write_all(&transport.hello(from)).await?;
     writer.flush().await?;
     let outbox = Arc::new(Outbox::new(transport.queue_bytes_max()));
-    outbox.open();
+    outbox.open(None);
     let result = tokio::select! {
         error = read_items(&mut reader, transport, from, &outbox) => Err(error),
         result = write_items(writer, &outbox) => result.map_err(FrameError::Io),

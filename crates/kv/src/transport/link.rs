@@ -3,6 +3,7 @@
 use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -192,7 +193,7 @@ impl Dialler {
             return self.failed(&absent("its address is not known yet"), "?");
         };
         let connected = timeout(CONNECT_TIMEOUT, self.dial(&address)).await;
-        let (reader, writer) = match connected {
+        let (reader, writer, socket) = match connected {
             Ok(Ok(halves)) => halves,
             Ok(Err(error)) => {
                 self.attempt = self.attempt.next();
@@ -204,7 +205,7 @@ impl Dialler {
         tracing::info!("connected to {} at {address}", link.peer);
         (self.away, self.told) = (None, None);
         self.backoff = BACKOFF_MIN;
-        link.outbox.open();
+        link.outbox.open(socket);
         let error = tokio::select! {
             error = read_outcomes(reader, &link, &self.transport) => error,
             result = write_items(writer, &link.outbox) => match result {
@@ -219,6 +220,9 @@ impl Dialler {
     async fn dial(&self, address: &str) -> Result<Halves, FrameError> {
         let stream = dial(self.transport.tls(), address, self.attempt).await?;
         prepare(stream.socket())?;
+        // The same open file, so it doesn't block either (see dup(2)).
+        let socket = (!stream.is_encrypted()).then(|| stream.socket().as_fd().try_clone_to_owned());
+        let socket = socket.transpose()?.map(Into::into);
         let (reader, mut writer) = stream.into_split();
         let mut hello = Vec::from(PREFACE);
         hello.extend_from_slice(&self.transport.hello(self.link.peer));
@@ -234,7 +238,7 @@ impl Dialler {
         })?;
         self.transport
             .check_hello(kind, body, Some(self.link.peer))?;
-        Ok((reader, writer))
+        Ok((reader, writer, socket))
     }
 
     /// One line when the node stays away, one more when it comes back and one of the two refuses the
@@ -262,7 +266,8 @@ fn absent(why: &'static str) -> FrameError {
     FrameError::Io(io::Error::new(io::ErrorKind::NotConnected, why))
 }
 
-type Halves = (ItemReader<ReadHalf>, WriteHalf);
+/// With the socket itself, where nothing is encrypted.
+type Halves = (ItemReader<ReadHalf>, WriteHalf, Option<std::net::TcpStream>);
 
 /// Small messages leave at once, and a peer that vanished is noticed.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
