@@ -17,6 +17,7 @@ use kv_core::SLOT_COUNT;
 use stdx::LogIndex;
 
 use crate::copies::Copies;
+use crate::courtesy::Courtesy;
 use crate::disk::{Disk, Saved, Sink};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine, State};
@@ -159,8 +160,10 @@ impl FjallEngine {
         if !is_due || self.check_room(bytes).is_err() {
             return;
         }
+        let mut courtesy = Courtesy::new();
         for slot in 0..SLOT_COUNT {
             self.state.write().store.touch(slot);
+            courtesy.give_way();
         }
         let store = &mut self.state.write().store;
         // Since the first slot was touched, records of the others may have been dropped.
@@ -225,7 +228,7 @@ impl FjallEngine {
 
     /// Writes all that was pending at the cut; `None` if a `Clear` overtook it.
     fn write_cut(&self, cut: &Cut, sink: &mut Sink<'_>) -> Result<Option<Saved>, EngineError> {
-        let mut copies = Copies::default();
+        let (mut copies, mut courtesy) = (Copies::default(), Courtesy::new());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -247,6 +250,7 @@ impl FjallEngine {
             for (key, stored) in copies.iter() {
                 sink.put(slot, key, stored)?;
             }
+            courtesy.give_way();
         }
         Ok(Some(cut.saved.clone()))
     }
@@ -262,8 +266,10 @@ impl FjallEngine {
         drop(live);
         // Perhaps the last user of an old generation: closing it takes a while.
         drop(replaced);
+        let mut courtesy = Courtesy::new();
         for chunk in cut.changed.chunks(CHUNK) {
             self.state.write().store.drop_tombstones(chunk);
+            courtesy.give_way();
         }
     }
 }

@@ -9,12 +9,14 @@ use std::time::Duration;
 use fjall::Readable;
 use kv_core::layout::{split_key, split_value};
 use kv_core::machine::EXPIRE_CHUNK;
+use kv_core::once::answer_key;
 use kv_core::{Command, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, StateMachine, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
 use crate::appointment::Appointment;
 use crate::checkpoint::Cut;
+use crate::cursor::hash_key;
 use crate::disk::{Disk, Saved};
 use crate::engine::{Bell, Engine, EngineStats, LockBell, SnapshotSource, Waiting};
 use crate::error::EngineError;
@@ -252,15 +254,15 @@ impl FjallEngine {
             while chunk.len() < WARM_COUNT && !commands.is_empty() {
                 let command = Command::decode(&mut commands).map_err(EngineError::Entry)?;
                 let key = command.first_key().map(Located::new);
-                keys.extend(key);
+                keys.extend(key.map(|key| key.place()));
                 if let (Command::Once(once), Some(key)) = (&command, key) {
-                    keys.push(Located::of_answer(key.slot, once.name.bytes));
+                    keys.push((key.slot, hash_key(&answer_key(key.slot, once.name.bytes))));
                 }
                 chunk.push((command, key));
             }
             let mut state = self.state.write();
             let live = &mut *state;
-            live.store.slots.warm(&keys);
+            live.store.slots.warm(keys.iter().copied());
             live.store
                 .fresh
                 .warm(chunk.iter().filter_map(|(command, _)| match command {

@@ -64,7 +64,9 @@ impl<'a> FjallView<'a> {
             for (located, key) in located.iter_mut().zip(chunk) {
                 *located = Located::new(key);
             }
-            self.store().slots.warm(&located[..chunk.len()]);
+            self.store()
+                .slots
+                .warm(located[..chunk.len()].iter().map(Located::place));
         }
     }
 

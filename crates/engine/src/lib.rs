@@ -36,6 +36,7 @@
 mod appointment;
 mod checkpoint;
 mod copies;
+mod courtesy;
 mod cursor;
 mod disk;
 mod engine;

@@ -7,7 +7,6 @@
 //! ranges of the order.
 
 use hashbrown::HashTable;
-use kv_core::once::answer_key;
 use kv_core::{SLOT_COUNT, hash_slot};
 
 use crate::cursor::{ORDER_BITS, hash_key, order_of};
@@ -38,13 +37,10 @@ impl<'k> Located<'k> {
         }
     }
 
-    /// Where the answer to a request is, without its key: enough for [`Slots::warm`].
-    pub(crate) fn of_answer(slot: u16, name: &[u8]) -> Self {
-        Self {
-            bytes: &[],
-            slot,
-            hash: hash_key(&answer_key(slot, name)),
-        }
+    /// What [`Slots::warm`] needs.
+    #[inline]
+    pub(crate) const fn place(&self) -> (u16, u64) {
+        (self.slot, self.hash)
     }
 }
 
@@ -125,17 +121,17 @@ impl Slots {
         self.slots.iter()
     }
 
-    /// Brings the memory around some keys into the processor's cache.
+    /// Brings the memory around some keys, by slot and hash, into the processor's cache.
     ///
     /// A look-up waits for memory two or three times, each time for what the last
     /// told. For many keys the waits of each kind overlap when they are done together.
-    pub(crate) fn warm(&self, keys: &[Located<'_>]) {
-        let mut entries = [None; WARM_COUNT];
-        for keys in keys.chunks(WARM_COUNT) {
-            for (entry, key) in entries.iter_mut().zip(keys) {
-                *entry = self.slot(key.slot).table(key.hash).find(key.hash, |_| true);
+    pub(crate) fn warm(&self, mut places: impl ExactSizeIterator<Item = (u16, u64)>) {
+        while places.len() > 0 {
+            let mut entries = [None; WARM_COUNT];
+            for (entry, (slot, hash)) in entries.iter_mut().zip(places.by_ref()) {
+                *entry = self.slot(slot).table(hash).find(hash, |_| true);
             }
-            let seen = entries[..keys.len()].iter().flatten();
+            let seen = entries.iter().flatten();
             let sum = seen.map(|entry| entry.touch()).fold(0_u8, u8::wrapping_add);
             std::hint::black_box(sum);
         }

@@ -184,6 +184,7 @@ impl Store {
     /// Marks all entries of a slot as changed, so that the next checkpoint writes them.
     pub(crate) fn touch(&mut self, slot: u16) {
         assert_eq!(self.checkpoint, Checkpoint::Idle);
+        self.slots.slot(slot).warm();
         let (epoch, mut touched) = (self.epoch, Vec::new());
         self.slots.slot_mut(slot).retain(|entry| {
             if !entry.is_dirty() {
@@ -213,10 +214,16 @@ impl Store {
         self.epoch ^ (DIRTY_EVEN | DIRTY_ODD)
     }
 
+    fn warm(&self, changed: &[Changed]) {
+        self.slots
+            .warm(changed.iter().map(|at| (at.slot(), at.hash())));
+    }
+
     /// Hands over the pending entries among `changed`: to a checkpoint, which will have
     /// them on disk before they may be dropped.
     pub(crate) fn take_pending(&mut self, changed: &[Changed], mut take: impl FnMut(&Entry)) {
         let pending = self.pending();
+        self.warm(changed);
         for at in changed {
             let table = self.slots.slot_mut(at.slot()).table_mut(at.hash());
             for entry in table.iter_hash_mut(at.hash()) {
@@ -275,6 +282,7 @@ impl Store {
 
     /// Forgets tombstones among `changed` that a checkpoint has put on disk.
     pub(crate) fn drop_tombstones(&mut self, changed: &[Changed]) {
+        self.warm(changed);
         for at in changed {
             let table = self.slots.slot_mut(at.slot()).table_mut(at.hash());
             let found =

@@ -35,8 +35,8 @@ pub(super) struct Stride {
 impl Stride {
     /// Less than a millisecond of a Raft thread.
     const SHORT: Self = Self {
-        bytes: 48 << 10,
-        dropped: 512,
+        bytes: 32 << 10,
+        dropped: 384,
     };
     const LONG: Self = Self {
         bytes: 512 << 10,
