@@ -8,7 +8,7 @@
 //! * [`tend`] has the leaders of groups hand over slots ([`hand`]), and end what others left half done;
 //! * [`progress`] tells how far that is, and [`pace`] how fast it may be;
 //! * [`members`] has them change the nodes of their groups, and [`rules`] take over the cluster's lease policy and zones;
-//! * [`leaders`] spreads them over the nodes;
+//! * [`leaders`] spreads them over the nodes, and tells all nodes where they are;
 //! * [`requests`] counts what is asked of slots, and [`load`] has slots and groups follow it;
 //! * [`halt`] has all groups stand still for a moment, and [`supply`] gets their snapshots of it: a backup;
 //! * [`restore`] fills all groups from one;
@@ -36,7 +36,7 @@ pub(crate) mod tend;
 pub(crate) mod topology;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use engine::ReadView;
@@ -66,6 +66,8 @@ pub(crate) struct Known {
     expected: Option<Configuration>,
     /// The groups that have slots for others.
     givers: BTreeSet<GroupId>,
+    /// Who should lead each group.
+    leaders: BTreeMap<GroupId, NodeId>,
 }
 
 impl Known {
@@ -74,6 +76,7 @@ impl Known {
             version,
             expected: configuration.expected(),
             givers: configuration.givers(),
+            leaders: configuration.leaders(),
             configuration,
         }
     }
@@ -202,12 +205,6 @@ impl Handle {
             }
         }
         slots
-    }
-
-    /// Who leads a group, as far as this node knows.
-    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let replica = self.shared.replicas.get(group)?;
-        replica.published.leadership().leader
     }
 
     /// Whether there were ever several groups. Then what the home group knows isn't all about its data.

@@ -145,6 +145,22 @@ impl Configuration {
         Ok(next)
     }
 
+    /// Who should lead each group that takes part: of its nodes the one that leads fewest so far. The first group is counted for
+    /// the first node, though any may lead it.
+    #[must_use]
+    pub fn leaders(&self) -> BTreeMap<GroupId, NodeId> {
+        let mut counts = BTreeMap::<NodeId, usize>::new();
+        let groups = self.groups.iter();
+        let busy = groups.filter(|(id, group)| **id == HOME || group.takes_part);
+        busy.filter_map(|(id, group)| {
+            let nodes = group.nodes.iter().copied();
+            let leader = nodes.min_by_key(|it| counts.get(it).copied().unwrap_or(0))?;
+            *counts.entry(leader).or_default() += 1;
+            Some((*id, leader))
+        })
+        .collect()
+    }
+
     /// The same in a cluster that has these members now, in ascending order. Who wasn't one before is a newcomer.
     #[must_use]
     pub fn with_members(mut self, members: &[NodeId]) -> Self {

@@ -292,3 +292,19 @@ fn nodes_restart_in_turn_and_no_request_fails() {
     }
     cluster.stop();
 }
+
+#[test]
+fn a_node_without_a_replica_knows_who_leads_the_group_and_who_follows_on_a_dead_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path(), 4);
+    shard(&cluster, &["join", "2", "--nodes", "2,3,4"]);
+    let stranger = cluster.grpc(0);
+    let leader = || {
+        let query = run(&["shard", "query", "--json", "--endpoint", &stranger]).stdout;
+        let query = serde_json::from_slice::<serde_json::Value>(&query).ok()?;
+        query["groups"][1]["leader"].as_u64()
+    };
+    wait_until("the planned leader", || leader() == Some(2));
+    cluster.kill_node(1);
+    wait_until("its successor", || matches!(leader(), Some(3 | 4)));
+}

@@ -1,10 +1,15 @@
 //! Leaders are spread over the nodes: each group has one that leads it when all are well.
+//!
+//! A node without a replica of a group hears nothing of its elections. For such nodes the leader writes its term and its id into a
+//! record of the system, as text: `7 2`.
 
 use core::time::Duration;
 
-use stdx::NodeId;
+use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecord};
+use stdx::{GroupId, NodeId, Term};
 use tokio::time::Instant;
 
+use super::ShardError;
 use crate::node::{HOME_GROUP, Handle};
 
 /// For so long a leader must have seen that node well. It may just have handed over because it ends, or just have started.
@@ -13,6 +18,9 @@ const WELL_MIN: Duration = Duration::from_secs(3);
 /// Entries that a node may lack, and how much longer than others it may have been silent, and still take over.
 const LAG_MAX: u64 = 1_000;
 const SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// What the names of those records begin with; the group's number follows.
+const PREFIX: &[u8] = b"shards/leader/";
 
 /// Since when a leader has known of a node that should lead instead.
 #[derive(Debug, Default)]
@@ -49,7 +57,8 @@ fn successor(handle: &Handle) -> Option<NodeId> {
     let best = nodes.iter().map(rank).min();
     nodes.retain(|node| Some(rank(node)) == best);
     let nth = usize::try_from(group.get() - 1).unwrap_or(0);
-    let next = nodes.get(nth % nodes.len().max(1))?;
+    let planned = known.leaders.get(&group).filter(|it| nodes.contains(it));
+    let next = planned.or_else(|| nodes.get(nth % nodes.len().max(1)))?;
     // Not the present: a group that dozes hears nobody.
     let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
     let is_well = snapshot.progress.iter().any(|peer| {
@@ -57,4 +66,67 @@ fn successor(handle: &Handle) -> Option<NodeId> {
         peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_heard
     });
     is_well.then_some(*next)
+}
+
+fn record_of(group: GroupId) -> Vec<u8> {
+    [PREFIX, group.get().to_string().as_bytes()].concat()
+}
+
+fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
+    let (term, node) = str::from_utf8(&record.value).ok()?.split_once(' ')?;
+    Some((
+        Term::new(term.parse().ok()?),
+        NodeId::new(node.parse().ok()?),
+    ))
+}
+
+/// Writes down that this node leads its group, if some nodes can't know; whether that has to be looked at again.
+pub(super) async fn announce(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
+    let (group, own) = (handle.shared.group, handle.shared.identity.node);
+    let known = handle.shared.shards.known().filter(|_| group != HOME_GROUP);
+    let is_on_few = known.is_some_and(|known| {
+        let (members, it) = (
+            known.configuration.members(),
+            known.configuration.groups.get(&group),
+        );
+        it.is_some_and(|it| it.nodes != members)
+    });
+    let role = handle.shared.published.leadership();
+    if !is_on_few || !role.serves {
+        return Ok(false);
+    }
+    let name = record_of(group);
+    let before = home.view().system().get(&name).cloned();
+    let told = before.as_ref().and_then(read);
+    if told.is_some_and(|(term, _)| term >= role.term) {
+        return Ok(false);
+    }
+    let value = format!("{} {}", role.term.get(), own.get());
+    let mut batch = Batch::new();
+    batch.push(&Command::System(Box::new(SystemChange {
+        expected: vec![(&name, before.map_or(0, |it| it.version))],
+        writes: vec![(&name, Some(value.as_bytes()))],
+    })));
+    let replies = handle.ask(HOME_GROUP, batch).await?;
+    // Whoever wrote it last, this node has that now.
+    home.read_barrier().await?;
+    match replies[..] {
+        [Reply::Error(ReplyError::VersionMismatch { .. })] => Ok(true),
+        [Reply::Error(error)] => Err(ShardError::Refused(error)),
+        _ => Ok(false),
+    }
+}
+
+impl Handle {
+    /// Who leads a group, as far as this node knows.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        if let Some(replica) = self.shared.replicas.get(group) {
+            return replica.published.leadership().leader;
+        }
+        let home = self.shared.replicas.get(HOME_GROUP)?;
+        let (_, leader) = read(home.engine.view().system().get(&record_of(group))?)?;
+        let known = self.shared.shards.known()?;
+        let mut hosts = known.configuration.groups.get(&group)?.hosts();
+        (leader != self.shared.identity.node && hosts.any(|it| it == leader)).then_some(leader)
+    }
 }

@@ -108,8 +108,9 @@ impl Handle {
 
     /// Today, in milliseconds since 1970, as the cluster has it.
     fn date_ms(&self) -> u64 {
-        let time = self.view().time();
-        time.date_of(time.now_ms())
+        // Not that of the last entry, which may be long ago.
+        let now_ms = self.now_ms();
+        self.view().time().date_of(now_ms)
     }
 
     /// Begins to count for a hand-over, unless that is done; how far it is.

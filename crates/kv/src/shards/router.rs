@@ -11,7 +11,7 @@ use std::sync::Arc;
 use engine::{EngineError, ReadView, slot_of_cursor};
 use kv_core::{Batch, Command, ListPage, Reply, ReplyError, hash_slot};
 use shard_core::{Configuration, Group, is_moving, run_across};
-use stdx::{GroupId, NodeId};
+use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -280,7 +280,7 @@ impl Handle {
     /// Asks the members of a group that isn't here.
     async fn ask_members(&self, group: GroupId, mut batch: Batch) -> Outcome {
         let mut patience = Patience::new(self.shared.config.leader_wait);
-        let (mut next, mut hint) = (0, None::<NodeId>);
+        let (mut next, mut hint) = (0, self.leader_of(group));
         loop {
             // It may have just begun here.
             if let Some(outcome) = self.ask_near(group, &mut batch).await {

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::hand::Hand;
-use super::leaders::Succession;
+use super::leaders::{Succession, announce};
 use super::load::spread_by_load;
 use super::members::change_members;
 use super::pace::Pace;
@@ -159,12 +159,12 @@ async fn tend(handle: Handle, home: Handle) {
 
 /// Does what is next; whether there may be more.
 async fn lead_once(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
-    // Nothing else has to wait for the rules.
-    let adopted = adopt_rules(handle, home).await;
+    // Nothing else depends on these two.
+    let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle, home));
     if change_members(handle).await? || handle.is_sharded() && tend_once(handle).await? {
         return Ok(true);
     }
-    adopted
+    Ok(adopted? || announced?)
 }
 
 /// Whether nothing waits for time to pass.

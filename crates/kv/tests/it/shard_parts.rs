@@ -91,9 +91,10 @@ async fn keys_that_a_dead_node_held_can_be_read_though_nobody_writes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_that_wait_for_a_dead_group_hold_up_neither_other_keys_nor_slots() {
     let mut cluster = TestCluster::started(3).await;
-    cluster.leader().await;
-    let handle = cluster.handle(n(1));
-    change(&handle, |it| it.join(group(2), vec![n(3)])).await;
+    let leader = cluster.leader().await;
+    let (handle, dead) = (cluster.handle(leader), n(leader.get() % 3 + 1));
+    change(&handle, |it| it.join(group(2), vec![dead])).await;
+    cluster.kill(dead);
     let [near, far] = KEYS.map(|key| hash_slot(key.as_bytes()));
     for (key, decider) in [("{b}1", far), ("{b}2", near)] {
         let step = PartStep::Hold {
@@ -104,19 +105,19 @@ async fn keys_that_wait_for_a_dead_group_hold_up_neither_other_keys_nor_slots() 
         let part = Command::Part(Box::new(Part { id, step }));
         assert_eq!(run(&handle, &part).await, Reply::Integer(1));
     }
-    cluster.kill(n(3));
+    handle.read_barrier().await.unwrap();
     let held = || handle.view().parts_older_than(0);
     let is_free = |_: &[_]| held().iter().all(|part| part.decider == far);
     cluster.until("the other key is free", is_free).await;
     let first = [0].into_iter().collect();
     // Only this slot: the dead group can give none.
     let join = |it: &Configuration| {
-        let joined = it.join(group(3), vec![n(1)])?;
+        let joined = it.join(group(3), vec![leader])?;
         joined.stay().unwrap().assign(&first, group(3))
     };
     assert_eq!(change(&handle, join).await.holder(0), group(3));
     assert_eq!(held().len(), 1);
-    cluster.start(n(3)).await;
+    cluster.start(dead).await;
     let are_free = |_: &[_]| held().is_empty();
     cluster.until("all keys are free", are_free).await;
 }

@@ -268,3 +268,22 @@ fn a_drained_node_stays_empty_until_an_administrator_says_otherwise() {
         5
     );
 }
+
+#[test]
+fn every_node_leads_about_as_many_groups_as_the_others() {
+    for (count, groups) in [(3, 5), (4, 7), (5, 19), (9, 80)] {
+        let mut configuration = cluster(3, &vec![nodes(1..=3); groups]);
+        configuration = configuration.with_members(&nodes(1..=count));
+        let spread = configuration.spread_nodes(&Homes::new(), None).unwrap();
+        let leaders = spread.leaders();
+        assert_eq!(leaders.len(), groups + 1);
+        let mut all = leaders.iter();
+        assert!(all.all(|(id, node)| spread.groups[id].nodes.contains(node)));
+        let led = |node| leaders.values().filter(|it| it.get() == node).count();
+        let led: BTreeSet<_> = (1..=count).map(led).collect();
+        assert!(led.last().unwrap() - led.first().unwrap() <= 2, "{led:?}");
+    }
+    let left = cluster(2, &[nodes([1, 2]), nodes([1, 2])]).leave(group(2));
+    let leaders: Vec<_> = left.unwrap().leaders().into_values().collect();
+    assert_eq!(leaders, nodes([1, 2]));
+}
