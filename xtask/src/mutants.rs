@@ -35,7 +35,7 @@ pub(crate) struct MutantsArgs {
     /// Change only files that match, e.g. `glob.rs` or `crates/raft/src/log/*`; may be repeated.
     #[arg(long, value_name = "GLOB")]
     file: Vec<String>,
-    /// Of N equal parts make only number K, counted from 0.
+    /// Make only every Nth change, beginning with number K, counted from 0: a sample of all files.
     #[arg(long, value_name = "K/N")]
     shard: Option<String>,
 }
@@ -118,7 +118,7 @@ fn try_changes(args: &MutantsArgs, tests: &[&str]) -> Result<Outcome> {
     words.extend(NOT_THE_CORE.iter().flat_map(|glob| ["--exclude", glob]));
     words.extend(args.file.iter().flat_map(|glob| ["--file", glob]));
     if let Some(shard) = &args.shard {
-        words.extend(["--shard", shard]);
+        words.extend(["--shard", shard, "--sharding", "round-robin"]);
     }
     if sh::have(&sh::cargo(), &["nextest", "--version"]) {
         // The first test that fails has caught the change: the others needn't end.
