@@ -37,12 +37,13 @@ pub(crate) struct TxnArgs {
 }
 
 pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
-    let text = match &args.file {
-        Some(file) if file.as_os_str() != "-" => std::fs::read_to_string(file)
-            .with_context(|| format!("cannot read {}", file.display()))?,
+    let bytes = match &args.file {
+        Some(file) if file.as_os_str() != "-" => {
+            std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?
+        }
         _ => read_input()?,
     };
-    let request = script::parse(&text).map_err(|error| {
+    let request = script::parse(&text_of(&bytes)?).map_err(|error| {
         let hint = "a script is comparisons, an empty line, operations, an empty line, operations; \
                     see kontiki txn --help";
         anyhow!(Hint::new(error, hint))
@@ -65,13 +66,30 @@ pub(crate) async fn run(args: TxnArgs) -> Result<ExitCode> {
     Ok(ExitCode::from(u8::from(!done.succeeded)))
 }
 
+/// UTF-8, or UTF-16 as Windows saves it. Nothing is guessed: it would be written for good.
+fn text_of(bytes: &[u8]) -> Result<String> {
+    let (text, _) = mapreduce_data::decode(bytes);
+    let is_wide = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    match str::from_utf8(bytes) {
+        Err(error) if !is_wide => {
+            let before = &bytes[..error.valid_up_to()];
+            let line = before.split(|byte| *byte == b'\n').count();
+            Err(anyhow!(Hint::new(
+                format!("line {line} of the script is not UTF-8"),
+                "save it as UTF-8; any byte can be written in quotation marks, as \"\\xe9\""
+            )))
+        }
+        _ => Ok(text),
+    }
+}
+
 /// A person is told what is expected; a pipe is read to its end.
-fn read_input() -> Result<String> {
-    let mut text = String::new();
+fn read_input() -> Result<Vec<u8>> {
+    let mut text = Vec::new();
     let mut input = io::stdin().lock();
     if !input.is_terminal() {
         input
-            .read_to_string(&mut text)
+            .read_to_end(&mut text)
             .context("cannot read standard input")?;
         return Ok(text);
     }
@@ -85,7 +103,7 @@ fn read_input() -> Result<String> {
             let mut line = String::new();
             let length = io::BufRead::read_line(&mut input, &mut line)
                 .context("cannot read the terminal")?;
-            text.push_str(&line);
+            text.extend_from_slice(line.as_bytes());
             if length == 0 || line.trim().is_empty() {
                 break;
             }

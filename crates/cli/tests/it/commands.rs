@@ -134,6 +134,19 @@ fn a_script_compares_and_then_does_one_thing_or_the_other() {
     let (code, _, errors) = run(b"stock > 0\n\nget stock\n");
     assert_eq!(code, Some(2));
     assert!(errors.contains("line 1"), "{errors}");
+
+    // As Windows saves it.
+    let script = "\u{feff}exists(\"stock\")\r\n\r\nput a caf\u{e9}\r\nget a\r\n";
+    let wide: Vec<u8> = script.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [script.as_bytes(), &wide] {
+        assert_eq!(run(saved).1, "SUCCESS\n\nOK\n\na\ncaf\u{e9}\n");
+    }
+    let (code, _, errors) = run(b"\nput a caf\xe9\n");
+    assert_eq!(code, Some(2));
+    assert!(
+        errors.contains("line 2 of the script is not UTF-8"),
+        "{errors}"
+    );
     cluster.stop();
 }
 
