@@ -304,6 +304,8 @@ fn a_node_without_a_replica_knows_who_leads_the_group_and_who_follows_on_a_dead_
         let query = serde_json::from_slice::<serde_json::Value>(&query).ok()?;
         query["groups"][1]["leader"].as_u64()
     };
+    let never = run(&["shard", "query", "99", "--endpoint", &stranger]).stderr;
+    assert!(never.starts_with(b"error: configuration 99 is not known"));
     wait_until("the planned leader", || leader() == Some(2));
     cluster.kill_node(1);
     wait_until("its successor", || matches!(leader(), Some(3 | 4)));

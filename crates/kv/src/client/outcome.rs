@@ -123,7 +123,7 @@ pub(super) fn was_not_executed(status: &Status) -> bool {
         .is_some_and(|value| value == OUTCOME_REJECTED);
     let refused = matches!(
         status.code(),
-        Code::InvalidArgument | Code::FailedPrecondition | Code::Unimplemented
+        Code::InvalidArgument | Code::FailedPrecondition | Code::NotFound | Code::Unimplemented
     );
     said || refused || was_not_sent(status)
 }
