@@ -8,8 +8,8 @@
 //! lists those that were looked at, with the reason.
 
 use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -76,23 +76,24 @@ pub(crate) fn run(args: &MutantsArgs) -> Result<()> {
     if !core.join("Cargo.toml").is_file() {
         bail!("there is no crate {}: see crates/", args.core);
     }
-    let mut outcome = try_changes(args, &[])?;
+    let mut chosen: Vec<&str> = args.file.iter().flat_map(|glob| ["--file", glob]).collect();
+    if let Some(shard) = &args.shard {
+        chosen.extend(["--shard", shard, "--sharding", "round-robin"]);
+    }
+    let mut outcome = try_changes(&args.core, &chosen)?;
     if let Some(simulator) = simulator(&root, &args.core)
         && !outcome.missed.is_empty()
     {
         eprintln!("{} to try with {simulator}", outcome.missed.len());
-        forget_hung(&root)?;
-        let tests = [
-            "--iterate",
-            "--test-package",
-            &simulator,
-            "--timeout",
-            SIMULATOR_SECONDS_MAX,
-        ];
-        let with_simulator = try_changes(args, &tests)?;
-        outcome.caught += with_simulator.caught;
-        outcome.hung += with_simulator.hung;
-        outcome.missed = with_simulator.missed;
+        let names: Vec<String> = outcome.missed.iter().map(|it| exactly(it)).collect();
+        let mut words = vec!["--test-package", &simulator];
+        words.extend(["--timeout", SIMULATOR_SECONDS_MAX]);
+        words.extend(names.iter().flat_map(|name| ["--re", name]));
+        let missed_again = try_changes(&args.core, &words)?.missed;
+        outcome
+            .missed
+            .retain(|change| missed_again.contains(change));
+        outcome.caught += names.len() - outcome.missed.len();
     }
     let missed: Vec<String> = outcome
         .missed
@@ -110,22 +111,28 @@ fn simulator(root: &Path, core: &str) -> Option<String> {
     root.join("crates").join(&name).is_dir().then_some(name)
 }
 
+/// A regular expression for this text and no other.
+fn exactly(text: &str) -> String {
+    let mut pattern = String::from("^");
+    for letter in text.chars() {
+        pattern.extend(r"\.+*?()|[]{}^$".contains(letter).then_some('\\'));
+        pattern.push(letter);
+    }
+    pattern + "$"
+}
+
 /// Runs cargo-mutants once.
-fn try_changes(args: &MutantsArgs, tests: &[&str]) -> Result<Outcome> {
-    let mut words = vec!["mutants", "--package", &args.core, "--output", OUTPUT];
+fn try_changes(core: &str, more: &[&str]) -> Result<Outcome> {
+    let mut words = vec!["mutants", "--package", core, "--output", OUTPUT];
     // Their arguments say how much memory to reserve.
     words.extend(["--skip-calls", "with_capacity,reserve,shrink_to"]);
     words.extend(NOT_THE_CORE.iter().flat_map(|glob| ["--exclude", glob]));
-    words.extend(args.file.iter().flat_map(|glob| ["--file", glob]));
-    if let Some(shard) = &args.shard {
-        words.extend(["--shard", shard, "--sharding", "round-robin"]);
-    }
     if sh::have(&sh::cargo(), &["nextest", "--version"]) {
         // The first test that fails has caught the change: the others needn't end.
         words.extend(["--test-tool", "nextest"]);
         words.extend(["--cargo-test-arg", "--max-fail=1:immediate"]);
     }
-    words.extend(tests);
+    words.extend(more);
     let status = sh::status(&sh::cargo(), &words, &[("CARGO_PROFILE_DEV_DEBUG", "0")])?;
     match status.code() {
         // All were caught, some were missed, some hung.
@@ -151,16 +158,6 @@ fn read_outcome(root: &Path) -> Result<Outcome> {
         not_built: lines("unviable.txt")?.len(),
         missed: lines("missed.txt")?,
     })
-}
-
-/// Counts changes that hung as caught, or the next run would try them again.
-fn forget_hung(root: &Path) -> Result<()> {
-    let hung = fs::read(list(root, "timeout.txt"))?;
-    let mut caught = OpenOptions::new()
-        .append(true)
-        .open(list(root, "caught.txt"))?;
-    caught.write_all(&hung)?;
-    Ok(())
 }
 
 /// A change as `mutants.toml` names it: its file, what was done, and the code from there on.
@@ -265,6 +262,12 @@ mod tests {
         let name = describe(directory.path(), line).unwrap();
         assert_eq!(name, "sum.rs: replace + with * in sum: + 3");
         assert!(describe(directory.path(), "something else").is_err());
+    }
+
+    #[test]
+    fn a_missed_change_is_asked_for_by_its_very_name() {
+        let pattern = exactly("a.rs:1:2: replace || with * in <T>::f()");
+        assert_eq!(pattern, r"^a\.rs:1:2: replace \|\| with \* in <T>::f\(\)$");
     }
 
     #[test]
