@@ -95,7 +95,8 @@ fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
     })?;
     cluster.shard(&["move", HALF, "2"])?;
     cluster.wait_until_idle();
-    found.quiet = cluster.steady(2 * seconds)?;
+    // As long as the other: checkpoints come by themselves, too.
+    found.quiet = cluster.steady(4 * seconds)?;
     cluster.shard(&["join", "3"])?;
     cluster.wait_until_idle();
     found.speeds[1] = cluster.sets(tools, quick)?;

@@ -145,7 +145,7 @@ pub(super) fn table(args: &BenchArgs, rounds: &[Round], growth: &Growth) -> Tabl
     let method = format!(
         "Three nodes. Slots with 100 MB in records of {} bytes go to another group and back, again and again. They take\n\
          {moving} writes a second meanwhile, and the other slots {others}: 16 at a time from 50 connections each, at one node, in\n\
-         an open loop, so a write counts from when it was due. *Nothing moves*: the same load when each of the two groups has\n\
+         an open loop, so a write counts from when it was due. *Nothing moves*: the same load for as long, when each of the two groups has\n\
          half of these slots. Redis Cluster gives some slots to an empty node with `redis-cli --cluster reshard`; it syncs every\n\
          write, too, and has each key once where Kontiki has it three times.\n\n\
          Simulated nodes run the real hand-overs and transactions. Each group has three nodes of its own, 200 keys and eight\n\
