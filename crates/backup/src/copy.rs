@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use engine::{EngineError, SnapshotReader};
+use engine::{Courtesy, EngineError, SnapshotReader};
 use thiserror::Error;
 
 use crate::about::About;
@@ -61,6 +61,7 @@ pub fn copy<'a>(
         pieces,
         piece: Bytes::new(),
         plain_bytes: 0,
+        courtesy: Courtesy::default(),
         writer: Writer::new(out, about)?,
     };
     let mut snapshot = SnapshotReader::open(tee)?;
@@ -84,6 +85,8 @@ struct Tee<'a> {
     pieces: &'a mut (dyn Iterator<Item = io::Result<Bytes>> + 'a),
     piece: Bytes,
     plain_bytes: u64,
+    /// A node may be on the same machine.
+    courtesy: Courtesy,
     writer: Writer<&'a mut (dyn Write + 'a)>,
 }
 
@@ -97,6 +100,7 @@ impl Read for Tee<'_> {
             self.plain_bytes += self.piece.len() as u64;
             self.writer.write_all(&self.piece)?;
         }
+        self.courtesy.give_way();
         let count = self.piece.len().min(into.len());
         into[..count].copy_from_slice(&self.piece.split_to(count));
         Ok(count)

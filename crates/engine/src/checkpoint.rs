@@ -160,7 +160,7 @@ impl FjallEngine {
         if !is_due || self.check_room(bytes).is_err() {
             return;
         }
-        let mut courtesy = Courtesy::new();
+        let mut courtesy = Courtesy::default();
         for slot in 0..SLOT_COUNT {
             self.state.write().store.touch(slot);
             courtesy.give_way();
@@ -228,7 +228,7 @@ impl FjallEngine {
 
     /// Writes all that was pending at the cut; `None` if a `Clear` overtook it.
     fn write_cut(&self, cut: &Cut, sink: &mut Sink<'_>) -> Result<Option<Saved>, EngineError> {
-        let (mut copies, mut courtesy) = (Copies::default(), Courtesy::new());
+        let (mut copies, mut courtesy) = (Copies::default(), Courtesy::default());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -266,7 +266,7 @@ impl FjallEngine {
         drop(live);
         // Perhaps the last user of an old generation: closing it takes a while.
         drop(replaced);
-        let mut courtesy = Courtesy::new();
+        let mut courtesy = Courtesy::default();
         for chunk in cut.changed.chunks(CHUNK) {
             self.state.write().store.drop_tombstones(chunk);
             courtesy.give_way();

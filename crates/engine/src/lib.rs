@@ -59,6 +59,7 @@ mod store;
 mod union;
 mod view;
 
+pub use courtesy::Courtesy;
 pub use engine::{Engine, EngineStats, LockBell, SnapshotSource, Waiting};
 pub use error::EngineError;
 pub use export::Exported;

@@ -13,6 +13,7 @@ use parking_lot::RwLock;
 use stdx::{LogIndex, Term};
 
 use crate::copies::Copies;
+use crate::courtesy::Courtesy;
 use crate::engine::SnapshotSource;
 use crate::entry::Entry;
 use crate::fjall_engine::State;
@@ -117,6 +118,7 @@ pub(crate) struct PhotoStream {
     taken: Copies,
     ends: Vec<usize>,
     ready: io::Cursor<Vec<u8>>,
+    courtesy: Courtesy,
 }
 
 impl PhotoStream {
@@ -139,6 +141,7 @@ impl PhotoStream {
             taken: Copies::default(),
             ends: Vec::new(),
             ready: io::Cursor::default(),
+            courtesy: Courtesy::default(),
         }
     }
 
@@ -162,6 +165,7 @@ impl PhotoStream {
         let Some(mut writer) = self.writer.take() else {
             return false;
         };
+        self.courtesy.give_way();
         self.take_some();
         let mut from = 0;
         for end in &self.ends {
