@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::bench::process::{Server, wait_until};
-use crate::bench::systems::free_ports;
+use crate::bench::systems::{clean, free_ports};
 use crate::sh;
 
 /// Slots that move. They take long there.
@@ -23,6 +23,8 @@ pub(crate) fn move_slots(directory: &Path, keys: u64, value_bytes: u64) -> Resul
     let mut servers = Vec::new();
     for port in [base, base + 1] {
         let dir = directory.join(format!("redis-cluster-{port}"));
+        // Else it is a member of the last round's cluster.
+        clean(&dir)?;
         std::fs::create_dir_all(&dir)?;
         let mut command = Command::new("redis-server");
         command
