@@ -81,8 +81,9 @@ pub(super) async fn end_abandoned(handle: Handle) {
         }
         // A group wakes up before it holds keys.
         let looks_again = role.serves && !(role.dozes && parts.is_empty());
-        while let Some(name) = ending.try_join_next() {
-            names.remove(&name.expect("nobody ends these tasks, and they don't panic"));
+        // They fail only when the runtime ends.
+        while let Some(Ok(name)) = ending.try_join_next() {
+            names.remove(&name);
         }
         // Not by the time of the last entry: there may be none after the part's own.
         let now_ms = handle.now_ms();
