@@ -5,7 +5,7 @@
 //!
 //! * [`router`] runs the commands of any client wherever their keys are;
 //! * [`parts`] runs commands whose keys are in several groups, all of it or nothing;
-//! * [`tend`] has the leaders of groups hand over slots ([`hand`]), and end what others left half done;
+//! * [`tend`] has the leaders of groups hand over slots ([`giver`], [`hand`]), and end what others left half done;
 //! * [`progress`] tells how far that is, and [`pace`] how fast it may be;
 //! * [`members`] has them change the nodes of their groups, and [`rules`] take over the cluster's lease policy and zones;
 //! * [`leaders`] spreads them over the nodes, and tells all nodes where they are;
@@ -19,6 +19,7 @@
 
 mod change;
 pub(crate) mod follow;
+mod giver;
 mod halt;
 mod hand;
 mod leaders;

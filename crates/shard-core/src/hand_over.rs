@@ -13,7 +13,6 @@
 //! them, behind which it takes nothing any more. So nobody serves the slots for as long as two entries take, one of each
 //! group, and the configuration can follow when it likes.
 
-use core::time::Duration;
 use std::collections::BTreeSet;
 
 use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
@@ -33,18 +32,6 @@ pub const DROPPED_MAX: u64 = 1_024;
 
 /// The name under which a group is asked whether it serves a slot.
 const QUESTION: &[u8] = b"hand-over";
-
-/// The longest that a leader stands back.
-const STANDING_BACK_MAX: Duration = Duration::from_secs(5);
-
-/// How long one of so many `givers` waits whose attempt to begin a hand-over `took` so long, and came too late.
-///
-/// One configuration follows the other. If all tried again at once, each new one would cost an entry for every giver.
-#[must_use]
-pub fn standing_back(givers: usize, took: Duration, random: u64) -> Duration {
-    let turns = u32::try_from(random % givers.max(1) as u64).unwrap_or(u32::MAX);
-    took.saturating_mul(turns).min(STANDING_BACK_MAX)
-}
 
 /// What whoever hands slots over can do: a node, or a simulated one.
 pub trait Hands: Sync {
@@ -191,6 +178,11 @@ impl<H: Hands> Way<'_, H> {
         if opened != Reply::Ok || !self.hands.copy(self.handover).await? {
             return Ok(false);
         }
+        self.draw_near().await
+    }
+
+    /// Sends what has changed, again and again, until little is left.
+    async fn draw_near(&mut self) -> Result<bool, H::Error> {
         let mut before = usize::MAX;
         for _ in 0..ROUNDS_MAX {
             let Some(count) = self.send_changed(false).await? else {
@@ -207,6 +199,10 @@ impl<H: Hands> Way<'_, H> {
 
     /// Has the other group serve the slots instead of this one. If that isn't certain, it has to be asked.
     async fn pass(&mut self) -> Result<bool, H::Error> {
+        // The configuration may have taken long, and what changed meanwhile needn't wait until all writes do.
+        if !self.draw_near().await? {
+            return Ok(false);
+        }
         loop {
             let slots = self.handover.slots.clone();
             let freeze = ShiftStep::Freeze { slots };

@@ -2,7 +2,7 @@
 //!
 //! A [`Configuration`] says of every slot which group *should* have it and which one *has* it. An administrator
 //! changes the first ([`Configuration::join`], `leave`, `assign`, `balance`), each time making the next number. Groups
-//! hand over slots until the second is the same, which makes no new number: see [`hand_over()`].
+//! hand over slots until the second is the same, which makes no new number: see [`lead()`] and [`hand_over()`].
 //!
 //! Which nodes have the replicas of a group is chosen by the administrator, or so that nodes and zones have like shares
 //! ([`Configuration::spread_nodes`]); a new node gets its part by itself ([`Configuration::fill`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
@@ -21,6 +21,7 @@ mod configuration;
 mod error;
 mod flow;
 mod hand_over;
+mod lead;
 mod load;
 mod places;
 mod progress;
@@ -30,7 +31,8 @@ mod sizing;
 pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_across};
 pub use configuration::{Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
-pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over, standing_back};
+pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
+pub use lead::{Configurer, Leader, configure, lead};
 pub use load::Loads;
 pub use places::Homes;
 pub use progress::{Journey, Progress};

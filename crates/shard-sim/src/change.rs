@@ -42,7 +42,7 @@ pub(crate) async fn command(
 }
 
 /// Makes the next configuration of the one that counts; false if `change` makes none.
-pub(crate) async fn configure(
+async fn configure(
     world: &Shared,
     server: Server,
     until: Instant,

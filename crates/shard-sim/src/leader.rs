@@ -1,16 +1,15 @@
-//! The leader of a group, or who takes itself for that: what `kv::shards::tend` does.
+//! The leader of a group, or who takes itself for that: what [`shard_core::lead()`] and [`shard_core::hand_over()`] need of it.
 
 use core::time::Duration;
 use std::sync::Arc;
 
-use futures_util::future::join;
 use kv_core::layout::put_record;
-use kv_core::shards::{Shift, ShiftStep};
+use kv_core::shards::{Shift, ShiftStep, Underway};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::{Configuration, Ending, Handover, Hands, Outcome, hand_over, standing_back};
-use stdx::GroupId;
+use shard_core::{Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead};
+use stdx::{GroupId, Instant};
 
-use crate::change::{configure, read};
+use crate::change::read;
 use crate::group::{Replica, Server};
 use crate::world::{HOME, Known};
 use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
@@ -18,16 +17,13 @@ use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
 /// How often a leader looks for what was left half done, if it hears nothing.
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 
-/// The pause before slots are handed over again that could not be.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
-
 /// Records in one entry, so that there are several.
 const PIECE: usize = 2;
 
 /// Records dropped in one entry.
 const DROPPED_MAX: u64 = 3;
 
-struct Leader {
+struct Node {
     world: Shared,
     server: Server,
 }
@@ -35,7 +31,7 @@ struct Leader {
 /// Hands over slots, and ends what others began, while the server leads its group. Whoever is replaced notices it when it has
 /// done what it was doing.
 pub(crate) async fn tend(world: Shared, server: Server) {
-    let leader = Leader {
+    let leader = Node {
         world: Arc::clone(&world),
         server,
     };
@@ -56,7 +52,7 @@ pub(crate) async fn tend(world: Shared, server: Server) {
     }
 }
 
-impl Leader {
+impl Node {
     fn leads(&self) -> bool {
         lock(&self.world).groups[&self.server.group].leader() == Some(self.server.replica)
     }
@@ -73,86 +69,14 @@ impl Leader {
         lock(&self.world).settings.planted
     }
 
-    async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, Lost> {
-        let mut batch = Batch::new();
-        batch.push(&Command::Shift(Box::new(Shift { id, step })));
-        let mut replies = self.run(self.server.group, batch).await?;
-        Ok(replies.pop().unwrap_or(Reply::Nil))
-    }
-
-    async fn drop_slots(&self, shifts: &[u64]) -> Result<(), Lost> {
-        let count_max = DROPPED_MAX;
-        for id in shifts {
-            while let Reply::Integer(_) = self.shift(*id, ShiftStep::Drop { count_max }).await? {}
-        }
-        Ok(())
-    }
-
     /// Does what is next; whether there may be more.
     async fn tend_once(&self) -> Result<bool, Lost> {
         let group = self.server.group;
         if group != HOME && self.look(|it| it.machine.slots().is_none()) {
             self.shift(0, ShiftStep::Found).await?;
         }
-        let known = Arc::clone(lock(&self.world).heard(self.server));
-        let mut gone = Vec::new();
-        for underway in self.look(|it| it.machine.shifts()) {
-            let id = underway.id;
-            match known.configuration.ending(group, &underway) {
-                None => {}
-                Some(Ending::Thaw) if self.planted() == Some(Planted::FreezeForgotten) => {}
-                Some(Ending::Take) => drop(self.shift(id, ShiftStep::Take).await?),
-                Some(Ending::Thaw) => drop(self.shift(id, ShiftStep::Thaw).await?),
-                Some(Ending::Drop) => gone.push(id),
-            }
-        }
-        let (dropped, given) = join(self.drop_slots(&gone), self.give_slots(&known)).await;
-        dropped.and(given)
-    }
-
-    /// Hands over some slots that others should have; whether there may be more.
-    async fn give_slots(&self, known: &Known) -> Result<bool, Lost> {
-        let group = self.server.group;
-        if !known.givers.contains(&group) {
-            return Ok(false);
-        }
-        // Something may have happened since.
-        let until = lock(&self.world).patience();
-        let certain = read(&self.world, self.server, until).await?;
-        if let Some(handover) = certain.configuration.passing(group) {
-            self.move_slots(handover).await?;
-            return Ok(true);
-        }
-        let count_max = lock(&self.world).slots_at_once();
-        let Some((next, handover)) = certain.configuration.begin_handover(group, count_max) else {
-            return Ok(false);
-        };
-        let began = lock(&self.world).now;
-        let begin =
-            |latest: &Configuration| (*latest == certain.configuration).then(|| next.clone());
-        if configure(&self.world, self.server, until, begin).await? {
-            lock(&self.world).summary.handovers += 1;
-            self.move_slots(&handover).await?;
-        } else {
-            let took = lock(&self.world).now.since(began);
-            let random = lock(&self.world).prng.below(u64::MAX);
-            rest(
-                &self.world,
-                standing_back(certain.givers.len(), took, random),
-            )
-            .await;
-        }
-        Ok(true)
-    }
-
-    async fn move_slots(&self, handover: &Handover) -> Result<(), Lost> {
-        let outcome = hand_over(self, handover).await;
-        self.look(|replica| replica.changes.track(SlotSet::default()));
-        if outcome? != Outcome::Moved {
-            // The other group may still have to clean up, or has no leader.
-            rest(&self.world, RETRY_PAUSE).await;
-        }
-        Ok(())
+        let heard = Arc::clone(lock(&self.world).heard(self.server));
+        lead(self, &heard.configuration, heard.givers.contains(&group)).await
     }
 
     /// What a planted mistake makes of a question, if there is one.
@@ -162,7 +86,8 @@ impl Leader {
             return None;
         };
         let is_made = match (self.planted()?, &shift.step) {
-            (Planted::OldOwnerServes, ShiftStep::Freeze { .. }) => true,
+            (Planted::OldOwnerServes, ShiftStep::Freeze { .. })
+            | (Planted::FreezeForgotten, ShiftStep::Thaw) => true,
             (Planted::TakenLater, ShiftStep::Drop { .. }) => group != self.server.group,
             _ => false,
         };
@@ -170,7 +95,82 @@ impl Leader {
     }
 }
 
-impl Hands for Leader {
+/// A configuration that a server has read.
+struct Read(Arc<Known>);
+
+impl AsRef<Configuration> for Read {
+    fn as_ref(&self) -> &Configuration {
+        &self.0.configuration
+    }
+}
+
+impl Configurer for Node {
+    type Error = Lost;
+    type Latest = Read;
+
+    async fn latest(&self) -> Result<Read, Lost> {
+        let until = lock(&self.world).patience();
+        read(&self.world, self.server, until).await.map(Read)
+    }
+
+    async fn replace(&self, latest: Read, next: &Configuration) -> Result<bool, Lost> {
+        queue(&self.world, HOME).await;
+        let replaced = lock(&self.world).replace(self.server, &latest.0, next);
+        match replaced {
+            Some(is_written) => Ok(is_written),
+            // What is there now tells.
+            None => Ok(self.latest().await?.as_ref() == next),
+        }
+    }
+
+    fn now(&self) -> Instant {
+        lock(&self.world).now
+    }
+
+    fn random(&self) -> u64 {
+        lock(&self.world).prng.next_u64()
+    }
+
+    async fn rest(&self, span: Duration) {
+        rest(&self.world, span).await;
+    }
+}
+
+impl Leader for Node {
+    fn group(&self) -> GroupId {
+        self.server.group
+    }
+
+    fn shifts(&self) -> Vec<Underway> {
+        self.look(|it| it.machine.shifts())
+    }
+
+    async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, Lost> {
+        let mut batch = Batch::new();
+        batch.push(&Command::Shift(Box::new(Shift { id, step })));
+        let mut replies = self.run(self.server.group, batch).await?;
+        Ok(replies.pop().unwrap_or(Reply::Nil))
+    }
+
+    async fn drop_records(&self, id: u64) -> Result<(), Lost> {
+        let count_max = DROPPED_MAX;
+        while let Reply::Integer(_) = self.shift(id, ShiftStep::Drop { count_max }).await? {}
+        Ok(())
+    }
+
+    fn slots_at_once(&self, _held: usize) -> usize {
+        lock(&self.world).slots_at_once()
+    }
+
+    async fn hand_over(&self, handover: &Handover) -> Result<Outcome<Lost>, Lost> {
+        lock(&self.world).summary.handovers += u64::from(!handover.passes);
+        let outcome = hand_over(self, handover).await;
+        self.look(|replica| replica.changes.track(SlotSet::default()));
+        outcome
+    }
+}
+
+impl Hands for Node {
     type Error = Lost;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
@@ -269,7 +269,6 @@ impl Hands for Leader {
         &self,
         change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
     ) -> Result<bool, Lost> {
-        let until = lock(&self.world).patience();
-        configure(&self.world, self.server, until, change).await
+        configure(self, change).await
     }
 }

@@ -54,7 +54,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "shard-core",
-        uses: &["bytes", "kv-core", "stdx", "thiserror"],
+        uses: &["bytes", "futures-util", "kv-core", "stdx", "thiserror"],
         tests_use: &[],
     },
     Layer {

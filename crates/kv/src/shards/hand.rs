@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use engine::Exported;
 use kv_core::shards::{Shift, ShiftStep};
-use kv_core::{Batch, Command, Reply, SlotSet};
+use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
 use parking_lot::Mutex;
 use shard_core::{Configuration, Handover, Hands};
 use stdx::GroupId;
@@ -13,9 +13,9 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::ShardError;
+use super::giver::Giver;
 use super::pace::Pace;
 use super::router::Patience;
-use super::tend::ask_patiently;
 use crate::node::{ExecuteError, Handle, describe};
 
 /// Bytes of records that changed meanwhile, in one entry of the other group.
@@ -193,26 +193,32 @@ pub(super) async fn configure(
 ) -> Result<bool, ShardError> {
     let mut patience = Patience::new(handle.shared.config.leader_wait);
     loop {
-        let written = async {
-            let _turn = handle.shared.shards.turn.lock().await;
-            let present = handle.certain_shards().await?;
-            match change(&present.configuration) {
-                Some(next) => handle.write_shards(&present, &next).await.map(Some),
-                None => Ok(None),
-            }
-        };
-        match written.await {
-            Ok(None) => return Ok(false),
-            Ok(Some(true)) => return Ok(true),
-            // Somebody else was faster: there is a new one to change.
-            Ok(Some(false)) => {}
+        match shard_core::configure(&Giver(handle), &change).await {
             Err(_) if patience.wait().await => {}
-            Err(error) => return Err(error),
+            outcome => return outcome,
         }
     }
 }
 
-fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
+/// Has a group run commands that may be repeated, until it answers.
+pub(super) async fn ask_patiently(
+    handle: &Handle,
+    group: GroupId,
+    batch: Batch,
+) -> Result<Vec<Reply>, ExecuteError> {
+    let mut patience = Patience::new(handle.shared.config.leader_wait);
+    loop {
+        match handle.ask(group, batch.clone()).await {
+            // All groups stand still.
+            Ok(replies)
+                if replies.contains(&Reply::Error(ReplyError::Held)) && patience.wait().await => {}
+            Err(_) if patience.wait().await => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
     let mut batch = Batch::new();
     batch.push(&Command::Shift(Box::new(Shift { id, step })));
     batch

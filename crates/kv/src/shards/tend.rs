@@ -1,41 +1,29 @@
-//! What the leader of a group does without being asked: hands over slots that others should have, and ends what was
-//! left half done, by whomever.
+//! Looking after the groups of a node: which of them it has, and all that their leaders do without being asked.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::shards::{Shift, ShiftStep};
-use kv_core::{Batch, Command, Reply, ReplyError, SLOT_COUNT, SlotSet};
-use shard_core::{Ending, Handover, Outcome, hand_over, standing_back};
+use kv_core::shards::ShiftStep;
+use kv_core::{SLOT_COUNT, SlotSet};
+use shard_core::{Leader as _, lead};
 use stdx::GroupId;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::hand::Hand;
+use super::giver::Giver;
 use super::leaders::{Succession, announce};
 use super::load::spread_by_load;
 use super::members::change_members;
-use super::pace::Pace;
 use super::parts::end_abandoned;
-use super::progress::telling;
 use super::restore::Sealed;
 use super::router::Patience;
 use super::rules::adopt_rules;
-use super::{Known, ShardError};
+use super::ShardError;
 use crate::node::watches::tell_watches;
-use crate::node::{ExecuteError, HOME_GROUP, Handle, describe, random};
+use crate::node::{HOME_GROUP, Handle, describe};
 
 /// How often a group's leader looks for what was left half done.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
-
-/// About how much data is handed over at once: the less, the shorter nobody serves it.
-const HANDOVER_BYTES: u64 = 32 << 20;
-
-/// So few slots may always go together.
-const SLOTS_LEAST: u64 = 64;
-
-/// The pause before slots are handed over again that could not be.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Looks after the groups of a node for as long as it runs.
 pub(crate) async fn tend_groups(handle: Handle) {
@@ -183,62 +171,15 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
         return Ok(false);
     };
     if group != HOME_GROUP && handle.view().slots().is_none() {
-        shift(handle, group, 0, ShiftStep::Found).await?;
+        Giver(handle).shift(0, ShiftStep::Found).await?;
     }
     if group == HOME_GROUP && handle.view().slots().is_none() && !known.givers.is_empty() {
         told_everybody(handle).await;
     }
-    let (shifts, mut gone) = (handle.view().shifts(), Vec::new());
-    // Those that nobody drives any more end as the configuration says.
-    for underway in shifts {
-        match known.configuration.ending(group, &underway) {
-            None => {}
-            Some(Ending::Take) => drop(shift(handle, group, underway.id, ShiftStep::Take).await?),
-            Some(Ending::Thaw) => drop(shift(handle, group, underway.id, ShiftStep::Thaw).await?),
-            Some(Ending::Drop) => gone.push(underway.id),
-        }
-    }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
-    let (dropped, given) = tokio::join!(drop_slots(handle, &gone), give_slots(handle, &known));
-    dropped.and(given)
-}
-
-/// Hands over some slots that others should have; whether there may be more.
-async fn give_slots(handle: &Handle, known: &Known) -> Result<bool, ShardError> {
-    let group = handle.shared.group;
-    if !known.givers.contains(&group) {
-        return Ok(false);
-    }
-    // Something may have happened since; what is written over an older one is refused.
-    let turn = handle.shared.shards.turn.lock().await;
-    let certain = handle.certain_shards().await?;
-    if let Some(handover) = certain.configuration.passing(group) {
-        drop(turn);
-        move_slots(handle, handover).await?;
-        return Ok(true);
-    }
-    let slots = certain.configuration.held_by(group).len() as u64;
-    let bytes_each = handle.shared.engine.stats().data_bytes / slots.max(1) + 1;
-    let slots_max = usize::try_from((HANDOVER_BYTES / bytes_each).max(SLOTS_LEAST));
-    let slots_max = slots_max.unwrap_or(usize::MAX);
-    let Some((next, handover)) = certain.configuration.begin_handover(group, slots_max) else {
-        return Ok(false);
-    };
-    let began = Instant::now();
-    let is_begun = handle.write_shards(&certain, &next).await?;
-    drop(turn);
-    if is_begun {
-        move_slots(handle, &handover).await?;
-    } else {
-        sleep(standing_back(
-            certain.givers.len(),
-            began.elapsed(),
-            random(),
-        ))
-        .await;
-    }
-    Ok(true)
+    let gives = known.givers.contains(&group);
+    lead(&Giver(handle), &known.configuration, gives).await
 }
 
 fn count_slots(group: GroupId, slots: usize) {
@@ -256,85 +197,4 @@ async fn told_everybody(handle: &Handle) {
         progress.iter().all(|peer| peer.matched >= index)
     };
     while !is_told() && patience.wait().await {}
-}
-
-/// Removes the records of some shifts, a few at a time, so that others get their turn.
-async fn drop_slots(handle: &Handle, shifts: &[u64]) -> Result<(), ShardError> {
-    for id in shifts {
-        let mut pace = Pace::new(handle);
-        loop {
-            let (began, count_max) = (Instant::now(), pace.stride().dropped);
-            match shift(
-                handle,
-                handle.shared.group,
-                *id,
-                ShiftStep::Drop { count_max },
-            )
-            .await?
-            {
-                Reply::Integer(_) => pace.rest(Some(began.elapsed())).await,
-                _ => break,
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Has a group do a step, which may be repeated.
-async fn shift(
-    handle: &Handle,
-    group: GroupId,
-    id: u64,
-    step: ShiftStep<'_>,
-) -> Result<Reply, ExecuteError> {
-    let mut batch = Batch::new();
-    batch.push(&Command::Shift(Box::new(Shift { id, step })));
-    let mut replies = ask_patiently(handle, group, batch).await?;
-    replies.pop().ok_or(ExecuteError::Unknown)
-}
-
-/// Has a group run commands that may be repeated, until it answers.
-pub(super) async fn ask_patiently(
-    handle: &Handle,
-    group: GroupId,
-    batch: Batch,
-) -> Result<Vec<Reply>, ExecuteError> {
-    let mut patience = Patience::new(handle.shared.config.leader_wait);
-    loop {
-        match handle.ask(group, batch.clone()).await {
-            // All groups stand still.
-            Ok(replies)
-                if replies.contains(&Reply::Error(ReplyError::Held)) && patience.wait().await => {}
-            Err(_) if patience.wait().await => {}
-            outcome => return outcome,
-        }
-    }
-}
-
-/// Hands slots over to another group, while they serve, or ends what somebody else began.
-async fn move_slots(handle: &Handle, handover: &Handover) -> Result<(), ShardError> {
-    let Handover {
-        slots, from, to, ..
-    } = handover;
-    let hand = Hand::new(handle);
-    let outcome = telling(handle, handover, hand_over(&hand, handover)).await;
-    handle.shared.engine.track(SlotSet::default());
-    match outcome? {
-        Outcome::Moved => {
-            let waited = hand.pause().map_or_else(String::new, |pause| {
-                format!("; writes to them waited {} ms", pause.as_millis())
-            });
-            tracing::info!("slots {slots} went from {from} to {to}{waited}");
-            return Ok(());
-        }
-        // It is tried again at once, so nobody has to do anything.
-        Outcome::Stayed(Some(error)) => {
-            tracing::info!("slots {slots} stay in {from} for now: {}", describe(&error));
-        }
-        Outcome::Stayed(None) => tracing::info!("slots {slots} stay in {from} for now"),
-        Outcome::Open => tracing::info!("{to} can't say yet whether it has the slots {slots}"),
-    }
-    // The other group may still have to clean up, or has no leader.
-    sleep(RETRY_PAUSE).await;
-    Ok(())
 }
