@@ -79,6 +79,8 @@ fn text_of(bytes: &[u8]) -> Result<String> {
                 "save it as UTF-8; any byte can be written in quotation marks, as \"\\xe9\""
             )))
         }
+        // Lines may end in CR alone.
+        _ if !text.contains('\n') => Ok(text.replace('\r', "\n")),
         _ => Ok(text),
     }
 }

@@ -19,6 +19,7 @@ use stdx::LogIndex;
 use crate::copies::Copies;
 use crate::courtesy::Courtesy;
 use crate::disk::{Disk, Saved, Sink};
+use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine, State};
 use crate::store::{Changed, ChangedList, Checkpoint};
@@ -94,7 +95,8 @@ impl FjallEngine {
         state: &mut CheckpointState,
         cut: &Cut,
     ) -> Result<bool, EngineError> {
-        let target = match self.write(cut) {
+        let mut tombstones = Vec::new();
+        let target = match self.write(cut, &mut tombstones) {
             Ok(target) => target,
             Err(error) => {
                 if error.is_disk_full() {
@@ -105,7 +107,7 @@ impl FjallEngine {
             }
         };
         let is_written = target.is_some();
-        self.end(cut, target);
+        self.end(target, &tombstones);
         if is_written {
             self.checkpointed(state, cut.saved.applied);
         }
@@ -153,8 +155,10 @@ impl FjallEngine {
         let live = self.state.read();
         let store = &live.store;
         let bytes = store.resident_bytes;
+        // Tombstones take memory, and would not be written.
+        let needed = store.data_bytes + store.keys * ENTRY_OVERHEAD_BYTES as u64;
         let is_due = store.complete
-            && store.disk.bytes() > 2 * bytes + self.options.outdated_bytes_max.get()
+            && store.disk.bytes() > 2 * needed + self.options.outdated_bytes_max.get()
             && bytes <= self.options.dirty_bytes_max.get() / 2;
         drop(live);
         if !is_due || self.check_room(bytes).is_err() {
@@ -186,14 +190,19 @@ impl FjallEngine {
         })
     }
 
-    /// Writes a checkpoint; returns where it is, or `None` if a `Clear` overtook it.
-    fn write(&self, cut: &Cut) -> Result<Option<Arc<Disk>>, EngineError> {
+    /// Writes a checkpoint, and notes its tombstones; returns where it is, or `None` if a `Clear` overtook it.
+    fn write(
+        &self,
+        cut: &Cut,
+        tombstones: &mut Vec<Changed>,
+    ) -> Result<Option<Arc<Disk>>, EngineError> {
         let target = if cut.replaces_disk {
             Arc::new(cut.disk.next_generation(&self.dir, &self.options)?)
         } else {
             Arc::clone(&cut.disk)
         };
-        if target.change(|sink| self.write_cut(cut, sink))?.is_none() {
+        let saved = target.change(|sink| self.write_cut(cut, sink, tombstones))?;
+        if saved.is_none() {
             return Ok(None);
         }
         if cut.replaces_disk {
@@ -227,8 +236,15 @@ impl FjallEngine {
     }
 
     /// Writes all that was pending at the cut; `None` if a `Clear` overtook it.
-    fn write_cut(&self, cut: &Cut, sink: &mut Sink<'_>) -> Result<Option<Saved>, EngineError> {
+    fn write_cut(
+        &self,
+        cut: &Cut,
+        sink: &mut Sink<'_>,
+        tombstones: &mut Vec<Changed>,
+    ) -> Result<Option<Saved>, EngineError> {
         let (mut copies, mut courtesy) = (Copies::default(), Courtesy::default());
+        // A new generation has nothing that a tombstone could hide.
+        let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
             let slot = changed[0].slot();
             copies.clear();
@@ -237,7 +253,12 @@ impl FjallEngine {
                 if live.store.checkpoint == Checkpoint::Overtaken {
                     return Ok(None);
                 }
-                live.store.take_pending(chunk, |entry| copies.push(entry));
+                live.store.take_pending(chunk, |at, entry| {
+                    tombstones.extend(entry.is_tombstone().then_some(at));
+                    if is_needed(entry) {
+                        copies.push(entry);
+                    }
+                });
             }
             let mut live = self.state.write();
             if live.store.checkpoint == Checkpoint::Overtaken {
@@ -245,7 +266,8 @@ impl FjallEngine {
             }
             let images = live.store.take_images(slot);
             drop(live);
-            images.iter().for_each(|image| copies.push(image));
+            let images = images.iter().filter(|image| is_needed(image));
+            images.for_each(|image| copies.push(image));
             copies.sort();
             for (key, stored) in copies.iter() {
                 sink.put(slot, key, stored)?;
@@ -256,7 +278,7 @@ impl FjallEngine {
     }
 
     /// Ends a checkpoint, on a new disk if it made one.
-    fn end(&self, cut: &Cut, target: Option<Arc<Disk>>) {
+    fn end(&self, target: Option<Arc<Disk>>, tombstones: &[Changed]) {
         let mut live = self.state.write();
         live.store.end_checkpoint();
         let Some(target) = target else {
@@ -267,7 +289,7 @@ impl FjallEngine {
         // Perhaps the last user of an old generation: closing it takes a while.
         drop(replaced);
         let mut courtesy = Courtesy::default();
-        for chunk in cut.changed.chunks(CHUNK) {
+        for chunk in tombstones.chunks(CHUNK) {
             self.state.write().store.drop_tombstones(chunk);
             courtesy.give_way();
         }
@@ -277,8 +299,12 @@ impl FjallEngine {
 /// Sorts by slot in linear time.
 fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
     let mut starts = vec![0_usize; usize::from(SLOT_COUNT) + 1];
-    for at in pieces.iter().flatten() {
-        starts[usize::from(at.slot()) + 1] += 1;
+    let mut courtesy = Courtesy::default();
+    for piece in &pieces {
+        for at in piece {
+            starts[usize::from(at.slot()) + 1] += 1;
+        }
+        courtesy.give_way();
     }
     for slot in 1..starts.len() {
         starts[slot] += starts[slot - 1];
@@ -290,6 +316,7 @@ fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
             sorted[*place] = at;
             *place += 1;
         }
+        courtesy.give_way();
     }
     sorted
 }

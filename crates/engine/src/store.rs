@@ -221,14 +221,18 @@ impl Store {
 
     /// Hands over the pending entries among `changed`: to a checkpoint, which will have
     /// them on disk before they may be dropped.
-    pub(crate) fn take_pending(&mut self, changed: &[Changed], mut take: impl FnMut(&Entry)) {
+    pub(crate) fn take_pending(
+        &mut self,
+        changed: &[Changed],
+        mut take: impl FnMut(Changed, &Entry),
+    ) {
         let pending = self.pending();
         self.warm(changed);
         for at in changed {
             let table = self.slots.slot_mut(at.slot()).table_mut(at.hash());
             for entry in table.iter_hash_mut(at.hash()) {
                 if entry.flags() & pending != 0 {
-                    take(entry);
+                    take(*at, entry);
                     entry.set_flags(entry.flags() & !pending | ON_DISK);
                 }
             }
@@ -555,20 +559,25 @@ impl Table for Store {
 
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, EngineError> {
         self.settle_answers();
-        let (mut keys, mut count) = (Vec::new(), 0);
+        // The keys of one slot, one behind the other.
+        let (mut keys, mut lengths, mut count) = (Vec::new(), Vec::new(), 0);
         let mut left = slots.clone();
         left.remove(&self.emptied);
         for slot in left.iter() {
             self.slots.slot(slot).warm();
             self.for_each_record(slot, &mut |key| {
-                keys.push(key.to_vec());
+                keys.extend_from_slice(key);
+                lengths.push(key.len());
                 count += 1;
                 count < count_max
             })?;
-            for key in keys.drain(..) {
-                let (bytes, hash) = (&key[..], crate::cursor::hash_key(&key));
+            let mut rest = &keys[..];
+            for length in lengths.drain(..) {
+                let bytes = rest.split_off(..length).expect("it was just added");
+                let hash = crate::cursor::hash_key(bytes);
                 self.remove(Located { bytes, slot, hash })?;
             }
+            keys.clear();
             if count == count_max {
                 break;
             }

@@ -37,57 +37,25 @@ pub(crate) mod tend;
 pub(crate) mod topology;
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::ReadView;
 use kv_core::system::SHARDS;
 use kv_core::{SlotSet, SystemRecords};
 use parking_lot::RwLock;
-use stdx::{GroupId, NodeId};
+use stdx::GroupId;
 use tokio::sync::watch;
 
 pub use change::ShardError;
 pub use progress::Departure;
-pub(crate) use shard_core::is_moving;
 pub use shard_core::{ChangeError, Configuration, Group, Handover, Progress, Sizing};
+pub(crate) use shard_core::{Known, is_moving};
 
 use crate::node::{HOME_GROUP, Handle};
 
 /// The record that has the latest configuration. Earlier ones are behind it: `shards/7`.
 const RECORD: &[u8] = SHARDS;
-
-/// A configuration, as it was written.
-#[derive(Debug)]
-pub(crate) struct Known {
-    /// The version of its record.
-    pub(crate) version: u64,
-    pub(crate) configuration: Configuration,
-    /// The same when all slots have been taken that are about to be.
-    expected: Option<Configuration>,
-    /// The groups that have slots for others.
-    givers: BTreeSet<GroupId>,
-    /// Who should lead each group.
-    leaders: BTreeMap<GroupId, NodeId>,
-}
-
-impl Known {
-    fn new(version: u64, configuration: Configuration) -> Self {
-        Self {
-            version,
-            expected: configuration.expected(),
-            givers: configuration.givers(),
-            leaders: configuration.leaders(),
-            configuration,
-        }
-    }
-
-    /// Where to look for keys: wherever they are, and every other time where they may have gone just now.
-    pub(crate) fn at(&self, attempt: usize) -> &Configuration {
-        let expected = self.expected.as_ref().filter(|_| attempt % 2 == 1);
-        expected.unwrap_or(&self.configuration)
-    }
-}
 
 /// What a node knows of the groups.
 #[derive(Debug)]
@@ -101,6 +69,8 @@ pub(crate) struct Shards {
     news: watch::Sender<u64>,
     requests: requests::Requests,
     journeys: progress::Journeys,
+    /// Whether clients were there when slots last moved.
+    had_company: AtomicBool,
     /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
     turn: tokio::sync::Mutex<()>,
 }
@@ -114,6 +84,7 @@ impl Default for Shards {
             news: watch::Sender::new(0),
             requests: requests::Requests::default(),
             journeys: progress::Journeys::default(),
+            had_company: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
         }
     }

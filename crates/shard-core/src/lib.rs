@@ -21,6 +21,7 @@ mod configuration;
 mod error;
 mod flow;
 mod hand_over;
+mod known;
 mod lead;
 mod load;
 mod places;
@@ -32,6 +33,7 @@ pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_acros
 pub use configuration::{Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
 pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
+pub use known::Known;
 pub use lead::{Configurer, Leader, configure, lead};
 pub use load::Loads;
 pub use places::Homes;

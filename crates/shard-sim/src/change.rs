@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use kv_core::SLOT_COUNT;
 use shard_core::Configuration;
+use shard_core::Known;
 use stdx::{GroupId, Instant};
 
 use crate::group::Server;
-use crate::world::{HOME, Known, World, nodes};
+use crate::world::{HOME, World, nodes};
 use crate::{Lost, Shared, lock, queue, turn};
 
 /// The configuration that counts, as soon as a server can read it. It gives up at some time.

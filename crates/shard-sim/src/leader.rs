@@ -6,12 +6,15 @@ use std::sync::Arc;
 use kv_core::layout::put_record;
 use kv_core::shards::{Shift, ShiftStep, Underway};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::{Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead};
+use shard_core::Known;
+use shard_core::{
+    Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead,
+};
 use stdx::{GroupId, Instant};
 
 use crate::change::read;
 use crate::group::{Replica, Server};
-use crate::world::{HOME, Known};
+use crate::world::HOME;
 use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
 
 /// How often a leader looks for what was left half done, if it hears nothing.

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use kv_core::system::SHARDS;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, begin_payload};
 use shard_core::Configuration;
+use shard_core::Known;
 use sim::linear::History;
 use stdx::{GroupId, Instant, NodeId, Prng};
 
@@ -30,38 +31,6 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The same for half of those who ask in an unreliable world, so that more is left half done.
 const PATIENCE_SHORT: Duration = Duration::from_millis(10);
-
-/// A configuration, and what it may be in a moment.
-pub(crate) struct Known {
-    /// The version of its record.
-    pub(crate) version: u64,
-    pub(crate) configuration: Configuration,
-    expected: Option<Configuration>,
-    /// The groups that have slots for others.
-    pub(crate) givers: BTreeSet<GroupId>,
-}
-
-impl Known {
-    fn new(version: u64, configuration: Configuration) -> Self {
-        Self {
-            version,
-            expected: configuration.expected(),
-            givers: configuration.givers(),
-            configuration,
-        }
-    }
-
-    /// Whether nothing moves, and nothing is left of what did.
-    pub(crate) fn is_at_rest(&self) -> bool {
-        self.givers.is_empty() && self.configuration.handovers.is_empty()
-    }
-
-    /// Where to look for keys: wherever they are, and every other time where they may have gone just now.
-    pub(crate) fn at(&self, attempt: usize) -> &Configuration {
-        let expected = self.expected.as_ref().filter(|_| attempt % 2 == 1);
-        expected.unwrap_or(&self.configuration)
-    }
-}
 
 /// Everything.
 pub(crate) struct World {

@@ -56,10 +56,7 @@ impl Handle {
         let Some(known) = read(system) else {
             return Known::new(0, Configuration::first(members));
         };
-        Known {
-            configuration: known.configuration.with_members(&members),
-            ..known
-        }
+        Known::new(known.version, known.configuration.with_members(&members))
     }
 
     /// The configuration with a number, or the latest.

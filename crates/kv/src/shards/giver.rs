@@ -11,13 +11,10 @@ use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep};
 
 use super::hand::{Hand, ask_patiently, batch_of};
-use super::pace::Pace;
+use super::pace::{Pace, handover_bytes};
 use super::progress::telling;
 use super::{Known, ShardError};
 use crate::node::{ExecuteError, Handle, clock, describe, random};
-
-/// About how much data is handed over at once: the less, the shorter nobody serves it.
-const HANDOVER_BYTES: u64 = 32 << 20;
 
 /// So few slots may always go together.
 const SLOTS_LEAST: u64 = 64;
@@ -92,7 +89,8 @@ impl Leader for Giver<'_> {
 
     fn slots_at_once(&self, held: usize) -> usize {
         let bytes_each = self.0.shared.engine.stats().data_bytes / (held as u64).max(1) + 1;
-        usize::try_from((HANDOVER_BYTES / bytes_each).max(SLOTS_LEAST)).unwrap_or(usize::MAX)
+        let slots = (handover_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
+        usize::try_from(slots).unwrap_or(usize::MAX)
     }
 
     async fn hand_over(&self, handover: &Handover) -> Result<Outcome<ShardError>, ShardError> {

@@ -57,7 +57,7 @@ fn successor(handle: &Handle) -> Option<NodeId> {
     let best = nodes.iter().map(rank).min();
     nodes.retain(|node| Some(rank(node)) == best);
     let nth = usize::try_from(group.get() - 1).unwrap_or(0);
-    let planned = known.leaders.get(&group).filter(|it| nodes.contains(it));
+    let planned = known.leaders().get(&group).filter(|it| nodes.contains(it));
     let next = planned.or_else(|| nodes.get(nth % nodes.len().max(1)))?;
     // Not the present: a group that dozes hears nobody.
     let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();

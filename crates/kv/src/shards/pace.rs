@@ -3,6 +3,7 @@
 //! Nobody knows how busy the nodes of two groups are, but entries tell: they take longer while others wait as well.
 
 use core::mem;
+use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use kv_core::Change;
@@ -44,6 +45,14 @@ impl Stride {
     };
 }
 
+/// About how much data is handed over at once. What clients write to it while it is copied has to be noted, and is sent twice.
+pub(super) fn handover_bytes(handle: &Handle) -> u64 {
+    match handle.shared.shards.had_company.load(Ordering::Relaxed) {
+        true => 8 << 20,
+        false => 32 << 20,
+    }
+}
+
 /// The pace of one hand-over.
 pub(super) struct Pace<'h> {
     handle: &'h Handle,
@@ -80,7 +89,10 @@ impl<'h> Pace<'h> {
         if mem::replace(&mut self.turn, turn) != turn || !is_unchanged {
             self.company_until = now + COMPANY_STAYS;
         }
-        now < self.company_until
+        let has_company = now < self.company_until;
+        let had_company = &shared.shards.had_company;
+        had_company.store(has_company, Ordering::Relaxed);
+        has_company
     }
 
     /// How much the next entry may do.

@@ -10,6 +10,7 @@ use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::ShardError;
 use super::giver::Giver;
 use super::leaders::{Succession, announce};
 use super::load::spread_by_load;
@@ -18,7 +19,6 @@ use super::parts::end_abandoned;
 use super::restore::Sealed;
 use super::router::Patience;
 use super::rules::adopt_rules;
-use super::ShardError;
 use crate::node::watches::tell_watches;
 use crate::node::{HOME_GROUP, Handle, describe};
 
