@@ -14,7 +14,6 @@ pub(crate) mod entrance;
 pub(crate) mod error;
 mod fetcher;
 pub(crate) mod full_disk;
-mod gather;
 mod group;
 mod groups;
 pub(crate) mod handle;

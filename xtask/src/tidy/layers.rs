@@ -41,6 +41,11 @@ const LAYERS: &[Layer] = &[
         tests_use: &["expect-test", "kv-core", "sim"],
     },
     Layer {
+        name: "group-core",
+        uses: &["bytes", "kv-core", "raft", "stdx", "thiserror"],
+        tests_use: &[],
+    },
+    Layer {
         name: "accounts",
         // Hashing a password is arithmetic; `kv-core` has the patterns of keys.
         uses: &[
@@ -244,6 +249,7 @@ const LAYERS: &[Layer] = &[
             "files",
             "foldhash",
             "futures-core",
+            "group-core",
             "hashbrown",
             "http-body",
             "kv-core",

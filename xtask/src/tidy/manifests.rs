@@ -8,6 +8,7 @@ const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "p
 pub(crate) const CORES: &[&str] = &[
     "geo-core",
     "geo-sim",
+    "group-core",
     "accounts",
     "kv-core",
     "lsp-core",

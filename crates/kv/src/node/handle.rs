@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use engine::{EngineStats, ReadView};
+use group_core::Leadership;
 use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::{Batch, Reply};
 use listen::Guests;
@@ -23,7 +24,7 @@ use crate::node::entrance::OtherGrpc;
 use crate::node::error::{AdminError, ExecuteError, ReadError};
 use crate::node::full_disk::{self, Finder, FullDisk};
 use crate::node::inbox::{Admin, Control, Inbox, Reader, Refusal};
-use crate::node::publish::{Leadership, Reign};
+use crate::node::publish::Reign;
 use crate::node::replica::{Replica, Replicas};
 use crate::node::status::{DataStatus, DiskStatus, LineStatus, MemberStatus, NodeStatus, Role};
 use crate::node::submission::{Outcome, Responder, Submission};

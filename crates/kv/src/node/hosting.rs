@@ -22,7 +22,7 @@ use tokio::task::spawn_blocking;
 use crate::node::clock;
 use crate::node::disk::group_dir;
 use crate::node::error::StartError;
-use crate::node::group::Group;
+use crate::node::group::{Group, on_replica};
 use crate::node::handle::{Handle, Shared};
 use crate::node::inbox::Control;
 use crate::node::leaving::{self, Memory};
@@ -163,7 +163,7 @@ pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
         progress: Vec::new(),
     });
     let replica = Replica::new(group, Arc::clone(shared), engine, published);
-    Group::new(raft, Arc::new(replica))
+    on_replica(raft, Arc::new(replica))
 }
 
 impl Handle {
@@ -188,7 +188,7 @@ impl Handle {
             Err(_) => unreachable!("nobody aborts it"),
         })?;
         tracing::info!("{} takes part in {group}", self.shared.identity.node);
-        self.shared.replicas.add(Arc::clone(&begun.shared));
+        self.shared.replicas.add(Arc::clone(&begun.host.shared));
         self.shared.inbox.control(Control::Host(Box::new(begun)));
         Ok(())
     }

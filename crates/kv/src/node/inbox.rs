@@ -8,6 +8,7 @@ use core::mem;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
+use group_core::GATHERED_BYTES_MAX;
 use parking_lot::{Condvar, Mutex};
 use raft::{
     ChunkRead, Durable, Fetched, MembershipChange, Message, Pulse, SnapshotFailure, SnapshotId,
@@ -169,9 +170,6 @@ impl State {
             || !(submissions.is_empty() || gathering)
     }
 }
-
-/// Submissions of so many bytes are worth an entry of their own at once.
-pub(crate) const GATHERED_BYTES_MAX: usize = 64 << 10;
 
 /// The worker's entrance.
 #[derive(Debug)]

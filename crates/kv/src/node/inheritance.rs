@@ -7,10 +7,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use engine::{EngineError, ReadView};
-use kv_core::batch::take_payload_header;
-use kv_core::{Changes, Command, DecodeError};
+use group_core::index_entry;
 use raft::{Inherited, LimboIndex, Raft};
 
 use crate::node::clock;
@@ -173,27 +171,6 @@ impl Handle {
     }
 }
 
-/// Notes what an entry may change; returns its time.
-fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, DecodeError> {
-    let mut rest: &[u8] = payload;
-    let stamp = take_payload_header(&mut rest)?.stamp;
-    if stamp.calendar_ahead_ms.is_some() {
-        // Every deadline has another date then.
-        limbo.add_everything();
-    }
-    while !rest.is_empty() && !limbo.holds_everything() {
-        match Command::decode(&mut rest)?.changes() {
-            Changes::Keys(keys) => {
-                for key in keys {
-                    limbo.add_key(payload.slice_ref(key));
-                }
-            }
-            Changes::Everything => limbo.add_everything(),
-        }
-    }
-    Ok(stamp.now_ms)
-}
-
 /// The first key after all that begin with `prefix`; `None` if there is none.
 fn end_of_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
@@ -204,9 +181,9 @@ fn end_of_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
+    use bytes::{Bytes, BytesMut};
     use engine::{Engine as _, MemoryEngine};
-    use kv_core::{Batch, Deadline, Expiry, Put, begin_payload};
+    use kv_core::{Batch, Command, Deadline, Expiry, Put, begin_payload};
     use stdx::{Instant, LogIndex, Term};
 
     use super::*;

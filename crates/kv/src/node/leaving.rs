@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use crate::node::disk::group_dir;
 use crate::node::error::StartError;
-use crate::node::group::Known;
+use crate::node::group::end;
 use crate::node::handle::Handle;
 use crate::node::inbox::Control;
 use crate::node::log_writer::{Job, describe};
@@ -175,7 +175,7 @@ impl Worker {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {
                     self.pulses.forget(id);
-                    group.end();
+                    end(&mut group);
                     // Whoever asked may be gone, as the node is about to be.
                     let _is_heard = answer.send(Memory::of(&group.raft));
                     self.resting.push(group);
@@ -183,9 +183,7 @@ impl Worker {
             }
             Step::Resume => {
                 let resumed = self.resting.extract_if(.., |group| group.id == id);
-                for mut group in resumed {
-                    // What was published says that it has ended.
-                    group.known = Known::default();
+                for group in resumed {
                     self.groups.insert(group);
                 }
             }

@@ -1,13 +1,11 @@
-//! How much log there is: what may gather before a checkpoint, and what stays behind one for others.
+//! How much log may gather before a checkpoint.
 //!
-//! Both follow the size of the data. A member that lacks more log than the data takes is sooner up
-//! to date with a snapshot, and a log of many times the data is only room and a long restart.
+//! It follows the size of the data: a log of many times the data is only room and a long restart.
 
 use engine::EngineStats;
-use stdx::{ByteSize, LogIndex};
+use stdx::ByteSize;
 
 use crate::config::Config;
-use crate::node::group::Group;
 
 /// A checkpoint is due when the log has grown to so many times the data: it writes the data once at
 /// most, so it adds no more than a quarter to what the log costs.
@@ -25,22 +23,6 @@ pub(crate) fn log_max(config: &Config, stats: &EngineStats, is_disk_full: bool) 
     }
     let wanted = stats.data_bytes.saturating_mul(LOG_PER_DATA);
     wanted.clamp(least, most)
-}
-
-impl Group {
-    /// How many bytes of log stay when it may be cut through an index.
-    pub(crate) fn log_kept(&self, through: LogIndex) -> u64 {
-        if self.shared.full_disk.is_full() {
-            return 0;
-        }
-        let keep = self.shared.config.log_keep.get();
-        let followers = self.raft.progress();
-        if followers.iter().any(|peer| peer.matched < through) {
-            // It is there, or will be back in a moment, and goes on where it was.
-            return keep;
-        }
-        keep.min(self.shared.engine.stats().data_bytes)
-    }
 }
 
 #[cfg(test)]

@@ -16,27 +16,15 @@
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 
+use group_core::Leadership;
 use parking_lot::Mutex;
 use raft::{Inherited, Membership, PeerProgress};
-use stdx::{Instant, LogIndex, NodeId, Term};
+use stdx::{Instant, LogIndex, Term};
 use tokio::sync::watch;
 
 use crate::node::clock;
 use crate::node::inheritance::Inheritance;
 use crate::node::status::Role;
-
-/// Who leads, as far as this node knows. Changes are broadcast.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Leadership {
-    pub(crate) term: Term,
-    pub(crate) leader: Option<NodeId>,
-    /// This node leads, and an entry of its term is applied: reads and status can rely on it.
-    pub(crate) serves: bool,
-    /// This node is at its end: nobody will be known to lead any more.
-    pub(crate) over: bool,
-    /// This node leads, and nobody has wanted anything of it for long.
-    pub(crate) dozes: bool,
-}
 
 /// The rest of a group's state, for the status.
 #[derive(Clone, Debug)]

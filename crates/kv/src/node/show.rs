@@ -1,11 +1,13 @@
 //! What people may see of a group while it works: the trace, and how much of the log is committed.
 
+use stdx::LogIndex;
+
 use crate::config::LogFormat;
-use crate::node::group::Group;
+use crate::node::group::Shell;
 use crate::node::log_writer::Job;
 use crate::trace::Record;
 
-impl Group {
+impl Shell {
     /// Keeps something for the trace, if there is one.
     pub(crate) fn note(&mut self, record: impl FnOnce() -> Option<Record>) {
         if self.shared.trace.is_some() {
@@ -14,12 +16,11 @@ impl Group {
     }
 
     /// Tells the log how much is committed, where people may look at that.
-    pub(crate) fn commit_to_show(&mut self) -> Option<Job> {
-        let commit = self.raft.committed();
+    pub(crate) fn commit_to_show(&mut self, commit: LogIndex) -> Option<Job> {
         if self.shared.config.log_format == LogFormat::Binary || commit == self.commit_shown {
             return None;
         }
         self.commit_shown = commit;
-        Some(Job::ShowCommit(self.id, commit))
+        Some(Job::ShowCommit(self.shared.group, commit))
     }
 }

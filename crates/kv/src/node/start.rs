@@ -365,7 +365,7 @@ impl Assembly {
         let node = Arc::new(share(config, identity, rights, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
-        let shared = Arc::clone(&groups[0].shared);
+        let shared = Arc::clone(&groups[0].host.shared);
         let door = Arc::new(Door {
             shared: Arc::clone(&shared),
             transport: OnceLock::new(),
@@ -473,8 +473,8 @@ fn start_threads(
     let reader = log.reader();
     // From here on the runner ends what holds each other.
     for group in &groups {
-        group.tell_system();
-        shared.replicas.add(Arc::clone(&group.shared));
+        group.host.tell_system();
+        shared.replicas.add(Arc::clone(&group.host.shared));
     }
     let writer = LogWriter {
         log,

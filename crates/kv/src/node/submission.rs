@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use kv_core::{Batch, Reply};
+use kv_core::Batch;
 use stdx::GroupId;
 use tokio::sync::oneshot;
 
 use crate::node::error::ExecuteError;
 use crate::transport::Outbox;
 
-/// What became of a batch of commands.
-pub(crate) type Outcome = Result<Vec<Reply>, ExecuteError>;
+pub(crate) use group_core::Outcome;
 
 /// Commands that go into the log together.
 #[derive(Debug)]

@@ -35,14 +35,14 @@ use crate::node::clocks::Clocks;
 use crate::node::disk_watch::Hang;
 use crate::node::error::ExecuteError;
 use crate::node::fetcher;
-use crate::node::group::{Group, Known};
+use crate::node::group::{self, Group};
 use crate::node::groups::Groups;
 use crate::node::handle::Shared;
-use crate::node::inbox::{Control, Drained};
+use crate::node::inbox::{Admin, Control, Drained};
 use crate::node::inheritance::Inheritance;
 use crate::node::keeper::Keeper;
 use crate::node::log_writer::{Job, LogQueue, describe};
-use crate::node::publish::{Leadership, Snapshot};
+use crate::node::publish::Snapshot;
 use crate::node::start::{HOME_GROUP, random};
 use crate::node::status::Role;
 use crate::node::submission::Submission;
@@ -153,7 +153,7 @@ impl Worker {
         }
         self.shared.inbox.close();
         self.groups.wake_all();
-        self.groups.awake().for_each(Group::end);
+        self.groups.awake().for_each(group::end);
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl Worker {
         }
         for group in self.groups.awake() {
             if disrupted {
-                group.shared.staleness.forget();
+                group.host.shared.staleness.forget();
                 group.raft.on_clock_disrupted(now);
             }
             if let Some((now, bounds)) = true_time {
@@ -246,11 +246,7 @@ impl Worker {
         self.rouse(now);
         self.groups.wake_due(now);
         for group in self.groups.awake() {
-            if group.raft.poll_timeout().is_some_and(|due| due <= now) {
-                group.raft.on_timeout(now);
-            }
-            group.expire_proposals(now);
-            group.look_for_better(now);
+            group.on_time(now);
         }
         // Each group gets its own, in the order in which they came.
         let readers = &mut drained.readers;
@@ -259,7 +255,7 @@ impl Worker {
             let own = readers.drain(readers.partition_point(|reader| reader.group < id)..);
             // Readers of groups that aren't here learn it by being dropped.
             if let Some(group) = self.groups.wake(id) {
-                group.read(now, own);
+                group.read(now, own.map(|reader| reader.answer));
             }
         }
         let submissions = &mut drained.submissions;
@@ -267,7 +263,7 @@ impl Worker {
         while let Some(id) = submissions.last().map(|it| it.group) {
             let own = submissions.drain(submissions.partition_point(|it| it.group < id)..);
             match self.groups.wake(id) {
-                Some(group) => group.propose(now, own),
+                Some(group) => group.propose(now, own.map(|it| (it.responder, it.batch))),
                 None => own.for_each(
                     |Submission {
                          batch, responder, ..
@@ -279,8 +275,7 @@ impl Worker {
             }
         }
         for group in self.groups.awake() {
-            group.release(now);
-            group.propose_tick(now);
+            group.flush(now);
         }
     }
 
@@ -318,11 +313,7 @@ impl Worker {
                     }
                 }
             }
-            Control::Admin(id, admin) => {
-                if let Some(group) = self.group(id) {
-                    group.administrate(now, admin);
-                }
-            }
+            Control::Admin(id, admin) => self.administrate(now, id, admin),
             Control::Fetched(id, fetched) => {
                 if let Some(group) = self.group(id) {
                     group.raft.on_entries_fetched(now, fetched);
@@ -345,8 +336,8 @@ impl Worker {
                 snapshot,
                 index,
             } => raft(self, group, &mut |group| {
-                group.raft.on_snapshot_installed(now, snapshot);
-                group.installed(index);
+                group.installed(now, snapshot, index);
+                group.host.tell_system();
             }),
             Control::SnapshotFailed(group, failure) => raft(self, group, &mut |group| {
                 group.raft.on_snapshot_failed(now, failure);
@@ -370,6 +361,15 @@ impl Worker {
         }
     }
 
+    /// Does what an operator asks for.
+    fn administrate(&mut self, now: Instant, id: GroupId, admin: Admin) {
+        let Some(group) = self.group(id) else { return };
+        match admin {
+            Admin::Change { change, answer } => group.change(now, &change, answer),
+            Admin::Transfer { to, answer } => group.transfer(now, to, Some(answer)),
+        }
+    }
+
     /// Every node is a member of the home group, so its members are whom this node talks to.
     fn connect(&self, group: &Group) {
         if group.id == HOME_GROUP {
@@ -379,11 +379,7 @@ impl Worker {
     }
 
     fn compact(&mut self, id: GroupId, through: stdx::LogIndex) {
-        let base = self.group(id).and_then(|group| {
-            let point = group.compaction_point(through)?;
-            group.raft.compact(point)
-        });
-        if let Some(base) = base {
+        if let Some(base) = self.group(id).and_then(|group| group.compact(through)) {
             self.writes.push(Job::Compact(id, base));
         }
     }
@@ -398,7 +394,8 @@ impl Worker {
                 while let Some(persist) = group.raft.poll_persist() {
                     self.writes.push(Job::Persist(group.id, persist));
                 }
-                self.writes.extend(group.commit_to_show());
+                let commit = group.raft.committed();
+                self.writes.extend(group.host.commit_to_show(commit));
             }
             if !self.writes.is_empty() {
                 self.log.push(&mut self.writes);
@@ -406,11 +403,9 @@ impl Worker {
             // Applying before sending: readers here then rarely find themselves behind.
             for group in groups.awake() {
                 busy |= self.apply(group)?;
-                busy |= group.keep_time(now);
-                busy |= group.release(now);
-                busy |= group.watch_disk(now);
-                group.tell_unknown();
-                group.try_to_doze(now, &mut self.pulses);
+                // The home group doesn't doze: its heartbeats tell who is there.
+                let pulses = (group.id != HOME_GROUP).then_some(&mut self.pulses);
+                busy |= group.settle(now, pulses);
                 self.publish(group);
             }
             self.send(&mut groups);
@@ -423,7 +418,7 @@ impl Worker {
         self.outdated = !self.noteworthy && now < self.status_due;
         if !self.outdated {
             for group in groups.take_outdated() {
-                group.shared.published.set_snapshot(status_of(group));
+                group.host.shared.published.set_snapshot(status_of(group));
             }
             self.noteworthy = false;
             self.status_due = now.after(STATUS_PERIOD);
@@ -435,7 +430,9 @@ impl Worker {
     fn send(&mut self, groups: &mut Groups) {
         for group in groups.awake() {
             while let Some(envelope) = group.raft.poll_transmit() {
-                group.note(|| Record::of_message(envelope.to, &envelope.message));
+                group
+                    .host
+                    .note(|| Record::of_message(envelope.to, &envelope.message));
                 let frame = self.frames.entry(envelope.to).or_default();
                 if let Some(item) = frame.push(group.id, &envelope.message) {
                     self.transport.send(envelope.to, item);
@@ -450,18 +447,18 @@ impl Worker {
     }
 
     fn apply(&mut self, group: &mut Group) -> Result<bool, String> {
-        let before = group.applied_bytes;
+        let before = group.applied_bytes();
         let mut busy = false;
         while let Some(committed) = group.raft.poll_committed() {
-            group.apply(committed).map_err(|error| {
-                let damaged = &group.shared.damaged;
+            group::apply(group, committed).map_err(|error| {
+                let damaged = &group.host.shared.damaged;
                 damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
                 describe(&error)
             })?;
             busy = true;
         }
         if busy {
-            self.applied_bytes += group.applied_bytes - before;
+            self.applied_bytes += group.applied_bytes() - before;
             self.keeper.applied(self.applied_bytes);
         }
         Ok(busy)
@@ -528,49 +525,25 @@ impl Worker {
 
     /// Shows lease, indexes and leadership to readers. Takes back before it gives.
     fn publish(&mut self, group: &mut Group) {
-        let raft = &group.raft;
-        let published = &group.shared.published;
-        let known = group.known;
-        let term = raft.term();
-        let leads = raft.role() == RoleKind::Leader && !group.transferring;
-        let floor = raft.read_floor();
-        // Once the term's first entry is applied, this leader serves until it leads no more.
-        let served = known.leadership.serves && known.leadership.term == term;
-        let serves = leads && (served || floor.is_some_and(|floor| raft.applied() >= floor));
-        let leader = if group.transferring {
-            None
-        } else {
-            raft.leader()
-        };
-        let leadership = Leadership {
-            term,
-            leader,
-            serves,
-            over: false,
-            dozes: leads && raft.dozes(),
-        };
-        if known.leadership.term != term || !serves {
+        let shown = group.publish();
+        let published = &group.host.shared.published;
+        if shown.revokes {
             published.set_lease(None);
         }
-        if let Some(floor) = floor {
+        if let Some(floor) = shown.floor {
             published.raise_floor(floor);
         }
-        published.set_applied(raft.applied());
-        published.set_lease(raft.lease_until().filter(|_| serves));
-        let inherited = raft
-            .inherited()
-            .filter(|inherited| leads && raft.applied() >= inherited.committed);
-        published.set_inheritance(inherited, |basis| Inheritance::new(raft, basis));
-        if known.leadership != leadership || known.leading != leads {
-            published.set_leadership(leadership, leads);
-            group.known = Known {
-                leadership,
-                leading: leads,
-            };
+        published.set_applied(shown.applied);
+        published.set_lease(shown.lease);
+        published.set_inheritance(shown.inherited, |basis| {
+            Inheritance::new(&group.raft, basis)
+        });
+        if shown.is_news {
+            published.set_leadership(shown.leadership, shown.leads);
             self.noteworthy = true;
             if group.id == HOME_GROUP {
                 let is_leader = &self.shared.metrics.is_leader;
-                is_leader.set(if leads { 1.0 } else { 0.0 });
+                is_leader.set(if shown.leads { 1.0 } else { 0.0 });
             }
         }
     }

@@ -1,62 +1,16 @@
-//! What a node does about zones: it tells its own, moves the leadership to a better one, and says
-//! when writes wait for one.
+//! What a node does about zones: it tells its own, and says when writes wait for one.
 
-use core::time::Duration;
-
-use raft::{ChangeError, MembershipChange, Preference, RoleKind, Zone, ZoneChange};
-use stdx::{Instant, NodeId};
+use raft::{ChangeError, MembershipChange, Zone, ZoneChange};
+use stdx::NodeId;
 use tokio::time::sleep;
 
 use crate::node::clock;
 use crate::node::error::AdminError;
-use crate::node::group::Group;
 use crate::node::handle::Handle;
 use crate::node::publish::Snapshot;
 use crate::node::start::JOIN_PAUSE;
 use crate::node::status::Role;
 use crate::transport::{self, Joined};
-
-/// How often a leader looks whether another one is better placed.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
-
-/// What a leader knows of better placed voters.
-#[derive(Debug, Default)]
-pub(crate) struct Seeker {
-    preference: Preference,
-    look_at: Instant,
-}
-
-impl Group {
-    /// Hands over to a voter in a more preferred zone that has been there for long enough. The
-    /// heartbeats of a leader see to it that this is called often.
-    pub(crate) fn look_for_better(&mut self, now: Instant) {
-        if self.raft.role() != RoleKind::Leader || now < self.seeker.look_at {
-            return;
-        }
-        self.seeker.look_at = now.after(LOOK_PERIOD);
-        let members = self.raft.membership();
-        if members.zones.preferred.is_empty() || self.transferring {
-            return;
-        }
-        let config = &self.shared.config;
-        let better = self.seeker.preference.look(
-            now,
-            self.raft.id(),
-            members,
-            &self.raft.progress(),
-            config.raft.election_timeout_min,
-            config.preference_patience,
-        );
-        let Some(to) = better else { return };
-        match self.raft.transfer_leadership(now, Some(to)) {
-            Ok(()) => {
-                tracing::info!("handing over to {to}, which is in a more preferred zone");
-                self.transferring = true;
-            }
-            Err(error) => tracing::debug!("could not hand over to {to}: {error}"),
-        }
-    }
-}
 
 impl Handle {
     /// Why a leader can't commit anything, if that is for want of zones.

@@ -1,9 +1,8 @@
-//! What the cores tell: for whoever waits for it, for the log, and for metrics.
+//! What the cores tell: for the log, and for metrics.
 
 use raft::{Event, RoleKind};
 
 use super::Worker;
-use crate::node::error::ReadError;
 use crate::node::group::Group;
 use crate::node::start::HOME_GROUP;
 use crate::trace::Record;
@@ -12,7 +11,7 @@ impl Worker {
     pub(super) fn events(&mut self, group: &mut Group) -> bool {
         let mut busy = false;
         let mut records = Vec::new();
-        while let Some(event) = group.raft.poll_event() {
+        while let Some(event) = group.poll_event() {
             busy = true;
             if self.shared.trace.is_some() {
                 records.extend(Record::of_event(&event));
@@ -21,27 +20,25 @@ impl Worker {
         }
         if let Some(trace) = &self.shared.trace {
             // What was sent and applied in this round came of these events.
-            records.append(&mut group.notes);
+            records.append(&mut group.host.notes);
             trace.tell(records);
         }
         busy
     }
 
-    fn event(&mut self, group: &mut Group, event: Event) {
+    fn event(&mut self, group: &Group, event: Event) {
         let metrics = &self.shared.metrics;
         let own = self.shared.identity.node;
-        let of = || match group.shared.group {
+        let of = || match group.id {
             HOME_GROUP => String::new(),
             id => format!(" of {id}"),
         };
         match event {
-            Event::ReadReady { token, .. } => return group.finish_read(token, Ok(())),
-            Event::ReadFailed { token, .. } => {
-                let leader = group.raft.leader();
-                return group.finish_read(token, Err(ReadError::NoLeader { leader }));
-            }
-            Event::LeaseChanged { .. } | Event::LeaseWait { .. } => return,
-            Event::Truncated { from } => return group.truncated(from),
+            Event::ReadReady { .. }
+            | Event::ReadFailed { .. }
+            | Event::LeaseChanged { .. }
+            | Event::LeaseWait { .. }
+            | Event::Truncated { .. } => return,
             Event::RoleChanged {
                 from,
                 to,
@@ -54,9 +51,6 @@ impl Worker {
                 {
                     metrics.elections.increment(1);
                 }
-                if from == RoleKind::Leader {
-                    group.stepped_down();
-                }
             }
             Event::LeaderChanged { leader, term } => {
                 metrics.leader_changes.increment(1);
@@ -65,25 +59,17 @@ impl Worker {
                 } else {
                     tracing::info!("nobody is known to lead {term}{}", of());
                 }
-                group.leader_changed(leader);
             }
             Event::TermChanged { term } if group.id == HOME_GROUP => {
                 metrics.term.set(as_float(term.get()));
             }
-            Event::TermChanged { .. } => {}
+            Event::TermChanged { .. } | Event::MembershipCommitted { .. } => {}
             Event::MembershipChanged { index, membership } => {
                 tracing::info!("members of {} at {index}: {membership:?}", group.id);
                 self.connect(group);
             }
-            Event::MembershipCommitted { index, membership } => {
-                if !membership.is_joint() {
-                    group.members_committed(index);
-                }
-            }
             Event::TransferEnded { to, outcome } => {
                 tracing::info!("hand-over{} to {to}: {outcome:?}", of());
-                group.transfer_ended(outcome);
-                group.leader_changed(group.raft.leader().filter(|leader| *leader != own));
             }
             Event::SnapshotStarted { .. }
             | Event::SnapshotSent { .. }

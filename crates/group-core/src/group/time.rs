@@ -6,20 +6,20 @@ use kv_core::batch::begin_payload_with_calendar;
 use kv_core::timekeeper::REPORT_PERIOD;
 use stdx::Instant;
 
-use crate::node::group::Group;
-use crate::node::timekeeping::describe_error;
+use super::Group;
+use crate::host::{Host, Notice};
 
 /// The least time between two proposals of a tick.
 const TICK_PAUSE: Duration = Duration::from_millis(5);
 
-impl Group {
+impl<H: Host> Group<H> {
     /// Proposes a tick if a key's time has come and nothing else carries the time on.
-    pub(crate) fn propose_tick(&mut self, now: Instant) {
+    pub(super) fn propose_tick(&mut self, now: Instant) {
         let ticking = self.tick.is_some_and(|index| self.raft.applied() < index);
         if !self.keeps_time || self.transferring || ticking || now < self.tick_not_before {
             return;
         }
-        let now_ms = self.shared.time.now_ms();
+        let now_ms = self.host.now_ms();
         if self.expiry.is_none_or(|expiry| expiry > now_ms) {
             return;
         }
@@ -42,23 +42,23 @@ impl Group {
         if self.tick.is_some_and(|index| self.raft.applied() < index) {
             return None;
         }
-        let due = self.shared.time.when(now, expiry);
+        let due = self.host.when(now, expiry);
         Some(due.max(self.tick_not_before))
     }
 
     /// As a leader, goes on with the cluster's time and keeps its calendar right; tells whether it
     /// did something.
-    pub(crate) fn keep_time(&mut self, now: Instant) -> bool {
+    pub(super) fn keep_time(&mut self, now: Instant) -> bool {
         if !self.is_leader() || self.transferring {
             return false;
         }
-        let time = &self.shared.time;
         let floor = self.raft.read_floor();
         let knows_all = floor.is_some_and(|floor| self.raft.applied() >= floor);
         let voters = &self.raft.membership().voters;
-        let begins = !self.keeps_time && (knows_all || time.is_in_step());
+        let begins = !self.keeps_time && (knows_all || self.host.is_in_step());
         if begins {
-            time.lead(voters, self.shared.engine.view().time());
+            let applied = self.host.applied_time();
+            self.host.lead_time(voters, applied);
             self.keeps_time = true;
         }
         if !self.keeps_time || now < self.calendar_due {
@@ -68,16 +68,15 @@ impl Group {
         if !knows_all {
             return begins;
         }
-        let applied = self.shared.engine.view().time();
-        let Some(ahead_ms) = time.correction(self.raft.membership(), applied) else {
+        let applied = self.host.applied_time();
+        let Some(ahead_ms) = self.host.correction(self.raft.membership(), applied) else {
             return begins;
         };
         let change_ms = ahead_ms.saturating_sub(applied.calendar_ahead_ms());
-        tracing::warn!(
-            "the cluster's time of day was {} and is put right; no time to live changes",
-            describe_error(change_ms.saturating_neg())
-        );
-        begin_payload_with_calendar(&mut self.payload, time.now_ms(), ahead_ms);
+        self.host.notice(Notice::CalendarWrong {
+            ahead_ms: change_ms.saturating_neg(),
+        });
+        begin_payload_with_calendar(&mut self.payload, self.host.now_ms(), ahead_ms);
         let payload = self.payload.split().freeze();
         // If it is refused, the next look finds the same.
         self.raft.propose(now, payload).is_ok() || begins

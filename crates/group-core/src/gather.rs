@@ -9,6 +9,9 @@ use core::time::Duration;
 
 use stdx::Instant;
 
+/// Submissions of so many bytes are worth an entry of their own at once.
+pub const GATHERED_BYTES_MAX: usize = 64 << 10;
+
 /// How long nobody may come before the rest is no longer waited for: half of what an entry takes,
 /// within these bounds.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
@@ -16,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(1);
 
 /// An entry that takes up to so many times [`Config::entry_delay`] is waited for.
 ///
-/// [`Config::entry_delay`]: crate::config::Config::entry_delay
+/// [`Config::entry_delay`]: crate::Config::entry_delay
 const NEAR: u32 = 4;
 
 /// How long submissions may be held back.

@@ -1,0 +1,118 @@
+//! From committed entries to answers.
+
+use kv_core::Reply;
+use raft::{Committed, Entry, Fate, SnapshotId};
+use stdx::{Instant, LogIndex};
+
+use super::Group;
+use crate::error::ExecuteError;
+use crate::gather::Comeback;
+use crate::host::Host;
+
+/// An entry of this node that isn't applied yet.
+pub(super) struct Proposal<W> {
+    pub(super) since: Instant,
+    pub(super) deadline: Instant,
+    /// Who waits for how many of the entry's replies, in order.
+    pub(super) parts: Vec<(W, usize)>,
+}
+
+impl<W> Proposal<W> {
+    fn answer(mut self, replies: Vec<Reply>, host: &mut impl Host<Writer = W>) {
+        if self.parts.len() == 1
+            && let Some((writer, _)) = self.parts.pop()
+        {
+            return host.answer(writer, Ok(replies));
+        }
+        let mut replies = replies.into_iter();
+        for (writer, count) in self.parts {
+            host.answer(writer, Ok(replies.by_ref().take(count).collect()));
+        }
+    }
+
+    fn answer_all(self, error: ExecuteError, host: &mut impl Host<Writer = W>) {
+        for (writer, _) in self.parts {
+            host.answer(writer, Err(error));
+        }
+    }
+}
+
+impl<H: Host> Group<H> {
+    /// Applies committed entries and answers who waits for them. That takes time, so `now` is asked afterwards.
+    ///
+    /// # Errors
+    ///
+    /// When the state machine fails.
+    pub fn apply(
+        &mut self,
+        committed: Committed,
+        now: impl Fn() -> Instant,
+    ) -> Result<(), H::Error> {
+        let mut last = LogIndex::ZERO;
+        let mut answered = 0;
+        for entry in committed.entries {
+            last = entry.index;
+            self.applied_bytes += entry.encoded_len() as u64;
+            answered += self.apply_entry(&entry, &now)?;
+        }
+        self.raft.on_applied(last);
+        // Clients who wait for each answer before they ask again come back all at once.
+        if answered > 1 && self.proposals.oldest().is_none() {
+            let held = self.held.submissions.len();
+            self.comeback = Some(Comeback::new(now(), answered, held, self.patience.pause()));
+        }
+        self.mark(last);
+        self.expiry = self.host.next_deadline();
+        if !self.keeps_time {
+            self.catch_up_time();
+        }
+        Ok(())
+    }
+
+    /// A snapshot has replaced the state machine: everything before it is gone.
+    pub fn installed(&mut self, now: Instant, snapshot: SnapshotId, index: LogIndex) {
+        self.raft.on_snapshot_installed(now, snapshot);
+        self.marks.clear();
+        self.marks.push_back((index, self.applied_bytes));
+        self.proposals.on_installed(index);
+        self.expiry = self.host.next_deadline();
+        self.catch_up_time();
+    }
+
+    /// Answers those whose outcome this node will never know.
+    pub(super) fn tell_unknown(&mut self) {
+        while let Some(proposal) = self.proposals.poll_unknown() {
+            proposal.answer_all(ExecuteError::Unknown, &mut self.host);
+        }
+    }
+
+    /// Tells how many submissions got their replies.
+    fn apply_entry(&mut self, entry: &Entry, now: impl Fn() -> Instant) -> Result<usize, H::Error> {
+        let proposal = match self.proposals.on_committed(entry) {
+            Some(Fate::Committed(proposal)) => proposal,
+            Some(Fate::Displaced(proposal)) => {
+                let leader = self.other_leader();
+                proposal.answer_all(ExecuteError::NoLeader { leader }, &mut self.host);
+                return self.host.apply(entry, None).map(|()| 0);
+            }
+            None => return self.host.apply(entry, None).map(|()| 0),
+        };
+        let count = proposal.parts.iter().map(|(_, count)| count).sum();
+        let mut replies = Vec::with_capacity(count);
+        self.host.apply(entry, Some(&mut replies))?;
+        assert_eq!(
+            replies.len(),
+            count,
+            "the state machine answers every command"
+        );
+        let answered = proposal.parts.len();
+        self.patience.applied(now().since(proposal.since));
+        proposal.answer(replies, &mut self.host);
+        Ok(answered)
+    }
+
+    fn catch_up_time(&mut self) {
+        let applied = self.host.applied_time();
+        self.host.catch_up_time(applied);
+    }
+}

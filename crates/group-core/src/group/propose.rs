@@ -1,0 +1,194 @@
+//! From submissions to entries: holding, gathering, packing, refusing.
+
+use kv_core::{Batch, begin_payload};
+use raft::{LeasePolicy, ProposeError};
+use stdx::Instant;
+
+use super::Group;
+use super::apply::Proposal;
+use crate::config::Config;
+use crate::error::ExecuteError;
+use crate::gather::GATHERED_BYTES_MAX;
+use crate::host::{Host, Notice};
+
+/// Submissions that wait until the entry before theirs is applied.
+pub(super) struct Held<W> {
+    pub(super) submissions: Vec<(W, Batch)>,
+    bytes: usize,
+    /// When the first of them has waited long enough.
+    pub(super) due: Option<Instant>,
+}
+
+impl<W> Held<W> {
+    pub(super) const fn new() -> Self {
+        Self {
+            submissions: Vec::new(),
+            bytes: 0,
+            due: None,
+        }
+    }
+
+    pub(super) const fn take(&mut self) -> Self {
+        core::mem::replace(self, Self::new())
+    }
+
+    /// Whether as much waits as the inbox would hold.
+    const fn is_full(&self, config: &Config) -> bool {
+        self.submissions.len() >= config.submissions_max
+            || self.bytes >= config.submissions_bytes_max
+    }
+}
+
+impl<H: Host> Group<H> {
+    /// Takes submissions, and packs those that may go into as few entries as the limits allow.
+    pub fn propose(
+        &mut self,
+        now: Instant,
+        submissions: impl IntoIterator<Item = (H::Writer, Batch)>,
+    ) {
+        if self.raft.dozes() {
+            // Nobody has looked at its calendar meanwhile.
+            self.keep_time(now);
+        }
+        let waits = self.lease_wait(now).is_some() || !self.keeps_time;
+        for (writer, batch) in submissions {
+            if waits && self.held.is_full(&self.config) {
+                self.host.answer(writer, Err(ExecuteError::Overloaded));
+                continue;
+            }
+            self.held.bytes += batch.bytes().len();
+            self.held.submissions.push((writer, batch));
+        }
+        self.release(now);
+    }
+
+    /// Proposes what is held back, unless it should wait; tells whether it did something.
+    ///
+    /// While an entry is on its way, the submissions that arrive gather, and go when it is applied and
+    /// its clients have asked again: see `gather.rs`, also for how long that may take at most.
+    pub(super) fn release(&mut self, now: Instant) -> bool {
+        let held = self.held.submissions.len();
+        self.comeback = self.comeback.and_then(|comeback| comeback.look(now, held));
+        if self.held.submissions.is_empty() {
+            return false;
+        }
+        let mut refuse = !self.is_leader() || self.transferring;
+        if let Some(until) = self.lease_wait(now) {
+            // Over there they would only come back at once.
+            let until = until.min(now.after(self.config.leader_wait));
+            if now < *self.held.due.get_or_insert(until) {
+                return false;
+            }
+            refuse = true;
+        } else if !refuse && !self.keeps_time {
+            // In a moment, unless another node leads soon.
+            return false;
+        } else if self.enough(now) > 0 && self.held.bytes < GATHERED_BYTES_MAX {
+            let delay = self.patience.wait_max(self.config.entry_delay);
+            if now < *self.held.due.get_or_insert_with(|| now.after(delay)) {
+                return false;
+            }
+        }
+        self.comeback = None;
+        let held = self.held.take();
+        if refuse {
+            let leader = self.other_leader();
+            for (writer, batch) in held.submissions {
+                self.host.give_back(writer, batch, leader);
+            }
+        } else {
+            self.pack(now, held.submissions);
+        }
+        true
+    }
+
+    /// Until when this new leader takes no writes, because an earlier one may have a lease.
+    fn lease_wait(&self, now: Instant) -> Option<Instant> {
+        let waits = matches!(self.raft.lease_policy(), LeasePolicy::WaitOut(_));
+        let until = self.raft.commits_from().filter(|_| waits)?;
+        (now < until && !self.transferring).then_some(until)
+    }
+
+    /// How many more submissions are worth an entry now.
+    pub fn enough(&self, now: Instant) -> usize {
+        if !self.is_leader() || self.transferring {
+            0
+        } else if self.proposals.oldest().is_some() || self.lease_wait(now).is_some() {
+            usize::MAX
+        } else {
+            let held = self.held.submissions.len();
+            self.comeback.map_or(0, |comeback| comeback.missing(held))
+        }
+    }
+
+    fn pack(&mut self, now: Instant, submissions: Vec<(H::Writer, Batch)>) {
+        let mut waiting: Vec<(H::Writer, Batch)> = Vec::with_capacity(submissions.len());
+        let mut bytes = 0;
+        for (writer, batch) in submissions {
+            if bytes > 0 && bytes + batch.bytes().len() > self.config.entry_target {
+                self.propose_entry(now, &mut waiting, bytes);
+                bytes = 0;
+            }
+            bytes += batch.bytes().len();
+            waiting.push((writer, batch));
+        }
+        if !waiting.is_empty() {
+            self.propose_entry(now, &mut waiting, bytes);
+        }
+    }
+
+    pub(super) fn begin_payload(&mut self, bytes: usize) {
+        self.payload
+            .reserve(bytes + kv_core::batch::PAYLOAD_HEADER_BYTES);
+        begin_payload(&mut self.payload, self.host.now_ms());
+    }
+
+    fn propose_entry(&mut self, now: Instant, waiting: &mut Vec<(H::Writer, Batch)>, bytes: usize) {
+        self.begin_payload(bytes);
+        for (_, batch) in waiting.iter() {
+            self.payload.extend_from_slice(batch.bytes());
+        }
+        let payload = self.payload.split().freeze();
+        self.host.notice(Notice::Packed(&payload));
+        match self.raft.propose(now, payload) {
+            Ok(proposed) => {
+                self.host.notice(Notice::Proposed {
+                    submissions: waiting.len(),
+                    commands: waiting.iter().map(|(_, batch)| batch.len()).sum(),
+                    bytes,
+                });
+                let parts = waiting
+                    .drain(..)
+                    .map(|(writer, batch)| (writer, batch.len()));
+                let proposal = Proposal {
+                    since: now,
+                    deadline: now.after(self.config.execute_timeout),
+                    parts: parts.collect(),
+                };
+                self.proposals.push(proposed, proposal);
+            }
+            Err(error) => self.refuse(error, waiting),
+        }
+    }
+
+    fn refuse(&mut self, error: ProposeError, waiting: &mut Vec<(H::Writer, Batch)>) {
+        for (writer, batch) in waiting.drain(..) {
+            match error {
+                // The last two are over in a while; whoever asked tries again until then.
+                ProposeError::NotLeader { .. }
+                | ProposeError::Transferring { .. }
+                | ProposeError::LeaseWait => {
+                    let leader = self.other_leader();
+                    self.host.give_back(writer, batch, leader);
+                }
+                ProposeError::TooLarge { bytes, bytes_max } => {
+                    self.host
+                        .answer(writer, Err(ExecuteError::TooLarge { bytes, bytes_max }));
+                }
+                ProposeError::Overloaded { .. } => {
+                    self.host.answer(writer, Err(ExecuteError::Overloaded));
+                }
+            }
+        }
+    }
+}
