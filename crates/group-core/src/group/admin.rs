@@ -86,6 +86,8 @@ impl<H: Host> Group<H> {
     pub(super) fn stepped_down(&mut self) {
         self.transferring = false;
         self.keeps_time = false;
+        // It may be cut off, and the log stay shorter for long.
+        self.tick = None;
         self.host.follow_time();
         self.seeker = Seeker::default();
         for change in self.changes.drain(..) {

@@ -81,7 +81,8 @@ impl<H: Host> Group<H> {
             }
             refuse = true;
         } else if !refuse && !self.keeps_time {
-            // In a moment, unless another node leads soon.
+            // In a moment, unless another node leads soon. No timer brings that about.
+            self.held.due = None;
             return false;
         } else if self.enough(now) > 0 && self.held.bytes < GATHERED_BYTES_MAX {
             let delay = self.patience.wait_max(self.config.entry_delay);

@@ -1,0 +1,81 @@
+//! Reads, operators, and leaders that make way.
+
+use group_core::{AdminError, ExecuteError, ReadError};
+use raft::{LeasePolicy, MembershipChange};
+
+use crate::trio::{CONFIG, MS, Trio, id};
+
+#[test]
+fn readers_that_come_together_are_answered_together() {
+    let mut trio = Trio::with_lease(CONFIG, LeasePolicy::Off);
+    trio.groups[1].read(trio.now, [1, 2]);
+    assert_eq!(trio.groups[1].host.reads, []);
+    trio.pass(MS);
+    assert_eq!(trio.groups[1].host.reads, [(1, Ok(())), (2, Ok(()))]);
+    trio.groups[0].read(trio.now, [3]);
+    trio.groups[0].end();
+    assert_eq!(
+        trio.groups[0].host.reads,
+        [(3, Err(ReadError::ShuttingDown))]
+    );
+}
+
+#[test]
+fn a_leader_that_hands_over_shows_no_lease_takes_no_write_and_names_the_next() {
+    let mut trio = Trio::new(CONFIG);
+    trio.until(|trio| trio.shown[0].lease.is_some());
+    trio.groups[0].transfer(trio.now, Some(id(1)), Some(()));
+    let shown = trio.groups[0].publish();
+    assert!(shown.revokes && shown.is_news && !shown.leads);
+    assert_eq!((shown.lease, shown.leadership.leader), (None, None));
+    trio.submit(0, 1, 1);
+    trio.pass(MS);
+    let host = &trio.groups[0].host;
+    assert_eq!(
+        host.writes,
+        [(1, Err(ExecuteError::NoLeader { leader: None }))]
+    );
+    assert_eq!(host.transfers, [Ok(id(1))]);
+}
+
+#[test]
+fn a_leader_whose_hand_over_comes_to_nothing_says_so_and_serves_again() {
+    let mut trio = Trio::new(CONFIG);
+    trio.away = Some(1);
+    trio.groups[0].transfer(trio.now, Some(id(1)), Some(()));
+    trio.until(|trio| !trio.groups[0].host.transfers.is_empty());
+    let told = &trio.groups[0].host.transfers[..];
+    assert!(
+        matches!(told, [Err(AdminError::Refused { .. })]),
+        "{told:?}"
+    );
+    assert!(trio.shown[0].leadership.serves);
+}
+
+#[test]
+fn a_change_is_done_when_it_is_final_and_unknown_when_its_leader_is_gone() {
+    let mut trio = Trio::new(CONFIG);
+    trio.groups[0].change(trio.now, &MembershipChange::Demote(id(2)), ());
+    trio.until(|trio| !trio.groups[0].host.changes.is_empty());
+    assert!(!trio.groups[0].raft.membership().is_joint());
+    trio.away = Some(0);
+    trio.groups[0].change(trio.now, &MembershipChange::Remove(id(2)), ());
+    trio.until(|trio| !trio.groups[0].is_leader());
+    assert_eq!(
+        trio.groups[0].host.changes,
+        [Ok(()), Err(AdminError::Unknown)]
+    );
+}
+
+#[test]
+fn a_leader_with_a_full_disk_is_alone_until_another_has_room() {
+    let mut trio = Trio::new(CONFIG);
+    for at in [2, 1, 0] {
+        trio.groups[at].host.is_disk_full = true;
+        (0..300).for_each(|_| trio.pass(MS));
+    }
+    assert!(trio.groups[0].host.is_alone);
+    trio.groups[2].host.is_disk_full = false;
+    assert_eq!(trio.until_another_leads(Some(0)), 2);
+    assert!(!trio.groups[0].host.is_alone);
+}

@@ -1,0 +1,216 @@
+//! Submissions, from their arrival to their answers.
+
+use core::time::Duration;
+
+use group_core::{Config, ExecuteError, Host as _, Outcome};
+use kv_core::Reply;
+use raft::{Lease, LeasePolicy};
+
+use crate::trio::{CONFIG, MS, Trio, id};
+
+fn counted(counts: &[i64]) -> Outcome {
+    Ok(counts.iter().copied().map(Reply::Integer).collect())
+}
+
+/// A new leader that waits for the lease of one that is away, and doesn't know the cluster's time.
+fn waiting(config: Config) -> (Trio, usize) {
+    let lease = Lease {
+        duration: Duration::from_secs(5),
+        ..Lease::default()
+    };
+    let mut trio = Trio::with_lease(config, LeasePolicy::WaitOut(lease));
+    trio.until(|trio| trio.shown[0].lease.is_some());
+    for group in &mut trio.groups {
+        group.host.is_out_of_step = true;
+    }
+    trio.away = Some(0);
+    let leader = trio.until_another_leads(Some(0));
+    (trio, leader)
+}
+
+#[test]
+fn what_arrives_behind_an_entry_shares_the_next_and_each_gets_its_own_replies() {
+    let mut trio = Trio::new(CONFIG);
+    for (writer, commands) in [(1, 1), (2, 2), (3, 1)] {
+        trio.submit(0, writer, commands);
+    }
+    trio.pass(Duration::ZERO);
+    let host = &trio.groups[0].host;
+    assert_eq!(host.entries, [1, 2]);
+    let expected = [
+        (1, counted(&[1])),
+        (2, counted(&[2, 3])),
+        (3, counted(&[4])),
+    ];
+    assert_eq!(host.writes, expected);
+    assert_eq!(trio.groups[0].enough(trio.now), 2, "both are expected back");
+}
+
+#[test]
+fn nothing_gathers_beyond_the_delay_and_no_entry_beyond_its_target() {
+    let mut trio = Trio::new(Config {
+        entry_target: 1,
+        ..CONFIG
+    });
+    trio.away = Some(0);
+    (1..=3).for_each(|writer| trio.submit(0, writer, 1));
+    trio.pass(CONFIG.entry_delay - MS);
+    assert_eq!(trio.groups[0].host.entries, [1]);
+    trio.pass(MS);
+    assert_eq!(trio.groups[0].host.entries, [1, 1, 1]);
+}
+
+#[test]
+fn a_follower_gives_commands_back_and_names_the_leader() {
+    let mut trio = Trio::new(CONFIG);
+    trio.submit(1, 1, 1);
+    let leader = Some(id(0));
+    assert_eq!(
+        trio.groups[1].host.writes,
+        [(1, Err(ExecuteError::NoLeader { leader }))]
+    );
+}
+
+#[test]
+fn only_a_write_whose_place_was_taken_is_refused_and_those_behind_it_are_unknown() {
+    let mut trio = Trio::new(Config {
+        entry_delay: Duration::ZERO,
+        ..CONFIG
+    });
+    trio.away = Some(0);
+    (1..=2).for_each(|writer| trio.submit(0, writer, 1));
+    let leader = Some(id(trio.until_another_leads(Some(0))));
+    trio.away = None;
+    trio.until(|trio| !trio.groups[0].has_proposals());
+    let writes = &mut trio.groups[0].host.writes;
+    writes.sort_by_key(|(writer, _)| *writer);
+    let refused = ExecuteError::NoLeader { leader };
+    assert_eq!(
+        *writes,
+        [(1, Err(refused)), (2, Err(ExecuteError::Unknown))]
+    );
+}
+
+#[test]
+fn an_entry_that_takes_too_long_is_unknown() {
+    let mut trio = Trio::new(Config {
+        execute_timeout: 20 * MS,
+        ..CONFIG
+    });
+    trio.away = Some(0);
+    trio.submit(0, 1, 1);
+    trio.pass(19 * MS);
+    assert_eq!(trio.groups[0].host.writes, []);
+    trio.pass(MS);
+    assert_eq!(
+        trio.groups[0].host.writes,
+        [(1, Err(ExecuteError::Unknown))]
+    );
+}
+
+#[test]
+fn at_the_end_what_is_in_the_log_is_unknown_and_what_is_held_goes_back() {
+    let mut trio = Trio::new(CONFIG);
+    (1..=2).for_each(|writer| trio.submit(0, writer, 1));
+    trio.groups[0].end();
+    let back = ExecuteError::NoLeader { leader: None };
+    assert_eq!(
+        trio.groups[0].host.writes,
+        [(1, Err(ExecuteError::Unknown)), (2, Err(back))]
+    );
+    assert!(trio.groups[0].publish().is_news);
+}
+
+#[test]
+fn an_old_lease_is_waited_out_by_as_many_as_may_be_held() {
+    let (mut trio, leader) = waiting(CONFIG);
+    (1..=3).for_each(|writer| trio.submit(leader, writer, 1));
+    trio.until(|trio| !trio.groups[leader].has_proposals());
+    let expected = [
+        (3, Err(ExecuteError::Overloaded)),
+        (1, counted(&[1])),
+        (2, counted(&[2])),
+    ];
+    assert_eq!(trio.groups[leader].host.writes, expected);
+}
+
+#[test]
+fn nobody_waits_for_an_old_lease_longer_than_for_a_leader() {
+    let (mut trio, leader) = waiting(Config {
+        leader_wait: 10 * MS,
+        ..CONFIG
+    });
+    trio.submit(leader, 1, 1);
+    trio.pass(10 * MS);
+    let back = ExecuteError::NoLeader { leader: None };
+    assert_eq!(trio.groups[leader].host.writes, [(1, Err(back))]);
+}
+
+/// The end of the lease stayed the next look, and the Raft thread spun until the term's first entry was applied.
+#[test]
+fn a_leader_that_does_not_know_the_time_sleeps_when_the_old_lease_is_over() {
+    let (mut trio, leader) = waiting(CONFIG);
+    trio.submit(leader, 1, 1);
+    let over = trio.groups[leader].raft.commits_from().unwrap();
+    trio.until(|trio| trio.now.after(MS) >= over);
+    // Nothing is applied in this turn.
+    let group = &mut trio.groups[leader];
+    group.on_time(over);
+    group.flush(over);
+    assert!(group.has_proposals());
+    assert!(group.next_look(over) > Some(over));
+}
+
+#[test]
+fn a_tick_is_proposed_when_a_deadline_has_come_and_only_then() {
+    let mut trio = Trio::new(CONFIG);
+    let deadline = trio.groups[0].host.now_ms() + 10;
+    trio.groups[0].host.deadline = Some(deadline);
+    trio.submit(0, 1, 1);
+    let last = trio.groups[0].raft.last_index();
+    trio.pass(9 * MS);
+    assert_eq!(trio.groups[0].raft.last_index(), last);
+    (0..20).for_each(|_| trio.pass(MS));
+    assert_eq!(trio.groups[0].raft.last_index(), last.next());
+    assert_eq!(trio.groups[0].host.applied_time().now_ms(), deadline);
+}
+
+/// A tick that was cut off still counted as under way, until the log had grown to its place again.
+#[test]
+fn a_tick_of_an_earlier_reign_keeps_no_other_back() {
+    let mut trio = Trio::new(Config {
+        entry_delay: Duration::ZERO,
+        ..CONFIG
+    });
+    trio.groups[0].host.deadline = Some(trio.groups[0].host.now_ms() + 10);
+    trio.submit(0, 0, 1);
+    trio.pass(MS);
+    trio.away = Some(0);
+    (1..10).for_each(|writer| trio.submit(0, writer, 1));
+    let other = trio.until_another_leads(Some(0));
+    trio.away = None;
+    trio.until(|trio| !trio.groups[0].has_proposals());
+    trio.hand_over(other, 0);
+    trio.until(|trio| trio.groups[0].host.next_deadline().is_none());
+}
+
+#[test]
+fn log_is_kept_for_a_follower_that_lags_unless_the_disk_is_full() {
+    let mut trio = Trio::new(Config {
+        log_keep: 1_000,
+        ..CONFIG
+    });
+    let write = |trio: &mut Trio| {
+        trio.submit(0, 1, 1);
+        trio.pass(MS);
+        trio.groups[0].raft.applied()
+    };
+    let cut = |trio: &mut Trio, through| trio.groups[0].compact(through).map(|base| base.index);
+    let everywhere = write(&mut trio);
+    assert_eq!(cut(&mut trio, everywhere), Some(everywhere));
+    trio.away = Some(2);
+    let missed = write(&mut trio);
+    assert_eq!(cut(&mut trio, missed), None);
+    trio.groups[0].host.is_disk_full = true;
+    assert_eq!(cut(&mut trio, missed), Some(missed));
+}
