@@ -3,17 +3,18 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft::Event;
+use group_core::ExecuteError;
+use raft::{Entry, Payload};
 use sim::linear::{Call, History, Operation, Outcome};
 use sim::{Violation, World};
 use stdx::{Instant, LogIndex, NodeId, Prng};
 
 use crate::checkers::ReadCheck;
 use crate::cluster::{Cluster, Task};
-use crate::machine::Command;
+use crate::command::{self, Command};
 use crate::node::{Outputs, RaftNode, WriteEnd};
 use crate::options::Options;
 
@@ -94,7 +95,10 @@ pub struct Clients {
     patience: Duration,
     history: History,
     reads: ReadCheck,
-    lost: BTreeSet<u64>,
+    /// What became of each write for good.
+    fates: BTreeMap<u64, &'static str>,
+    /// The last entry that was looked at for that.
+    applied: LogIndex,
     served: Served,
 }
 
@@ -119,7 +123,8 @@ impl Clients {
             patience: options.patience,
             history: History::new(),
             reads: ReadCheck::default(),
-            lost: BTreeSet::new(),
+            fates: BTreeMap::new(),
+            applied: LogIndex::ZERO,
             served: Served::default(),
         }
     }
@@ -192,48 +197,24 @@ impl Clients {
     ///
     /// # Errors
     ///
-    /// When a read is answered from an old state, or a lost write happens after all.
+    /// When a read is answered from an old state, a refused write happens after all, or one gets the replies
+    /// of another.
     pub fn hear(
         &mut self,
         world: &mut RaftWorld,
         id: NodeId,
         outputs: &Outputs,
     ) -> Result<(), Violation> {
-        for (number, end) in &outputs.writes {
-            match end {
-                WriteEnd::Applied(outcome, index) => {
-                    let waits = self.client_of(*number);
-                    let key = waits.and_then(|client| Some(self.pending[client].as_ref()?.key));
-                    self.reads.tell(*index);
-                    self.reads.tell_key(key, *index);
-                    self.served.writes += 1;
-                    self.finish(world, *number, outcome.clone());
-                }
-                WriteEnd::Answered(_) => {}
-                WriteEnd::Lost => {
-                    self.lost.insert(*number);
-                    self.served.refused += 1;
-                    self.drop_pending(world, *number);
-                }
-            }
-        }
         for applied in &outputs.applied {
-            if let raft::Payload::Data(data) = &applied.entry.payload
-                && let Some(number) = Command::number_of(data)
-                && self.lost.contains(&number)
-            {
-                let detail = format!("write {number} was lost for good, and {id} applied it");
-                return Err(Violation::new("lost_writes", detail));
-            }
+            self.on_applied(&applied.entry)?;
         }
-        for event in &outputs.events {
-            match event {
-                Event::ReadReady { token, .. } => self.on_read_ready(world, id, token.0)?,
-                Event::ReadFailed { token, .. } => {
-                    self.served.refused += 1;
-                    self.drop_pending(world, token.0);
-                }
-                _ => {}
+        for end in &outputs.writes {
+            self.on_write_end(world, end)?;
+        }
+        for (number, result) in &outputs.reads {
+            match result {
+                Ok(()) => self.on_read_ready(world, id, *number)?,
+                Err(_) => self.refuse(world, *number),
             }
         }
         Ok(())
@@ -274,10 +255,9 @@ impl Clients {
         }
         let number = pending.number;
         clients.wait(world, client, pending);
-        let asked = cluster.act(target, |node, context| node.read_index(context, number));
-        if !matches!(asked, Some(Ok(()))) {
-            cluster.clients.served.refused += 1;
-            cluster.clients.drop_pending(&mut cluster.world, number);
+        let asked = cluster.act(target, |node, context| node.read(context, number));
+        if asked.is_none() {
+            cluster.clients.refuse(&mut cluster.world, number);
         }
         Ok(())
     }
@@ -289,15 +269,68 @@ impl Clients {
             operation: pending.operation.clone(),
         };
         cluster.clients.wait(&mut cluster.world, client, pending);
-        let proposed = cluster.act(target, |node, context| node.propose(context, &command));
-        if !matches!(proposed, Some(Ok(_))) {
-            // A refusal means that it certainly never happens.
-            cluster.clients.served.refused += 1;
-            cluster.clients.lost.insert(command.number);
-            cluster
-                .clients
-                .drop_pending(&mut cluster.world, command.number);
+        let Command { number, .. } = command;
+        let asked = cluster.act(target, |node, context| {
+            node.submit(context, number, command.batch())
+        });
+        if asked.is_none() {
+            cluster.clients.refuse(&mut cluster.world, number);
         }
+    }
+
+    /// Looks at each entry once, wherever it is applied first.
+    fn on_applied(&mut self, entry: &Entry) -> Result<(), Violation> {
+        if let Payload::Data(data) = &entry.payload
+            && entry.index > self.applied
+        {
+            self.applied = entry.index;
+            for number in command::numbers(data) {
+                self.settle(number, "applied")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn on_write_end(&mut self, world: &mut RaftWorld, end: &WriteEnd) -> Result<(), Violation> {
+        let WriteEnd { number, index, .. } = *end;
+        if number >= self.next_number {
+            // Not of one of these clients.
+            return Ok(());
+        }
+        let waits = self.client_of(number);
+        match &end.outcome {
+            Ok(replies) => {
+                let pending = waits.and_then(|client| self.pending[client].as_ref());
+                self.reads.tell(index);
+                self.reads.tell_key(pending.map(|it| it.key), index);
+                self.served.writes += 1;
+                if let Some(Pending { operation, .. }) = pending {
+                    let outcome = command::outcome(operation, replies).ok_or_else(|| {
+                        let detail = format!("{operation:?} was answered with {replies:?}");
+                        Violation::new("replies", detail)
+                    })?;
+                    self.finish(world, number, outcome);
+                }
+            }
+            Err(ExecuteError::Unknown) => {
+                if let Some(client) = waits {
+                    self.give_up(world, client, number);
+                }
+            }
+            Err(_) => {
+                self.settle(number, "refused")?;
+                self.refuse(world, number);
+            }
+        }
+        Ok(())
+    }
+
+    /// A write is applied once or refused once, never both.
+    fn settle(&mut self, number: u64, fate: &'static str) -> Result<(), Violation> {
+        self.fates.insert(number, fate).map_or(Ok(()), |before| {
+            let detail = format!("write {number} was {before}, and then {fate}");
+            Err(Violation::new("lost_writes", detail))
+        })
     }
 
     fn wait(&mut self, world: &mut RaftWorld, client: usize, pending: Pending) {
@@ -341,7 +374,8 @@ impl Clients {
         }
     }
 
-    fn drop_pending(&mut self, world: &mut RaftWorld, number: u64) {
+    fn refuse(&mut self, world: &mut RaftWorld, number: u64) {
+        self.served.refused += 1;
         if let Some(client) = self.client_of(number) {
             self.pending[client] = None;
             self.next(world, client);

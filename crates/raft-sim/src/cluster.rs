@@ -98,12 +98,15 @@ impl Cluster {
             };
             let config = NodeConfig {
                 raft: options.raft.clone(),
+                group: group_core::Config {
+                    preference_patience: options.raft.election_timeout_max * 2,
+                    ..options.group
+                },
                 bootstrap,
                 snapshot_every: options.snapshot_every,
                 lag_max: options.lag_max,
                 true_time: options.true_time,
                 watched_drift_ppm: options.drift_ppm_max,
-                preference_patience: options.raft.election_timeout_max * 2,
                 planted: options.planted,
                 pulses_to: (0..options.voters + options.spares)
                     .filter(|other| options.dozes && *other != number)

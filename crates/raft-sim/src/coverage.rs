@@ -30,6 +30,10 @@ pub struct Coverage {
     pub deaths: u64,
     /// Leaders that began to doze.
     pub dozes: u64,
+    /// Entries with more than one submission.
+    pub packed: u64,
+    /// Operators who were told that their change or hand-over is done.
+    pub done: u64,
 }
 
 impl Coverage {
@@ -37,6 +41,9 @@ impl Coverage {
     pub fn hear(&mut self, outputs: &Outputs) {
         self.pulled += outputs.pulled;
         self.dozes += outputs.dozes;
+        self.packed += outputs.packed;
+        let changes = outputs.changes.iter().filter(|(_, end)| end.is_ok());
+        self.done += (changes.count() + outputs.transfers.iter().flatten().count()) as u64;
         for event in &outputs.events {
             match event {
                 Event::RoleChanged {
@@ -66,6 +73,8 @@ impl Coverage {
         self.lease_waits += other.lease_waits;
         self.deaths += other.deaths;
         self.dozes += other.dozes;
+        self.packed += other.packed;
+        self.done += other.done;
     }
 }
 
@@ -82,12 +91,15 @@ impl fmt::Display for Coverage {
             lease_waits,
             deaths,
             dozes,
+            packed,
+            done,
         } = self;
         write!(
             f,
             "{elections} elections, {truncations} truncations, {snapshots} snapshots installed, {pulled} pulled, \
              {changes} member changes, {transfers} transfers, {stalls} disk stalls, \
-             {lease_waits} lease waits, {deaths} deaths, {dozes} dozes"
+             {lease_waits} lease waits, {deaths} deaths, {dozes} dozes, {packed} entries of several, \
+             {done} operators served"
         )
     }
 }

@@ -2,13 +2,9 @@
 //! history that watches are told from.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use kv_core::{
-    Batch, History, MapTable, Planted, Recorded, Recording, Reply, StateMachine, begin_payload,
-};
-use stdx::{ByteSize, Instant, LogIndex};
-
-/// What tells commands of the database from other bytes, behind their number.
-const MARK: [u8; 8] = *b"database";
+use kv_core::batch::take_payload_header;
+use kv_core::{History, MapTable, Planted, Recorded, Recording, Reply, StateMachine};
+use stdx::{ByteSize, LogIndex};
 
 /// So little that a watch that sleeps for a while finds changes gone.
 const HISTORY_MAX: ByteSize = ByteSize::kib(1);
@@ -22,20 +18,9 @@ pub struct Database {
     planted: Planted,
 }
 
-/// Commands as an entry's payload. All clocks that stamp them are right: `kv-core` has a world of its own
-/// for wrong ones.
-pub(crate) fn payload(number: u64, now: Instant, batch: &Batch) -> Bytes {
-    let mut payload = BytesMut::new();
-    payload.put_u64_le(number);
-    payload.put_slice(&MARK);
-    begin_payload(&mut payload, now.as_nanos() / 1_000_000);
-    payload.put_slice(batch.bytes());
-    payload.freeze()
-}
-
-/// The commands in a payload, if it has any.
-pub(crate) fn commands(payload: &[u8]) -> Option<&[u8]> {
-    payload.get(8..)?.strip_prefix(&MARK)
+/// The commands in a payload; `None` for bytes that a scenario made up.
+pub(crate) fn commands(mut payload: &[u8]) -> Option<&[u8]> {
+    take_payload_header(&mut payload).ok().map(|_| payload)
 }
 
 impl Database {
@@ -56,11 +41,11 @@ impl Database {
         self.planted = planted;
     }
 
-    /// Applies an entry's commands, perhaps none; the replies go to whoever wants them.
+    /// Applies an entry's payload, perhaps an empty one; the replies go to whoever wants them.
     pub(crate) fn apply(
         &mut self,
         index: LogIndex,
-        commands: &[u8],
+        payload: &[u8],
         replies: Option<&mut Vec<Reply>>,
     ) {
         let mut changes = Recording::default();
@@ -69,7 +54,7 @@ impl Database {
             changes: &mut changes,
         };
         self.machine
-            .apply_entry(&mut table, commands, replies)
+            .apply_entry(&mut table, payload, replies)
             .expect("what was proposed can be understood, and a map doesn't fail");
         // A copy: what was recorded lies in a large piece of memory.
         let changes = Bytes::copy_from_slice(&changes.take());
@@ -82,28 +67,34 @@ impl Database {
         &self.table
     }
 
+    /// The time, and the locks.
+    pub(crate) const fn state(&self) -> &StateMachine {
+        &self.machine
+    }
+
     /// What watches are told from.
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history
     }
 
-    /// The state for a snapshot; `None` if there never was a command.
-    pub(crate) fn encode(&self) -> Option<Bytes> {
+    /// Appends the state for a snapshot; nothing if there never was a command.
+    pub(crate) fn encode(&self, bytes: &mut BytesMut) {
         if self.machine.now_ms() == 0 {
-            return None;
+            return;
         }
         let mut state = BytesMut::new();
         self.machine.encode(&mut state);
-        let mut bytes = BytesMut::new();
         bytes.put_u64_le(state.len() as u64);
         bytes.put_slice(&state);
         bytes.put_slice(&self.table.encode(self.planted));
-        Some(bytes.freeze())
     }
 
     /// Reads what [`Self::encode`] wrote when `applied` was the last entry.
     pub(crate) fn decode(mut bytes: &[u8], applied: LogIndex) -> Option<Self> {
+        if bytes.is_empty() {
+            return Some(Self::new(applied));
+        }
         let length = usize::try_from(bytes.try_get_u64_le().ok()?).ok()?;
         let (state, records) = bytes.split_at_checked(length)?;
         Some(Self {

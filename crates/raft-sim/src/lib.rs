@@ -1,6 +1,6 @@
-//! The raft core in the simulated world: cluster harness, safety and liveness checkers.
+//! A Raft group in the simulated world: cluster harness, safety and liveness checkers.
 //!
-//! * [`RaftNode`] drives one core as the real driver does, on a simulated disk.
+//! * [`RaftNode`] is a simulated machine around the `Group` that real nodes run.
 //! * [`Cluster`] is a world of them with clients and [`checkers`] that look after every step.
 //! * [`run_seed`] draws a run from a seed: what `cargo xtask sim raft` calls.
 //! * [`Users`] are users of the real database: `kv-core` on every node.
@@ -12,6 +12,7 @@
 pub mod checkers;
 mod clients;
 mod cluster;
+mod command;
 mod coverage;
 mod database;
 mod explore;
@@ -29,10 +30,11 @@ mod wire;
 
 pub use clients::{Clients, Served};
 pub use cluster::{Cluster, Task, node_id};
+pub use command::Command;
 pub use coverage::Coverage;
 pub use database::Database;
 pub use explore::{Exploration, ExploreOptions, explore};
-pub use machine::{Command, Machine};
+pub use machine::Machine;
 pub use node::{Appended, Applied, DISK_RESERVE, NodeConfig, Outputs, RaftNode, WriteEnd, is_data};
 pub use options::{Options, SYSTEM_KINDS, draw_policy};
 pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_seed};

@@ -1,110 +1,14 @@
-//! The replicated state machine of the simulation: a small key/value store, and the real one beside it.
+//! The replicated state machine of the simulation: the database, and a hash of all that was applied.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv_core::{Planted, Reply};
 use raft::LogBase;
-use sim::linear::{Operation, Outcome};
 use stdx::{Fingerprint, LogIndex, Term};
 
 use crate::database::{self, Database};
 use crate::storage::{decode_membership, put_membership};
-
-/// A write of a client; its number is never used twice.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Command {
-    /// Unique in a run.
-    pub number: u64,
-    /// Which key.
-    pub key: u8,
-    /// What to do.
-    pub operation: Operation,
-}
-
-const OPAQUE: u8 = 0;
-const PUT: u8 = 1;
-const APPEND: u8 = 2;
-const DELETE: u8 = 3;
-const COMPARE_ABSENT: u8 = 4;
-const COMPARE: u8 = 5;
-/// Where a snapshot has the database. Clients use a few keys from 0 on.
-const DATABASE_KEY: u8 = u8::MAX;
-const HEADER_BYTES: usize = 8 + 1 + 1 + 4;
-
-impl Command {
-    /// The command as an entry's payload.
-    ///
-    /// # Panics
-    ///
-    /// When a value exceeds 4 GiB.
-    #[must_use]
-    pub fn encode(&self) -> Bytes {
-        let empty = Bytes::new();
-        let (kind, expected, value) = match &self.operation {
-            Operation::Get => (OPAQUE, &empty, &empty),
-            Operation::Put(value) => (PUT, &empty, value),
-            Operation::Append(value) => (APPEND, &empty, value),
-            Operation::Delete => (DELETE, &empty, &empty),
-            Operation::CompareAndSet {
-                expected: None,
-                value,
-            } => (COMPARE_ABSENT, &empty, value),
-            Operation::CompareAndSet {
-                expected: Some(expected),
-                value,
-            } => (COMPARE, expected, value),
-        };
-        let mut bytes = BytesMut::with_capacity(HEADER_BYTES + expected.len() + value.len());
-        bytes.put_u64_le(self.number);
-        bytes.put_u8(kind);
-        bytes.put_u8(self.key);
-        bytes.put_u32_le(u32::try_from(expected.len()).expect("a small value"));
-        bytes.put_slice(expected);
-        bytes.put_slice(value);
-        bytes.freeze()
-    }
-
-    /// The command in a payload; `None` for bytes that a scenario made up.
-    pub(crate) fn decode(payload: &Bytes) -> Option<Self> {
-        let header = payload.first_chunk::<HEADER_BYTES>()?;
-        let number = u64::from_le_bytes(header[..8].try_into().ok()?);
-        let expected_len = u32::from_le_bytes(header[10..].try_into().ok()?);
-        let rest = payload.slice(HEADER_BYTES..);
-        let middle = usize::try_from(expected_len).ok()?;
-        if middle > rest.len() {
-            return None;
-        }
-        let expected = rest.slice(..middle);
-        let value = rest.slice(middle..);
-        let operation = match header[8] {
-            PUT => Operation::Put(value),
-            APPEND => Operation::Append(value),
-            DELETE => Operation::Delete,
-            COMPARE_ABSENT => Operation::CompareAndSet {
-                expected: None,
-                value,
-            },
-            COMPARE => Operation::CompareAndSet {
-                expected: Some(expected),
-                value,
-            },
-            _ => return None,
-        };
-        Some(Self {
-            number,
-            key: header[9],
-            operation,
-        })
-    }
-
-    /// The number in a payload that a client made.
-    #[must_use]
-    pub fn number_of(payload: &[u8]) -> Option<u64> {
-        payload.first_chunk().map(|word| u64::from_le_bytes(*word))
-    }
-}
 
 /// The state: keys, and the point of the log they stand at.
 #[derive(Clone, Debug)]
@@ -113,7 +17,6 @@ pub struct Machine {
     pub base: LogBase,
     /// Hash of everything applied, in order.
     pub chain: u64,
-    keys: BTreeMap<u8, Bytes>,
     database: Database,
 }
 
@@ -125,7 +28,6 @@ impl Machine {
             database: Database::new(base.index),
             base,
             chain: 0,
-            keys: BTreeMap::new(),
         }
     }
 
@@ -134,37 +36,30 @@ impl Machine {
         self.database.plant(planted);
     }
 
-    /// Applies an entry and says what a client is told; of the database, in `replies`.
-    pub fn apply(&mut self, entry: &raft::Entry, replies: Option<&mut Vec<Reply>>) -> Outcome {
-        let commands = match &entry.payload {
-            raft::Payload::Data(data) => database::commands(data),
-            _ => None,
-        };
-        self.database
-            .apply(entry.index, commands.unwrap_or_default(), replies);
+    /// Applies an entry; the replies go to whoever wants them.
+    pub fn apply(&mut self, entry: &raft::Entry, replies: Option<&mut Vec<Reply>>) {
         self.base.index = entry.index;
         self.base.term = entry.term;
         self.chain = mix(self.chain, entry.term.get());
+        let mut payload = &[][..];
         match &entry.payload {
-            raft::Payload::Noop => Outcome::Done,
-            raft::Payload::Membership(membership) => {
-                self.base.membership = Arc::clone(membership);
-                Outcome::Done
-            }
+            raft::Payload::Noop => {}
+            raft::Payload::Membership(membership) => self.base.membership = Arc::clone(membership),
             raft::Payload::Data(data) => {
                 self.chain = mix(self.chain, hash(data));
-                match Command::decode(data) {
-                    Some(command) => self.execute(&command),
-                    None => Outcome::Done,
+                if database::commands(data).is_some() {
+                    payload = data;
                 }
             }
         }
+        self.database.apply(entry.index, payload, replies);
     }
 
     /// A key's value.
     #[must_use]
     pub fn read(&self, key: u8) -> Option<Bytes> {
-        self.keys.get(&key).cloned()
+        let (_, value) = self.database.table().0.get(&[key][..])?;
+        Some(Bytes::copy_from_slice(value))
     }
 
     /// The database.
@@ -177,7 +72,7 @@ impl Machine {
     ///
     /// # Panics
     ///
-    /// When a value exceeds 4 GiB, or a group 255 members.
+    /// When a group exceeds 255 members.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::new();
@@ -185,13 +80,7 @@ impl Machine {
         bytes.put_u64_le(self.base.term.get());
         bytes.put_u64_le(self.chain);
         put_membership(&mut bytes, &self.base.membership);
-        let database = self.database.encode();
-        let keys = self.keys.iter().map(|(&key, value)| (key, value));
-        for (key, value) in keys.chain(database.iter().map(|state| (DATABASE_KEY, state))) {
-            bytes.put_u8(key);
-            bytes.put_u32_le(u32::try_from(value.len()).expect("a small value"));
-            bytes.put_slice(value);
-        }
+        self.database.encode(&mut bytes);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes.freeze()
     }
@@ -208,17 +97,7 @@ impl Machine {
         let term = Term::new(cursor.word()?);
         let chain = cursor.word()?;
         let membership = decode_membership(&mut cursor)?;
-        let (mut keys, mut database) = (BTreeMap::new(), Database::new(index));
-        while !cursor.0.is_empty() {
-            let key = cursor.byte()?;
-            let len = u32::from_le_bytes(cursor.take(4)?.try_into().ok()?);
-            let value = cursor.take(usize::try_from(len).ok()?)?;
-            if key == DATABASE_KEY {
-                database = Database::decode(value, index)?;
-            } else {
-                keys.insert(key, Bytes::copy_from_slice(value));
-            }
-        }
+        let database = Database::decode(cursor.0, index)?;
         let membership = Arc::new(membership);
         let base = LogBase {
             index,
@@ -228,33 +107,8 @@ impl Machine {
         Some(Self {
             base,
             chain,
-            keys,
             database,
         })
-    }
-
-    fn execute(&mut self, command: &Command) -> Outcome {
-        let old = self.keys.get(&command.key);
-        let new = match &command.operation {
-            Operation::Get => return Outcome::Found(old.cloned()),
-            Operation::Put(value) => Some(value.clone()),
-            Operation::Append(more) => {
-                let old = old.map_or(&[][..], |old| old);
-                Some([old, more].concat().into())
-            }
-            Operation::Delete => None,
-            Operation::CompareAndSet { expected, value } => {
-                if old != expected.as_ref() {
-                    return Outcome::Refused;
-                }
-                Some(value.clone())
-            }
-        };
-        match new {
-            Some(value) => self.keys.insert(command.key, value),
-            None => self.keys.remove(&command.key),
-        };
-        Outcome::Done
     }
 }
 
@@ -318,9 +172,11 @@ pub(crate) fn payload_hash(payload: &raft::Payload) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use sim::linear::{Operation, Outcome};
     use stdx::NodeId;
 
     use super::*;
+    use crate::command::{Command, numbers, outcome};
 
     #[test]
     fn commands_and_states_survive_their_encoding() {
@@ -339,14 +195,18 @@ mod tests {
                 key: 7,
                 operation,
             };
-            let payload = command.encode();
-            assert_eq!(Command::decode(&payload), Some(command));
+            let mut payload = BytesMut::new();
+            kv_core::begin_payload(&mut payload, 1);
+            payload.put_slice(command.batch().bytes());
+            assert!(numbers(&payload).eq([number]));
             let entry = raft::Entry {
                 index: LogIndex::new(number),
                 term: Term::new(1),
-                payload: raft::Payload::Data(payload),
+                payload: raft::Payload::Data(payload.freeze()),
             };
-            assert_eq!(machine.apply(&entry, None), Outcome::Done);
+            let mut replies = Vec::new();
+            machine.apply(&entry, Some(&mut replies));
+            assert_eq!(outcome(&command.operation, &replies), Some(Outcome::Done));
         }
         assert_eq!(machine.read(7).as_deref(), Some(&b"c"[..]));
         let encoded = machine.encode();

@@ -35,9 +35,7 @@ fn operate(cluster: &mut Cluster, leader: NodeId, kind: &str, draw: u64) {
                 .then(|| pick(&hosts(cluster), draw / 3))
                 .flatten();
             // A refusal is an answer like any other.
-            let _refused = cluster.act(leader, |node, context| {
-                node.input(context, |raft, now| raft.transfer_leadership(now, to))
-            });
+            cluster.act(leader, |node, context| node.transfer(context, to));
         }
         "lease" => {
             let options = cluster.options();
@@ -70,10 +68,8 @@ pub fn propose_change(cluster: &mut Cluster, leader: NodeId, change: &Membership
         return false;
     };
     let check = ChangeCheck::before(node.raft(), last_change);
-    let taken = cluster.act(leader, |node, context| {
-        node.input(context, |raft, now| raft.propose_membership(now, change))
-    });
-    if !matches!(taken, Some(Ok(_))) {
+    let taken = cluster.act(leader, |node, context| node.change(context, change));
+    if taken != Some(true) {
         return false;
     }
     if matches!(change, MembershipChange::Zones(_)) {

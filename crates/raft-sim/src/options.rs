@@ -25,6 +25,19 @@ const ZONE: &str = "zone";
 /// The zones of drawn runs.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 
+/// The group's knobs where none are drawn: those of a real node, but that the log is cut right behind a snapshot.
+pub(crate) const GROUP: group_core::Config = group_core::Config {
+    entry_target: 1 << 20,
+    entry_delay: Duration::from_millis(1),
+    submissions_max: 65_536,
+    submissions_bytes_max: 64 << 20,
+    leader_wait: Duration::from_secs(2),
+    execute_timeout: Duration::from_secs(5),
+    preference_patience: Duration::from_secs(10),
+    log_keep: 0,
+    mark_bytes: 0,
+};
+
 /// Everything about a run that isn't its seed. Drawn, printed, and changed by tests that
 /// aim at something.
 #[derive(Clone, Debug)]
@@ -35,6 +48,8 @@ pub struct Options {
     pub spares: u64,
     /// The core's knobs.
     pub raft: Config,
+    /// The group's knobs; its patience with zones follows the election timeout.
+    pub group: group_core::Config,
     /// The network.
     pub network: NetworkOptions,
     /// The disks.
@@ -120,15 +135,15 @@ impl Options {
             None => u32::try_from(prng.below(100_000)).expect("below 2^32"),
         };
         let sizes = [1, 2, 3, 3, 3, 4, 5, 5, 5, 7];
-        let voters = *prng.choose(&sizes).expect("not empty");
         let timeout = raft.election_timeout_max;
         let mut options = Self {
-            voters,
+            voters: *prng.choose(&sizes).expect("not empty"),
             spares: if changes_members {
                 1 + prng.below(3)
             } else {
                 0
             },
+            group: draw_group(seed),
             network: draw_network(&mut prng),
             disk: draw_disk(&mut prng),
             lease_policy: LeasePolicy::Promised,
@@ -374,6 +389,32 @@ fn same_members(weights: Weights) -> Weights {
         .fold(weights, |weights, kind| weights.with(kind, 0))
 }
 
+/// Each knob is as at a real node, or so that it matters among a few clients.
+fn draw_group(seed: u64) -> group_core::Config {
+    let mut prng = Prng::from_seed(seed ^ 0x0067_7009);
+    let millis = Duration::from_millis;
+    let mut config = GROUP;
+    if prng.chance(1, 2) {
+        config.entry_delay = prng.duration(Duration::ZERO..millis(40));
+    }
+    if prng.chance(1, 4) {
+        config.entry_target = 1 + prng.index(100);
+    }
+    if prng.chance(1, 4) {
+        config.submissions_max = 1 + prng.index(3);
+    }
+    if prng.chance(1, 4) {
+        config.leader_wait = prng.duration(millis(10)..millis(500));
+    }
+    if prng.chance(1, 4) {
+        config.execute_timeout = prng.duration(millis(100)..millis(1_000));
+    }
+    if prng.chance(1, 4) {
+        (config.log_keep, config.mark_bytes) = (prng.below(500), prng.below(200));
+    }
+    config
+}
+
 fn draw_network(prng: &mut Prng) -> NetworkOptions {
     let delay = match prng.below(3) {
         0 => NetworkOptions::RELIABLE.delay,
@@ -468,6 +509,7 @@ impl fmt::Display for Options {
             self.lease_policy, self.true_time
         )?;
         writeln!(f, "  {:?}", self.zones)?;
+        writeln!(f, "  {:?}", self.group)?;
         write!(f, "  {:?}", self.raft)
     }
 }

@@ -12,11 +12,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::Planted;
-use raft::{Config, Event, Lease, LeaseClock, LeasePolicy, LogBase, Membership, Raft, RoleKind};
+use raft::{
+    Config, Event, Lease, LeaseClock, LeasePolicy, LogBase, Membership, Raft, ReadToken, RoleKind,
+};
 use sim::{Delay, DiskOptions, NetworkOptions, Recording, Step, World, WorldOptions};
 use stdx::{Instant, LogIndex, NodeId, Prng, Term};
 
 use crate::node::{NodeConfig, Outputs, RaftNode};
+use crate::options::GROUP;
 
 /// The region of each member, from the first.
 const HOMES: [usize; 5] = [0, 0, 0, 1, 2];
@@ -151,12 +154,12 @@ impl Regions {
         for id in ids() {
             let config = NodeConfig {
                 raft: config(),
+                group: GROUP,
                 bootstrap: base.clone(),
                 snapshot_every: None,
                 lag_max: Duration::ZERO,
                 true_time: None,
                 watched_drift_ppm: 500,
-                preference_patience: Duration::MAX,
                 planted: Planted::default(),
                 pulses_to: Vec::new(),
             };
@@ -290,10 +293,7 @@ impl Regions {
         self.next_token += 1;
         let token = self.next_token;
         self.reads.insert(token, call);
-        let asked = self
-            .world
-            .act(to, |node, context| node.read_index(context, token));
-        self.hear(to);
+        let asked = self.act(to, |raft, now| raft.read_index(now, ReadToken(token)));
         if !matches!(asked, Some(Ok(()))) {
             self.reads.remove(&token);
             return false;

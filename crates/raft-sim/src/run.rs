@@ -271,7 +271,7 @@ fn send_probe(cluster: &mut Cluster) -> Option<Probe> {
     let leader = cluster.leader()?;
     let bytes = Bytes::from_static(b"probe");
     let proposed = cluster.act(leader, |node, context| node.propose_bytes(context, bytes));
-    let proposed = proposed?.ok()?;
+    let proposed = proposed??;
     Some((proposed.index, proposed.term))
 }
 

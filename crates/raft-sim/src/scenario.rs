@@ -13,7 +13,8 @@ use sim::{DiskOptions, LinkCounters, Liveness, NetworkOptions, Recording, Violat
 use stdx::{LogIndex, NodeId, Prng, Term};
 
 use crate::cluster::{Cluster, node_id};
-use crate::options::{Options, SYSTEM_KINDS};
+use crate::database;
+use crate::options::{GROUP, Options, SYSTEM_KINDS};
 
 /// The original tests' idea of a generous election timeout.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +59,7 @@ impl Scenario {
             voters: servers,
             spares: 0,
             raft,
+            group: GROUP,
             network,
             disk: DiskOptions::QUICK,
             drift_ppm_max: 500,
@@ -223,9 +225,7 @@ impl Scenario {
         let proposed = self
             .cluster
             .act(id, |node, context| node.propose_bytes(context, bytes))?;
-        proposed
-            .ok()
-            .map(|proposed| (proposed.index, proposed.term))
+        proposed.map(|proposed| (proposed.index, proposed.term))
     }
 
     /// How many servers have applied an index, and the bytes there.
@@ -269,6 +269,10 @@ impl Scenario {
     pub fn draw(&mut self, len: usize) -> Bytes {
         let mut bytes = vec![0; len];
         self.prng.fill(&mut bytes);
+        if database::commands(&bytes).is_some() {
+            // They must not pass for an entry of the database.
+            bytes[0] = 0;
+        }
         bytes.into()
     }
 

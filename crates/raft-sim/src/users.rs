@@ -169,11 +169,9 @@ impl Users {
         }
         let batch = users.ask(at);
         let number = users.wake(world, at, users.patience);
-        let proposed = cluster.act(target, |node, context| {
-            node.propose_commands(context, number, &batch)
-        });
+        let is_taken = cluster.act(target, |node, context| node.submit(context, number, batch));
         let Cluster { world, users, .. } = cluster;
-        if matches!(proposed, Some(Ok(_))) {
+        if is_taken == Some(true) {
             let again = core::mem::replace(&mut users.users[at].asked, true);
             users.told.repeated += u64::from(again);
         } else {
@@ -196,8 +194,11 @@ impl Users {
         world: &mut World<RaftNode, Task>,
         outputs: &Outputs,
     ) -> Result<(), Violation> {
-        for (number, end) in &outputs.writes {
-            let WriteEnd::Answered(replies) = end else {
+        for WriteEnd {
+            number, outcome, ..
+        } in &outputs.writes
+        {
+            let Ok(replies) = outcome else {
                 continue;
             };
             let waits = |user: &User| user.number == *number;

@@ -2,6 +2,7 @@
 //! codec too.
 
 use bytes::{Bytes, BytesMut};
+use kv_core::ClockReport;
 use raft::{Message, Pulse};
 use stdx::NodeId;
 
@@ -15,6 +16,8 @@ pub struct Packet {
     label: &'static str,
     is_reply: bool,
     words: [u64; 3],
+    /// Now and then, what the sender's clocks show.
+    pub(crate) report: Option<ClockReport>,
 }
 
 impl Packet {
@@ -29,6 +32,7 @@ impl Packet {
             label,
             is_reply,
             words: [message.term().get(), a, b],
+            report: None,
         }
     }
 
@@ -38,6 +42,7 @@ impl Packet {
             label: PULSE,
             is_reply: false,
             words: [0, pulse.bytes().len() as u64, 0],
+            report: None,
         }
     }
 

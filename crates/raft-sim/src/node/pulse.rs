@@ -1,13 +1,10 @@
-//! What a driver does so that its group may doze.
+//! What a node does so that its group may doze.
 
 use raft::Pulse;
-use stdx::{GroupId, NodeId};
+use stdx::NodeId;
 
 use super::{NodeContext, RaftNode};
 use crate::wire::Packet;
-
-/// A simulated node has one.
-const GROUP: GroupId = GroupId::new(1);
 
 impl RaftNode {
     pub(super) fn on_pulse(&mut self, context: &NodeContext<'_>, from: NodeId, pulse: &Pulse) {
@@ -21,16 +18,13 @@ impl RaftNode {
         let Some(pulses) = &mut self.pulses else {
             return;
         };
-        let dozed = self.raft.dozes();
-        pulses.look_at(GROUP, &mut self.raft);
-        self.outputs.dozes += u64::from(!dozed && self.raft.dozes());
         if let Some(pulse) = pulses.on_timeout(context.now) {
             for to in &self.config.pulses_to {
                 context.send(*to, Packet::of_pulse(&pulse));
             }
         }
         while let Some((_, tiding)) = pulses.poll_tiding() {
-            self.raft.on_tiding(context.now, tiding);
+            self.group.raft.on_tiding(context.now, tiding);
         }
     }
 }

@@ -19,7 +19,7 @@ impl RaftNode {
                 _ => self.store.term_at(before),
             };
             previous = Some((entry.index, entry.term));
-            self.outputs.appended.push(Appended {
+            self.group.host.outputs.appended.push(Appended {
                 previous_term,
                 index: entry.index,
                 term: entry.term,
@@ -45,7 +45,10 @@ impl RaftNode {
             Event::DiskStalled { .. } => "stalled",
             Event::Misbehaved { .. } => "misbehave",
         };
-        let words = [self.raft.term().get(), self.raft.last_index().get()];
+        let words = [
+            self.group.raft.term().get(),
+            self.group.raft.last_index().get(),
+        ];
         context.trace(code, &words, || format!("{event:?}"));
     }
 }

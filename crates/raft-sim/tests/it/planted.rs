@@ -188,6 +188,8 @@ fn lease_from_receipt() {
         });
         options.weights = none().with("isolate", 4);
         options.fault_gap = Duration::from_secs(1);
+        // Or all clients would wait for their writes there.
+        options.patience = Duration::from_millis(100);
     });
 }
 

@@ -40,10 +40,9 @@ impl Counter {
             key: COUNTER,
             operation: Operation::Append(Bytes::from_static(b"+")),
         };
-        let taken = self
-            .story
-            .cluster
-            .act(id, |node, context| node.propose(context, &command).is_ok());
+        let taken = self.story.cluster.act(id, |node, context| {
+            node.submit(context, command.number, command.batch())
+        });
         taken.unwrap_or(false)
     }
 

@@ -33,6 +33,7 @@ fn sixteen_seeds_pass() {
     assert!(coverage.changes > 20, "{coverage}");
     assert!(coverage.transfers > 5, "{coverage}");
     assert!(coverage.deaths > 20, "{coverage}");
+    assert!(coverage.packed > 20 && coverage.done > 10, "{coverage}");
 }
 
 #[test]

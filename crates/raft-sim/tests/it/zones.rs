@@ -58,12 +58,10 @@ fn lead(scenario: &mut Scenario, wanted: NodeId) {
         if leader == wanted {
             return;
         }
-        let asked = scenario.cluster.act(leader, |node, context| {
-            node.input(context, |raft, now| {
-                raft.transfer_leadership(now, Some(wanted))
-            })
-        });
-        assert!(matches!(asked, Some(Ok(()))), "{asked:?}");
+        let asked = scenario
+            .cluster
+            .act(leader, |node, context| node.transfer(context, Some(wanted)));
+        assert_eq!(asked, Some(true));
     }
     panic!("{wanted} never led");
 }

@@ -1,0 +1,71 @@
+//! What clients write, as commands of the database.
+
+use kv_core::{AppendReturning, Batch, Condition, Put, Reply, ReplyError};
+use sim::linear::{Operation, Outcome};
+
+use crate::database;
+
+/// A write of a client; its number is never used twice.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Command {
+    /// Unique in a run.
+    pub number: u64,
+    /// Which key.
+    pub key: u8,
+    /// What to do.
+    pub operation: Operation,
+}
+
+impl Command {
+    /// The operation, and a look at a key that is its number: by that it is found in the log.
+    #[must_use]
+    pub fn batch(&self) -> Batch {
+        let key = &[self.key][..];
+        let mut batch = Batch::new();
+        batch.push(&match &self.operation {
+            Operation::Get => kv_core::Command::Get { key },
+            Operation::Put(value) => kv_core::Command::Put(Put::new(key, value)),
+            Operation::Append(value) => kv_core::Command::Append {
+                key,
+                value,
+                returning: AppendReturning::NewLength,
+            },
+            Operation::Delete => kv_core::Command::Delete { keys: vec![key] },
+            Operation::CompareAndSet { expected, value } => kv_core::Command::Put(Put {
+                condition: expected
+                    .as_deref()
+                    .map_or(Condition::IfAbsent, Condition::IfValue),
+                ..Put::new(key, value)
+            }),
+        });
+        let key = &self.number.to_le_bytes();
+        batch.push(&kv_core::Command::Get { key });
+        batch
+    }
+}
+
+/// What the replies to a [`Command::batch`] mean; `None` if they can't be those of this operation.
+pub(crate) fn outcome(operation: &Operation, replies: &[Reply]) -> Option<Outcome> {
+    let [reply, Reply::Value(None)] = replies else {
+        return None;
+    };
+    match (operation, reply) {
+        (Operation::Put(_) | Operation::CompareAndSet { .. }, Reply::Ok)
+        | (Operation::Append(_) | Operation::Delete, Reply::Integer(_)) => Some(Outcome::Done),
+        (
+            Operation::CompareAndSet { .. },
+            Reply::Nil | Reply::Error(ReplyError::ValueMismatch { .. }),
+        ) => Some(Outcome::Refused),
+        _ => None,
+    }
+}
+
+/// The numbers of the commands in an entry.
+pub(crate) fn numbers(payload: &[u8]) -> impl Iterator<Item = u64> {
+    let mut rest = database::commands(payload).unwrap_or_default();
+    let commands = core::iter::from_fn(move || kv_core::Command::decode(&mut rest).ok());
+    commands.filter_map(|command| match command {
+        kv_core::Command::Get { key } => key.try_into().ok().map(u64::from_le_bytes),
+        _ => None,
+    })
+}

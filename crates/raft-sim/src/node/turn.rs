@@ -1,0 +1,112 @@
+//! A turn: the group's steps in the order that `group-core` asks for, with the disk and the network between them.
+
+use core::time::Duration;
+
+use raft::Message;
+
+use super::{NodeContext, RaftNode, Work};
+use crate::storage::LogStore;
+use crate::wire::{Packet, granted_vote};
+
+impl RaftNode {
+    /// Follows every input.
+    pub(super) fn turn(&mut self, context: &mut NodeContext<'_>) {
+        let now = context.now;
+        self.pump_pulses(context);
+        self.watch_disk(context);
+        self.group.on_time(now);
+        if self.readers_at.take().is_some() {
+            self.group.read(now, self.readers.drain(..));
+        }
+        self.group.flush(now);
+        while self.settle(context) {}
+        self.group.share_log_cache(1);
+        self.look_at = self.group.next_look(now);
+        if self.batch.any {
+            self.batch.log_end = LogStore::end(context.disk);
+            self.syncing.push_back(core::mem::take(&mut self.batch));
+            context.sync();
+        }
+    }
+
+    /// Hands the disk what the core wants written.
+    pub(super) fn write(&mut self, context: &mut NodeContext<'_>) {
+        while let Some(persist) = self.group.raft.poll_persist() {
+            self.note_appended(&persist);
+            if self.store.write(context.disk, &persist).is_err() {
+                context.abort("the disk is full");
+                return;
+            }
+            self.batch.trims |= persist.base().is_some();
+            self.batch.persists.push(persist);
+            self.batch.any = true;
+        }
+    }
+
+    /// One round; tells whether there may be more to do.
+    fn settle(&mut self, context: &mut NodeContext<'_>) -> bool {
+        self.write(context);
+        self.take_work(context);
+        let mut busy = self.do_work(context);
+        let dozed = self.group.raft.dozes();
+        busy |= self.group.settle(context.now, self.pulses.as_mut());
+        self.group.host.outputs.dozes += u64::from(!dozed && self.group.raft.dozes());
+        self.shown = self.group.publish();
+        self.send(context);
+        busy |= self.take_work(context);
+        while let Some(event) = self.group.poll_event() {
+            self.trace_event(context, &event);
+            self.group.host.outputs.events.push(event);
+            busy = true;
+        }
+        busy
+    }
+
+    fn send(&mut self, context: &mut NodeContext<'_>) {
+        while let Some(envelope) = self.group.raft.poll_transmit() {
+            let host = &mut self.group.host;
+            let vote = granted_vote(envelope.to, &envelope.message);
+            host.outputs.votes.extend(vote);
+            if let Message::SnapshotPiece(piece) = &envelope.message {
+                host.outputs.pulled += u64::from(piece.done);
+            }
+            let mut packet = Packet::encode(&envelope.message);
+            packet.report = host.report_for(envelope.to);
+            context.send(envelope.to, packet);
+        }
+    }
+
+    /// Tells whether the core had any.
+    fn take_work(&mut self, context: &mut NodeContext<'_>) -> bool {
+        let before = self.work.len();
+        while let Some(committed) = self.group.raft.poll_committed() {
+            self.work.push_back(Work::Apply(committed));
+        }
+        while let Some(fetch) = self.group.raft.poll_fetch() {
+            self.work.push_back(Work::Fetch(fetch));
+        }
+        while let Some(action) = self.group.raft.poll_snapshot() {
+            self.work.push_back(Work::Snapshot(action));
+        }
+        if before == 0 && !self.work.is_empty() && !self.config.lag_max.is_zero() {
+            let lag = context.prng.duration(Duration::ZERO..self.config.lag_max);
+            self.work_at = Some(context.now.after(lag));
+        }
+        self.work.len() > before
+    }
+
+    /// Tells whether any was due.
+    fn do_work(&mut self, context: &mut NodeContext<'_>) -> bool {
+        let due = self.work_at.is_none_or(|at| at <= context.now);
+        if !due || self.work.is_empty() || self.installing {
+            return false;
+        }
+        self.work_at = None;
+        while !self.installing
+            && let Some(work) = self.work.pop_front()
+        {
+            self.perform(context, work);
+        }
+        true
+    }
+}
