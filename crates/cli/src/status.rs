@@ -64,6 +64,8 @@ struct Cluster {
     about_nodes: Vec<String>,
     /// Members that did not answer, and why.
     unreachable: BTreeMap<u64, String>,
+    /// Members that answer, and don't hear the leader.
+    cut_off: Vec<u64>,
 }
 
 /// What is known about a node.
@@ -253,6 +255,10 @@ fn summarise(
             status,
             &member.cloned().unwrap_or_default(),
         ));
+        // Who has just started or voted is a follower, and about to hear.
+        if leader.is_some() && member.is_some() && status.role() == Role::PreCandidate {
+            cluster.cut_off.push(*id);
+        }
     }
     for member in members
         .iter()
@@ -388,6 +394,12 @@ impl Cluster {
             text.push_str(&format!("\n{}\n", node.trouble));
         }
         text.push_str(&self.clocks());
+        for id in &self.cut_off {
+            let leader = self.leader;
+            text.push_str(&format!(
+                "\nnode {id} is cut off from the leader: look at the network between it and node {leader}\n"
+            ));
+        }
         for (id, reason) in &self.unreachable {
             text.push_str(&format!("\nnode {id} does not answer: {reason}\n"));
         }
@@ -585,6 +597,20 @@ mod tests {
             cluster.table().contains("node 3 does not answer"),
             "{}",
             cluster.table()
+        );
+    }
+
+    #[test]
+    fn who_answers_and_hears_no_leader_is_cut_off() {
+        let mut statuses = BTreeMap::from([status(1, Role::PreCandidate, 3)]);
+        assert_eq!(summarise(&statuses, &BTreeMap::new()).cut_off, [0_u64; 0]);
+        statuses.extend([status(2, Role::Leader, 3), status(3, Role::Follower, 3)]);
+        let cluster = summarise(&statuses, &BTreeMap::new());
+        assert_eq!(cluster.cut_off, [1]);
+        assert!(
+            cluster
+                .table()
+                .contains("node 1 is cut off from the leader")
         );
     }
 

@@ -119,6 +119,11 @@ pub enum Notice<'a> {
         /// To whom.
         to: NodeId,
     },
+    /// Leadership is given away: this node [is cut off](crate::Contact).
+    CutOff {
+        /// To whom.
+        to: NodeId,
+    },
     /// Leadership is given to a voter in a more preferred zone.
     BetterZone {
         /// To whom.

@@ -24,6 +24,7 @@
 //! * A door: nothing is forwarded or tried again here.
 
 mod config;
+mod contact;
 mod error;
 mod gather;
 mod group;
@@ -32,6 +33,7 @@ mod limbo;
 mod slow_disk;
 
 pub use config::Config;
+pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
 pub use gather::GATHERED_BYTES_MAX;
 pub use group::Group;

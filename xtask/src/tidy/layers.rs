@@ -81,7 +81,15 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "raft-sim",
-        uses: &["bytes", "crc32c", "group-core", "kv-core", "raft", "sim", "stdx"],
+        uses: &[
+            "bytes",
+            "crc32c",
+            "group-core",
+            "kv-core",
+            "raft",
+            "sim",
+            "stdx",
+        ],
         // The cores again, with the feature that plants bugs.
         tests_use: &["expect-test", "kv-core", "raft"],
     },

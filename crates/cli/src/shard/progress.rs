@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressStyle};
-use kv::client::{Configuration, Departure};
+use kv::client::{Configuration, Departure, Group};
 use serde::Serialize;
 
 use crate::counted::counted;
@@ -147,6 +147,14 @@ impl Display {
         if changing > 0 {
             words.push(format!("{} to other nodes", counted(changing, "group")));
         }
+        let is_needed = |it: &&Group| it.slots != it.wanted || !it.before.is_empty();
+        let needed = configuration.groups.iter().filter(is_needed);
+        let mut leaderless = needed.filter(|group| group.leader == 0);
+        words.extend(
+            leaderless
+                .next()
+                .map(|group| format!("group {} has no leader", group.id)),
+        );
         let words = words.join("; ");
         match self {
             Self::Bar(bar) => {

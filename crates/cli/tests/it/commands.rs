@@ -135,10 +135,11 @@ fn a_script_compares_and_then_does_one_thing_or_the_other() {
     assert_eq!(code, Some(2));
     assert!(errors.contains("line 1"), "{errors}");
 
-    // As Windows saves it.
+    // As Windows saves it, and with CR alone.
     let script = "\u{feff}exists(\"stock\")\r\n\r\nput a caf\u{e9}\r\nget a\r\n";
     let wide: Vec<u8> = script.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for saved in [script.as_bytes(), &wide] {
+    let old_mac = script.replace('\n', "");
+    for saved in [script.as_bytes(), &wide, old_mac.as_bytes()] {
         assert_eq!(run(saved).1, "SUCCESS\n\nOK\n\na\ncaf\u{e9}\n");
     }
     let (code, _, errors) = run(b"\nput a caf\xe9\n");

@@ -79,3 +79,15 @@ fn a_leader_with_a_full_disk_is_alone_until_another_has_room() {
     assert_eq!(trio.until_another_leads(Some(0)), 2);
     assert!(!trio.groups[0].host.is_alone);
 }
+
+#[test]
+fn a_leader_that_is_cut_off_stays_only_while_all_are() {
+    let mut trio = Trio::new(CONFIG);
+    for at in [2, 1, 0] {
+        trio.groups[at].set_cut_off(true);
+        (0..300).for_each(|_| trio.pass(MS));
+    }
+    assert!(trio.groups[0].is_leader());
+    trio.groups[1].set_cut_off(false);
+    assert_eq!(trio.until_another_leads(Some(0)), 1);
+}

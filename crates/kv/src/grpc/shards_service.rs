@@ -119,7 +119,8 @@ fn refused(error: &ShardError, handle: &Handle) -> Status {
         ShardError::Execute(error) => status::of_execute(*error, handle),
         ShardError::Refused(error) => status::of_reply(*error),
         ShardError::Forgotten(_) => Status::not_found(error.to_string()),
-        ShardError::Contended | ShardError::Members(_) => Status::unavailable(error.to_string()),
+        ShardError::Contended => status::rejected(Status::unavailable(error.to_string())),
+        ShardError::Members(_) => Status::unavailable(error.to_string()),
         ShardError::Change(ChangeError::Range { .. } | ChangeError::Full { .. }) => {
             Status::invalid_argument(error.to_string())
         }

@@ -165,6 +165,7 @@ impl Host for Shell {
             Notice::FullDisk { to } => {
                 tracing::warn!("{own} gives leadership to {to}, because its own disk is full");
             }
+            Notice::CutOff { to } => tracing::info!("{own} gives {} to {to}", self.shared.group),
             Notice::BetterZone { to, result } => match result {
                 Ok(()) => tracing::info!("handing over to {to}, which is in a more preferred zone"),
                 Err(error) => tracing::debug!("could not hand over to {to}: {error}"),

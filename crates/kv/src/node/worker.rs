@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use group_core::Contact;
 use raft::{Pulses, RoleKind, SnapshotAction};
 use stdx::{GroupId, Instant, NodeId};
 use wal::Spares;
@@ -71,6 +72,8 @@ pub(crate) struct Worker {
     pub(super) pulses: Pulses,
     /// The disk was full at the last turn.
     was_full: bool,
+    /// With the leader of the home group.
+    contact: Contact,
     frames: BTreeMap<NodeId, FrameBuilder>,
     status_due: Instant,
     /// Something may have changed since the status was published.
@@ -109,6 +112,7 @@ impl Worker {
         Self {
             pulses: Pulses::new(&shared.config.raft, clock::now(), random()),
             was_full: false,
+            contact: Contact::default(),
             shared,
             transport,
             log,
@@ -243,8 +247,8 @@ impl Worker {
                 }
             }
         }
-        self.rouse(now);
         self.groups.wake_due(now);
+        self.rouse(now);
         for group in self.groups.awake() {
             group.on_time(now);
         }
@@ -293,10 +297,30 @@ impl Worker {
         }
         // Writes to a full disk are refused before they get to their group, which has to hand over.
         let is_full = self.shared.full_disk.is_full();
-        if mem::replace(&mut self.was_full, is_full) != is_full {
+        let is_other_disk = mem::replace(&mut self.was_full, is_full) != is_full;
+        if self.look_at_contact(now) || is_other_disk {
             self.groups.wake_all();
             self.groups.awake().for_each(|group| group.raft.stir(now));
         }
+    }
+
+    /// Whether this node has just been cut off from the leader of the home group, or is no longer.
+    fn look_at_contact(&mut self, now: Instant) -> bool {
+        // Without a leader that group is woken by its timeouts, and a leader is news to it.
+        let is_home = |group: &&mut Group| group.id == HOME_GROUP;
+        let home = self.groups.awake().next().filter(is_home);
+        let Some(has_leader) = home.map(|home| home.raft.leader().is_some()) else {
+            return false;
+        };
+        let timeout = self.shared.config.raft.election_timeout_max;
+        let is_news = self.contact.look(now, has_leader, timeout);
+        if is_news && self.contact.is_cut_off() && self.groups.are_several() {
+            let own = self.shared.identity.node;
+            tracing::warn!(
+                "{own} hears no leader of {HOME_GROUP}: it leaves other groups to nodes that do"
+            );
+        }
+        is_news
     }
 
     fn control(&mut self, now: Instant, control: Control) {
@@ -403,6 +427,7 @@ impl Worker {
             // Applying before sending: readers here then rarely find themselves behind.
             for group in groups.awake() {
                 busy |= self.apply(group)?;
+                group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
                 // The home group doesn't doze: its heartbeats tell who is there.
                 let pulses = (group.id != HOME_GROUP).then_some(&mut self.pulses);
                 busy |= group.settle(now, pulses);

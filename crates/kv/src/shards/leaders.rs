@@ -119,7 +119,8 @@ pub(super) async fn announce(handle: &Handle, home: &Handle) -> Result<bool, Sha
 
 impl Handle {
     /// Who leads a group, as far as this node knows.
-    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+    #[must_use]
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         if let Some(replica) = self.shared.replicas.get(group) {
             return replica.published.leadership().leader;
         }

@@ -37,6 +37,7 @@ mod shards;
 mod single;
 mod staleness;
 mod store;
+mod switch;
 mod three;
 mod users;
 mod watch;

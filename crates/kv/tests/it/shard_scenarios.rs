@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use kv::config::Config;
 use kv::node::Handle;
 use kv_core::{Batch, Command, Reply, hash_slot};
+use stdx::NodeId;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::cluster::{TestCluster, n, within};
+use crate::cluster::{TestCluster, free_address, n, within};
 use crate::shards::{change, get, group, place, run, set, settled};
+use crate::switch::Switch;
 
 /// Three nodes, where group 2 is on the second only, group 3 on the third, and they share everything.
 async fn two_groups_apart() -> TestCluster {
@@ -141,7 +144,7 @@ async fn test_delete_basic_5a() {
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
     within("the end of what moved", async {
         while size() > before + 10_000 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
@@ -156,12 +159,12 @@ async fn test_many_join_leave_reliable_5a() {
     for id in 2..=8 {
         let joined = handle.change_shards(|it| it.join(group(id), vec![n(1)]));
         within("a group", joined).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        sleep(Duration::from_millis(200)).await;
     }
     for id in 2..=8 {
         let left = handle.change_shards(|it| it.leave(group(id)));
         within("its end", left).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        sleep(Duration::from_millis(200)).await;
     }
     assert_eq!(settled(&handle).await.held_by(group(1)).len(), 16_384);
     assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
@@ -328,7 +331,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
         };
         within("the end of the data", async {
             while names() != ["LEFT"] {
-                tokio::time::sleep(Duration::from_millis(10)).await;
+                sleep(Duration::from_millis(10)).await;
             }
         })
         .await;
@@ -354,4 +357,46 @@ async fn a_group_changes_its_nodes_while_it_serves() {
         refused.unwrap_err().to_string(),
         "node 4 is no member of the cluster"
     );
+}
+
+/// It reaches the third node, and so it could go on leading a group that the first one can't ask.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_cut_off_from_the_controllers_leader_only_disturbs_nobody_else() {
+    let (mut cluster, mut switch) = (TestCluster::new(3), Switch::default());
+    for id in [1, 2, 3].map(n) {
+        let (address, listen) = (cluster.address(id).to_owned(), free_address());
+        switch.plug(&address, id, &listen).await;
+        let config = Config {
+            listen,
+            advertise: Some(address),
+            ..cluster.config(id)
+        };
+        let node = cluster.try_start_with(config).await.unwrap();
+        cluster.nodes.insert(id, node);
+    }
+    let leader = cluster.leader().await;
+    let handle = cluster.handle(leader);
+    for id in [2, 3, 4] {
+        change(&handle, |it| it.join(group(id), [1, 2, 3].map(n).to_vec())).await;
+    }
+    let planned = handle.shards(None).await.unwrap().leaders();
+    let mut others = planned.iter().filter(|(id, _)| **id != group(1));
+    let (&led, &cut) = others.find(|(_, node)| **node != leader).unwrap();
+    let led_by = async |is_meant: &dyn Fn(NodeId) -> bool| {
+        while !handle.leader_of(led).is_some_and(is_meant) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    within("the planned leader", led_by(&|node| node == cut)).await;
+    let term = handle.status().term;
+
+    switch.cut(Some([leader, cut]));
+    within("another leader", led_by(&|node| node != cut)).await;
+    let keys = fill(&handle, 40).await;
+    change(&handle, |it| it.assign(&it.held_by(led), group(1))).await;
+    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 40);
+    assert_eq!(handle.status().term, term);
+
+    switch.cut(None);
+    within("its group again", led_by(&|node| node == cut)).await;
 }

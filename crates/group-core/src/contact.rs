@@ -1,0 +1,57 @@
+//! Whether a node is cut off from the leader of the group that all nodes belong to.
+//!
+//! It may reach all others, and so go on leading other groups. But it hears of no configuration, can hand over no slots, and the
+//! clients of the node that it can't reach would find no way to those groups. So it leaves them to others.
+
+use core::time::Duration;
+
+use stdx::Instant;
+
+/// For so many of the longest election timeouts nobody must be known to lead: an election is over sooner.
+const ELECTIONS: u32 = 2;
+
+/// What a node hears of that leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Contact {
+    lost: Option<Instant>,
+    is_cut_off: bool,
+}
+
+impl Contact {
+    /// Notes whether a leader is known now; tells whether that changes [`Self::is_cut_off`].
+    pub fn look(&mut self, now: Instant, has_leader: bool, election_timeout: Duration) -> bool {
+        self.lost = (!has_leader).then(|| self.lost.unwrap_or(now));
+        let is_long = |lost| now.since(lost) >= election_timeout * ELECTIONS;
+        let is_cut_off = self.lost.is_some_and(is_long);
+        core::mem::replace(&mut self.is_cut_off, is_cut_off) != is_cut_off
+    }
+
+    /// Whether none has been known for long. Where nobody leads, all nodes say so, and none is better than another.
+    #[must_use]
+    pub const fn is_cut_off(&self) -> bool {
+        self.is_cut_off
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_cuts_nobody_off() {
+        let (mut contact, second) = (Contact::default(), Duration::from_secs(1));
+        for (ms, has_leader, changes, is_cut_off) in [
+            (0, false, false, false),
+            (1_999, false, false, false),
+            (2_000, true, false, false),
+            (3_000, false, false, false),
+            (5_000, false, true, true),
+            (9_000, false, false, true),
+            (9_001, true, true, false),
+        ] {
+            let now = Instant::EPOCH.after(Duration::from_millis(ms));
+            assert_eq!(contact.look(now, has_leader, second), changes, "{ms}");
+            assert_eq!(contact.is_cut_off(), is_cut_off, "{ms}");
+        }
+    }
+}
