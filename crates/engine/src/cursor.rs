@@ -32,7 +32,7 @@ pub(crate) const fn order_of(hash: u64) -> u64 {
 }
 
 /// Where an iteration goes on.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Position {
     /// The slot.
     pub(crate) slot: u16,

@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::compaction::Leveled;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
-use kv_core::layout::{KIND_RECORD, KIND_STATE, STATE_SLOT, prefix, split_value};
+use kv_core::layout::{KIND_RECORD, KIND_STATE, STATE_SLOT, prefix, split_key, split_value};
 use kv_core::{Kind, StateMachine};
 use stdx::{LogIndex, Term};
 
@@ -284,6 +284,23 @@ impl Disk {
         self.keyspace()?
             .get(self.record_key(slot, key))
             .map_err(self.failed("read a record"))
+    }
+
+    /// The keys of a slot from one on, in order, and their stored values, whose headers are valid.
+    pub(crate) fn records_from<'d>(
+        &'d self,
+        slot: u16,
+        key: &[u8],
+    ) -> Result<impl Iterator<Item = Result<(Slice, Slice), EngineError>> + use<'d>, EngineError>
+    {
+        let range = self.record_key(slot, key)..self.slot_prefix(slot + 1).to_vec();
+        Ok(self.keyspace()?.range(range).map(|pair| {
+            let pair = pair.into_inner();
+            let (key, stored) = pair.map_err(|error| self.failed("read a slot")(error))?;
+            let (.., key) = split_key(&key).ok_or_else(|| self.corrupt("a key"))?;
+            split_value(&stored).ok_or_else(|| self.corrupt("a record's header"))?;
+            Ok((key.into(), stored))
+        }))
     }
 
     /// Whether the record of a key is an answer.

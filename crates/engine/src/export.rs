@@ -1,11 +1,36 @@
 //! Records on their way to another group, answers to repeated requests among them.
+//!
+//! Of each slot comes first what only memory may have, in the order of `SCAN`, then what the disk has, in the order of the keys. A
+//! record leaves memory only when the disk has it, so none is missed; some come twice.
 
 use std::borrow::Cow;
 
-use kv_core::{Meta, layout};
+use kv_core::{Meta, SlotSet, hash_slot, layout};
 
+use crate::cursor::{Position, hash_key, order_of};
+use crate::entry::Entry;
 use crate::error::EngineError;
+use crate::slots::Located;
+use crate::store::{Checkpoint, Store};
 use crate::view::Found;
+
+/// What it costs to look at a record that isn't sent, in bytes that are.
+const LOOK_BYTES: usize = 16;
+
+/// Where an export goes on; by default at its beginning.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Bookmark {
+    pub(crate) position: Position,
+    /// What memory has of that slot is done: the next key on disk.
+    on_disk: Option<Box<[u8]>>,
+}
+
+impl From<Position> for Bookmark {
+    fn from(position: Position) -> Self {
+        let on_disk = None;
+        Self { position, on_disk }
+    }
+}
 
 /// Some of the records of some slots.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -15,7 +40,7 @@ pub struct Exported {
     /// How long their keys and values are together.
     pub data_bytes: u64,
     /// Where to go on; `None` at the end.
-    pub next: Option<u64>,
+    pub next: Option<Bookmark>,
 }
 
 impl Exported {
@@ -45,5 +70,111 @@ impl Exported {
             }
         }
         Ok(None)
+    }
+}
+
+/// One piece under way.
+struct Export<'s> {
+    store: &'s Store,
+    exported: Exported,
+    /// Less for everything that was looked at in vain.
+    bytes_max: usize,
+}
+
+impl Store {
+    /// See [`crate::ReadView::export`].
+    pub(crate) fn export(
+        &self,
+        slots: &SlotSet,
+        from: &Bookmark,
+        bytes_max: usize,
+    ) -> Result<Exported, EngineError> {
+        let mut exported = Exported::default();
+        if *from == Bookmark::default() {
+            // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
+            let fresh = self.fresh.iter();
+            for (key, meta, value) in fresh.filter(|(key, ..)| slots.contains(hash_slot(key))) {
+                exported.add(key, meta, value);
+            }
+        }
+        let mut export = Export {
+            store: self,
+            // On top of those, so that it goes on.
+            bytes_max: bytes_max.saturating_add(exported.records.len()),
+            exported,
+        };
+        let mut next = Some(from.clone());
+        while let Some(Bookmark { position, on_disk }) = next.take_if(|_| !export.is_full()) {
+            next = match on_disk {
+                _ if !slots.contains(position.slot) => position.next_slot().map(Bookmark::from),
+                None => export.add_from_memory(position)?,
+                Some(key) => export.add_from_disk(position, &key)?,
+            };
+        }
+        Ok(Exported {
+            next,
+            ..export.exported
+        })
+    }
+}
+
+impl Export<'_> {
+    fn is_full(&self) -> bool {
+        self.exported.records.len() >= self.bytes_max
+    }
+
+    fn looked_at(&mut self, records: usize) {
+        self.bytes_max = self.bytes_max.saturating_sub(records * LOOK_BYTES);
+    }
+
+    /// Adds what only memory may have of one part of a slot.
+    fn add_from_memory(&mut self, position: Position) -> Result<Option<Bookmark>, EngineError> {
+        let store = self.store;
+        let slot = store.slots.slot(position.slot);
+        slot.warm();
+        let (table, end) = slot.range(position.order);
+        // What a checkpoint has taken doesn't look changed, and isn't on disk yet.
+        let takes_all = store.complete || store.checkpoint != Checkpoint::Idle;
+        let is_due = |entry: &&Entry| !entry.is_tombstone() && (takes_all || entry.is_dirty());
+        let keys = table.iter().filter(is_due).map(Entry::key);
+        let keys = keys.map(|key| (order_of(hash_key(key)), Cow::Borrowed(key)));
+        let keys: Vec<_> = keys.filter(|(order, _)| *order >= position.order).collect();
+        let in_vain = table.len() - keys.len();
+        let find = |key: &[u8]| store.find(Located::new(key));
+        let rest = self.exported.fill(keys, self.bytes_max, find)?;
+        self.looked_at(in_vain);
+        Ok(match rest.or(end) {
+            Some(order) => Some(Position { order, ..position }.into()),
+            None if store.complete => position.next_slot().map(Bookmark::from),
+            None => Some(Bookmark {
+                position,
+                on_disk: Some(Box::default()),
+            }),
+        })
+    }
+
+    /// Adds what the disk has of a slot from a key on, as it is now.
+    fn add_from_disk(
+        &mut self,
+        position: Position,
+        from: &[u8],
+    ) -> Result<Option<Bookmark>, EngineError> {
+        // It wasn't before: all has been cleared, or replaced by a snapshot, and whoever exports learns that.
+        if self.store.complete {
+            return Ok(position.next_slot().map(Bookmark::from));
+        }
+        for record in self.store.disk.records_from(position.slot, from)? {
+            let (key, stored) = record?;
+            if self.is_full() {
+                let on_disk = Some(Box::from(&*key));
+                return Ok(Some(Bookmark { position, on_disk }));
+            }
+            let in_memory = self.store.slots.find(Located::new(&key));
+            match in_memory.map_or_else(|| layout::split_value(&stored), Entry::value) {
+                Some((meta, value)) => self.exported.add(&key, meta, value),
+                None => self.looked_at(1),
+            }
+        }
+        Ok(position.next_slot().map(Bookmark::from))
     }
 }

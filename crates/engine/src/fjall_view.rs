@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_core::layout::split_key;
 use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine, hash_slot};
+use kv_core::{Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
 use parking_lot::RwLockReadGuard;
 use stdx::LogIndex;
 
@@ -13,7 +13,7 @@ use crate::cursor::{Position, hash_key, order_of, take_step};
 use crate::disk::Disk;
 use crate::entry::Entry;
 use crate::error::EngineError;
-use crate::export::Exported;
+use crate::export::{Bookmark, Exported};
 use crate::fjall_engine::{FjallEngine, State};
 use crate::slots::{Located, WARM_COUNT};
 use crate::store::Store;
@@ -158,48 +158,10 @@ impl<'a> FjallView<'a> {
     pub(crate) fn export(
         &self,
         slots: &SlotSet,
-        cursor: u64,
+        from: &Bookmark,
         bytes_max: usize,
     ) -> Result<Exported, EngineError> {
-        let store = self.store();
-        let mut exported = Exported::default();
-        if cursor == 0 {
-            // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
-            let fresh = store.fresh.iter();
-            for (key, meta, value) in fresh.filter(|(key, ..)| slots.contains(hash_slot(key))) {
-                exported.add(key, meta, value);
-            }
-        }
-        // On top of those, so that the cursor moves.
-        let bytes_max = bytes_max.saturating_add(exported.records.len());
-        let mut at = Position::from_cursor(cursor);
-        while let Some(position) = at.filter(|_| exported.records.len() < bytes_max) {
-            if !slots.contains(position.slot) {
-                at = position.next_slot();
-                continue;
-            }
-            let (keys, end) = if store.complete {
-                store.slots.slot(position.slot).warm();
-                let (table, end) = store.slots.slot(position.slot).range(position.order);
-                let records = table.iter().filter(|entry| !entry.is_tombstone());
-                let keys = records.map(|entry| Cow::Borrowed(entry.key()));
-                (from_order(keys, position.order), end)
-            } else {
-                let mut keys = Vec::new();
-                store.for_each_record(position.slot, &mut |key| {
-                    keys.push(Cow::Owned(key.to_vec()));
-                    true
-                })?;
-                (from_order(keys, position.order), None)
-            };
-            let rest = exported.fill(keys, bytes_max, |key| store.find(Located::new(key)))?;
-            at = match rest.or(end) {
-                Some(order) => Some(Position { order, ..position }),
-                None => position.next_slot(),
-            };
-        }
-        exported.next = at.map(Position::cursor);
-        Ok(exported)
+        self.store().export(slots, from, bytes_max)
     }
 
     /// The record of a key, whatever it is.

@@ -117,32 +117,6 @@ impl Store {
         Ok(highest)
     }
 
-    /// Looks at the key of every record of a slot, answers among them, until `see` returns false.
-    pub(crate) fn for_each_record(
-        &self,
-        slot: u16,
-        see: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<(), EngineError> {
-        let in_memory = self.slots.slot(slot).iter();
-        for entry in in_memory.filter(|entry| !entry.is_tombstone()) {
-            if !see(entry.key()) {
-                return Ok(());
-            }
-        }
-        if self.complete {
-            return Ok(());
-        }
-        let (from, to) = (self.disk.slot_prefix(slot), self.disk.slot_prefix(slot + 1));
-        for guard in self.disk.keyspace()?.range(from..to) {
-            let stored: Slice = guard.key().map_err(self.disk.failed("read a slot"))?;
-            let (.., key) = split_key(&stored).ok_or_else(|| self.disk.corrupt("a key"))?;
-            if self.slots.find(Located::new(key)).is_none() && !see(key) {
-                return Ok(());
-            }
-        }
-        Ok(())
-    }
-
     /// Looks at every key of some slots, in memory or not, until `see` returns false.
     pub(crate) fn for_each(
         &self,

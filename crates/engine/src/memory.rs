@@ -17,7 +17,7 @@ use crate::appointment::Appointment;
 use crate::cursor::{Position, hash_key, order_of, take_step};
 use crate::engine::{Bell, Engine, EngineStats, LockBell, SnapshotSource, Waiting};
 use crate::error::EngineError;
-use crate::export::Exported;
+use crate::export::{Bookmark, Exported};
 use crate::history::History;
 use crate::options::Options;
 use crate::snapshot::{self, Header, Writer};
@@ -435,11 +435,11 @@ impl MemoryView<'_> {
     pub(crate) fn export(
         &self,
         slots: &SlotSet,
-        cursor: u64,
+        from: &Bookmark,
         bytes_max: usize,
     ) -> Result<Exported, EngineError> {
         let mut exported = Exported::default();
-        let mut at = Position::from_cursor(cursor);
+        let mut at = Some(from.position);
         while let Some(position) = at.filter(|_| exported.records.len() < bytes_max) {
             if !slots.contains(position.slot) {
                 at = position.next_slot();
@@ -456,7 +456,7 @@ impl MemoryView<'_> {
                 None => position.next_slot(),
             };
         }
-        exported.next = at.map(Position::cursor);
+        exported.next = at.map(Bookmark::from);
         Ok(exported)
     }
 

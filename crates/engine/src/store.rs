@@ -17,6 +17,7 @@ use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Record, SlotSet, Table};
 
 use crate::disk::{Disk, Saved};
+use crate::emptying::Emptying;
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
 use crate::fresh::Fresh;
@@ -125,8 +126,7 @@ pub(crate) struct Store {
     pub(crate) checkpoint: Checkpoint,
     /// For a snapshot that is being read.
     pub(crate) photo: Option<Box<Photo>>,
-    /// Slots whose records were removed, all of them: there may be many tombstones, and nothing else.
-    emptied: SlotSet,
+    pub(crate) emptying: Emptying,
 }
 
 impl Store {
@@ -155,7 +155,7 @@ impl Store {
             images: BTreeMap::new(),
             checkpoint: Checkpoint::Idle,
             photo: None,
-            emptied: SlotSet::default(),
+            emptying: Emptying::default(),
         }
     }
 
@@ -339,7 +339,7 @@ impl Store {
         Ok(())
     }
 
-    fn insert(&mut self, key: Located<'_>, entry: Entry) {
+    pub(crate) fn insert(&mut self, key: Located<'_>, entry: Entry) {
         self.resident_keys += 1;
         self.resident_bytes += entry.memory_bytes();
         self.slots.slot_mut(key.slot).insert(key.hash, entry);
@@ -416,7 +416,7 @@ impl Store {
     }
 
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
-        self.emptied.forget(key.slot);
+        self.emptying.forget(key.slot);
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
         self.answers.add(meta, key.bytes.len() + value.len());
@@ -558,32 +558,7 @@ impl Table for Store {
     }
 
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, EngineError> {
-        self.settle_answers();
-        // The keys of one slot, one behind the other.
-        let (mut keys, mut lengths, mut count) = (Vec::new(), Vec::new(), 0);
-        let mut left = slots.clone();
-        left.remove(&self.emptied);
-        for slot in left.iter() {
-            self.slots.slot(slot).warm();
-            self.for_each_record(slot, &mut |key| {
-                keys.extend_from_slice(key);
-                lengths.push(key.len());
-                count += 1;
-                count < count_max
-            })?;
-            let mut rest = &keys[..];
-            for length in lengths.drain(..) {
-                let bytes = rest.split_off(..length).expect("it was just added");
-                let hash = crate::cursor::hash_key(bytes);
-                self.remove(Located { bytes, slot, hash })?;
-            }
-            keys.clear();
-            if count == count_max {
-                break;
-            }
-            self.emptied.insert(slot);
-        }
-        Ok(count)
+        self.empty(slots, count_max)
     }
 
     fn clear(&mut self) -> Result<(), EngineError> {
@@ -595,6 +570,7 @@ impl Table for Store {
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
         self.fresh = Fresh::default();
+        self.emptying = Emptying::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;

@@ -12,7 +12,7 @@ use stdx::LogIndex;
 
 use crate::cursor::Position;
 use crate::error::EngineError;
-use crate::export::Exported;
+use crate::export::{Bookmark, Exported};
 use crate::fjall_view::FjallView;
 use crate::memory::MemoryView;
 
@@ -191,8 +191,8 @@ impl ReadView<'_> {
         delegate!(self, source => source.scan(cursor, count, filter))
     }
 
-    /// Records of some slots, answers to repeated requests among them, from a cursor on (0 at first), until there are
-    /// so many bytes.
+    /// Records of some slots, answers to repeated requests among them, from a bookmark on, until there are so many bytes or
+    /// as much was done in vain. What doesn't change until the end comes at least once.
     ///
     /// # Errors
     ///
@@ -200,10 +200,10 @@ impl ReadView<'_> {
     pub fn export(
         &self,
         slots: &SlotSet,
-        cursor: u64,
+        from: &Bookmark,
         bytes_max: usize,
     ) -> Result<Exported, EngineError> {
-        delegate!(self, source => source.export(slots, cursor, bytes_max))
+        delegate!(self, source => source.export(slots, from, bytes_max))
     }
 
     /// The records of some keys, as [`Self::export`] has them, and the keys that don't exist.

@@ -97,7 +97,7 @@ pub trait Table {
     fn remove(&mut self, key: Self::Key<'_>) -> Result<Option<u64>, Self::Error>;
 
     /// Removes up to `count_max` records of some slots, answers among them; how many it removed. Less than
-    /// `count_max` means that none is left.
+    /// `count_max` means that none is left. Which ones go must depend on the keys alone.
     ///
     /// # Errors
     ///

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use engine::{Engine, FjallEngine, MemoryEngine, Options};
+use engine::{Bookmark, Engine, FjallEngine, MemoryEngine, Options};
 use kv_core::layout::take_record;
 use kv_core::once::answer_key;
 use kv_core::{Command, Once, Put, RequestName, SlotSet, begin_payload, hash_slot};
@@ -40,9 +40,9 @@ fn payload(prng: &mut Prng, step: u64, (sessions, keep_ms): (u64, u64)) -> Bytes
 
 fn exported(engine: &dyn Engine) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let slots: SlotSet = "0-9000".parse().unwrap();
-    let (mut all, mut next) = (BTreeMap::new(), Some(0));
+    let (mut all, mut next) = (BTreeMap::new(), Some(Bookmark::default()));
     while let Some(cursor) = next {
-        let piece = engine.view().export(&slots, cursor, 20_000).unwrap();
+        let piece = engine.view().export(&slots, &cursor, 20_000).unwrap();
         let mut records = &piece.records[..];
         while let Some((key, stored)) = take_record(&mut records) {
             all.insert(key.to_vec(), stored.to_vec());

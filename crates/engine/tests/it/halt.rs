@@ -14,7 +14,7 @@ use stdx::{LogIndex, Term};
 use crate::workload::temporary;
 
 /// Applies a command as the next entry.
-fn apply(engine: &dyn Engine, now_ms: u64, command: &Command<'_>) -> Reply {
+pub(crate) fn apply(engine: &dyn Engine, now_ms: u64, command: &Command<'_>) -> Reply {
     let mut batch = Batch::new();
     batch.push(command);
     let mut payload = BytesMut::new();
@@ -32,7 +32,7 @@ fn part(step: PartStep<'_>) -> Command<'_> {
     Command::Part(Box::new(Part { id: b"halt", step }))
 }
 
-fn shift(step: ShiftStep<'_>) -> Command<'_> {
+pub(crate) fn shift(step: ShiftStep<'_>) -> Command<'_> {
     Command::Shift(Box::new(Shift { id: 1, step }))
 }
 

@@ -10,6 +10,7 @@ mod damage;
 mod full;
 mod halt;
 mod model;
+mod moving;
 mod readers;
 mod redis;
 mod scan;

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::sync::Arc;
 
-use engine::Exported;
+use engine::{Bookmark, Exported};
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
 use parking_lot::Mutex;
 use shard_core::{Configuration, Handover, Hands};
 use stdx::GroupId;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 
 use super::ShardError;
@@ -80,12 +80,12 @@ impl Hands for Hand<'_> {
         let slots = Arc::new(handover.slots.clone());
         let mut pace = Pace::new(handle);
         let mut sending: JoinSet<Sent> = JoinSet::new();
-        let mut next = Some(0);
-        while let Some(cursor) = next {
+        let mut next = Some(Bookmark::default());
+        while let Some(bookmark) = next {
             let stride = pace.stride();
             let (exported, now_ms) = {
                 let view = handle.view();
-                let exported = view.export(&slots, cursor, stride.bytes);
+                let exported = view.export(&slots, &bookmark, stride.bytes);
                 (exported.map_err(|error| failed(&error))?, view.now_ms())
             };
             let Exported {
@@ -95,6 +95,7 @@ impl Hands for Hand<'_> {
             } = exported;
             next = end;
             if records.is_empty() {
+                yield_now().await;
                 continue;
             }
             let step = ShiftStep::Records {

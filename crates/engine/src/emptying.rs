@@ -1,0 +1,109 @@
+//! Removing the records of slots, a few at a time.
+//!
+//! Which ones go first must depend on nothing but the keys: what is left may still expire, and it decides with which entry the last
+//! one goes. So it is the order of the keys, whether a replica has them in memory or on disk.
+
+use core::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+use fjall::Slice;
+use kv_core::{SlotSet, Table as _};
+
+use crate::cursor::hash_key;
+use crate::entry::{Entry, ON_DISK};
+use crate::error::EngineError;
+use crate::slots::Located;
+use crate::store::Store;
+
+/// How far slots are emptied. It only saves looking again at what is gone.
+#[derive(Debug, Default)]
+pub(crate) struct Emptying {
+    /// Slots whose records were removed, all of them: there may be many tombstones, and nothing else.
+    done: SlotSet,
+    begun: Option<Rest>,
+}
+
+/// What is left of a slot. Some of it may have expired since.
+#[derive(Debug)]
+struct Rest {
+    slot: u16,
+    /// The keys that were in memory at the beginning.
+    in_memory: BinaryHeap<Reverse<Slice>>,
+    /// Nothing is left before this key.
+    from: Slice,
+}
+
+impl Emptying {
+    /// A slot has a new record.
+    #[inline]
+    pub(crate) fn forget(&mut self, slot: u16) {
+        self.done.forget(slot);
+        self.begun.take_if(|rest| rest.slot == slot);
+    }
+}
+
+impl Store {
+    /// See [`kv_core::Table::remove_slots`].
+    pub(crate) fn empty(
+        &mut self,
+        slots: &SlotSet,
+        count_max: usize,
+    ) -> Result<usize, EngineError> {
+        self.settle_answers();
+        let mut left = slots.clone();
+        left.remove(&self.emptying.done);
+        let mut count = 0;
+        for slot in left.iter() {
+            let begun = self.emptying.begun.take_if(|rest| rest.slot == slot);
+            let mut rest = begun.unwrap_or_else(|| self.whole(slot));
+            count += self.remove_first(&mut rest, count_max - count)?;
+            if count == count_max {
+                self.emptying.begun = Some(rest);
+                break;
+            }
+            self.emptying.done.insert(slot);
+        }
+        Ok(count)
+    }
+
+    fn whole(&self, slot: u16) -> Rest {
+        let entries = self.slots.slot(slot);
+        entries.warm();
+        let records = entries.iter().filter(|entry| !entry.is_tombstone());
+        Rest {
+            slot,
+            in_memory: records.map(|entry| Reverse(entry.key().into())).collect(),
+            from: Slice::default(),
+        }
+    }
+
+    /// Removes the first records, so many at most; how many there were.
+    fn remove_first(&mut self, rest: &mut Rest, count_max: usize) -> Result<usize, EngineError> {
+        let (slot, disk) = (rest.slot, Arc::clone(&self.disk));
+        let on_disk = (!self.complete).then(|| disk.records_from(slot, &rest.from));
+        let mut on_disk = on_disk.transpose()?.into_iter().flatten();
+        let (mut next_on_disk, mut count) = (on_disk.next().transpose()?, 0);
+        while count < count_max {
+            let in_memory = rest.in_memory.peek();
+            let is_first = |(key, _): &mut (Slice, _)| in_memory.is_none_or(|it| *key < it.0);
+            let (key, stored) = if let Some((key, stored)) = next_on_disk.take_if(is_first) {
+                next_on_disk = on_disk.next().transpose()?;
+                (key, Some(stored))
+            } else if let Some(Reverse(key)) = rest.in_memory.pop() {
+                (key, None)
+            } else {
+                break;
+            };
+            let (bytes, hash) = (&*key, hash_key(&key));
+            let located = Located { bytes, slot, hash };
+            if let Some(stored) = stored.filter(|_| self.slots.find(located).is_none()) {
+                // Else it would be read again.
+                self.insert(located, Entry::stored(ON_DISK, bytes, &stored));
+            }
+            count += usize::from(self.remove(located)?.is_some());
+            rest.from = key;
+        }
+        Ok(count)
+    }
+}
