@@ -7,9 +7,6 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-/// For so many of the longest election timeouts nobody must be known to lead: an election is over sooner.
-const ELECTIONS: u32 = 2;
-
 /// What a node hears of that leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Contact {
@@ -18,10 +15,10 @@ pub struct Contact {
 }
 
 impl Contact {
-    /// Notes whether a leader is known now; tells whether that changes [`Self::is_cut_off`].
+    /// Notes whether a leader is known now; an election is over within the longest timeout. Tells whether that changes [`Self::is_cut_off`].
     pub fn look(&mut self, now: Instant, has_leader: bool, election_timeout: Duration) -> bool {
         self.lost = (!has_leader).then(|| self.lost.unwrap_or(now));
-        let is_long = |lost| now.since(lost) >= election_timeout * ELECTIONS;
+        let is_long = |lost| now.since(lost) >= election_timeout;
         let is_cut_off = self.lost.is_some_and(is_long);
         core::mem::replace(&mut self.is_cut_off, is_cut_off) != is_cut_off
     }
@@ -39,7 +36,7 @@ mod tests {
 
     #[test]
     fn an_election_cuts_nobody_off() {
-        let (mut contact, second) = (Contact::default(), Duration::from_secs(1));
+        let (mut contact, timeout) = (Contact::default(), Duration::from_secs(2));
         for (ms, has_leader, changes, is_cut_off) in [
             (0, false, false, false),
             (1_999, false, false, false),
@@ -50,7 +47,7 @@ mod tests {
             (9_001, true, true, false),
         ] {
             let now = Instant::EPOCH.after(Duration::from_millis(ms));
-            assert_eq!(contact.look(now, has_leader, second), changes, "{ms}");
+            assert_eq!(contact.look(now, has_leader, timeout), changes, "{ms}");
             assert_eq!(contact.is_cut_off(), is_cut_off, "{ms}");
         }
     }
