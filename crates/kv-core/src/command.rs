@@ -12,8 +12,8 @@ use crate::lock::{Fenced, LockCommand};
 use crate::matching::Match;
 use crate::once::Once;
 use crate::restore::Restore;
-use crate::shards::{Part, Shift};
-use crate::system::SystemChange;
+use crate::shards::{Part, PartStep, Shift, ShiftStep};
+use crate::system::{SHARDS, SystemChange};
 use crate::transaction::Transaction;
 
 /// One operation, applied at one position of the log.
@@ -239,7 +239,8 @@ impl<'a> Command<'a> {
         )
     }
 
-    /// Whether the command takes no room for data: it looks, removes, or holds what is held.
+    /// Whether the command takes no room for data: it looks, removes, holds what is held, ends what was begun, or has
+    /// slots leave.
     #[must_use]
     pub fn adds_nothing(&self) -> bool {
         match self {
@@ -249,6 +250,22 @@ impl<'a> Command<'a> {
             | Self::Clear
             | Self::Lock(LockCommand::Renew { .. } | LockCommand::Release { .. }) => true,
             Self::Fenced(fenced) => fenced.command.adds_nothing(),
+            Self::Shift(shift) => !matches!(
+                shift.step,
+                ShiftStep::Open { .. } | ShiftStep::Records { .. }
+            ),
+            Self::Part(part) => match &part.step {
+                PartStep::Hold { part, .. } => part
+                    .then
+                    .iter()
+                    .chain(&part.otherwise)
+                    .all(Self::adds_nothing),
+                _ => true,
+            },
+            Self::System(change) => change
+                .writes
+                .iter()
+                .all(|(name, _)| name.starts_with(SHARDS)),
             other => other.is_read(),
         }
     }

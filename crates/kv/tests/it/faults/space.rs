@@ -12,6 +12,7 @@ use stdx::ByteSize;
 use super::{Ledger, fill_up, on_memory_disks};
 use crate::cluster::{TestCluster, n, within, write};
 use crate::doors::Client;
+use crate::shards::{change, group, set};
 
 /// The first node's disk counts as full.
 fn first_is_full(config: &mut Config) {
@@ -167,4 +168,31 @@ async fn the_log_of_little_data_is_short_and_clearing_frees_the_disk() {
             all[0].disk.wal_bytes < 5 << 20 && all[0].disk.engine_bytes < 64 << 10
         })
         .await;
+}
+
+/// To give slots away is how a group makes room.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slots_leave_a_group_whose_disks_are_full() {
+    let mut cluster = TestCluster::started(3).await;
+    cluster.leader().await;
+    let handle = cluster.handle(n(2));
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let keys: Vec<_> = (0..40).map(|number| format!("key-{number}")).collect();
+    for key in &keys {
+        set(&handle, key, key).await;
+    }
+    cluster.tune = first_is_full;
+    cluster.shut_down(n(1)).await;
+    cluster.start(n(1)).await;
+    // Its keys are in both groups.
+    let removed = keys[..20].iter().map(String::as_bytes).collect();
+    let mut batch = Batch::new();
+    batch.push(&Command::Delete { keys: removed });
+    cluster.handle(n(1)).wait_ready().await;
+    let removed = within("a removal", handle.execute(batch)).await;
+    assert_eq!(removed, Ok(vec![Reply::Integer(20)]));
+    change(&handle, |it| it.leave(group(2))).await;
+    for key in &keys[20..] {
+        set(&handle, key, "new").await;
+    }
 }
