@@ -154,6 +154,10 @@ impl Journey {
         // What passes has been copied, by whoever led before.
         self.copied = if handover.passes { self.here } else { 0 };
         self.waited = Duration::ZERO;
+        if before.slots == 0 {
+            // What went earlier went elsewhere, or in vain.
+            self.pace = Pace::default();
+        }
         self.pace.note(now, 0);
     }
 

@@ -4,13 +4,16 @@ use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressStyle};
-use kv::client::{Configuration, Departure, Group};
+use kv::client::{Configuration, Departure};
 use serde::Serialize;
 
 use crate::counted::counted;
 
 /// Between two lines where there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
+
+/// When nothing has moved for so long, something is in the way.
+const STALLED: Duration = Duration::from_secs(10);
 
 /// Slots that leave a group, or have left it, for people and for programs.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -117,23 +120,32 @@ pub(super) fn moved(configuration: &Configuration) -> Option<String> {
 
 /// Where it is shown how far slots and replicas are.
 #[derive(Debug)]
-pub(super) enum Display {
+pub(super) struct Display {
+    place: Place,
+    /// The slots and bytes that have moved, and since when that is so.
+    moved: ((u64, u64), Instant),
+}
+
+#[derive(Debug)]
+enum Place {
     Bar(ProgressBar),
     Lines { last: Instant, text: String },
 }
 
 impl Display {
     pub(super) fn new() -> Self {
-        if !std::io::stderr().is_terminal() {
-            return Self::Lines {
+        let place = if std::io::stderr().is_terminal() {
+            let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
+            let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+            Place::Bar(ProgressBar::new(0).with_style(style))
+        } else {
+            Place::Lines {
                 last: Instant::now(),
                 text: String::new(),
-            };
-        }
-        let bar = ProgressBar::new(0);
-        let style = ProgressStyle::with_template("{bar:40} {percent:>3}% {msg}");
-        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        Self::Bar(bar)
+            }
+        };
+        let moved = ((0, 0), Instant::now());
+        Self { place, moved }
     }
 
     pub(super) fn show(&mut self, configuration: &Configuration) {
@@ -147,17 +159,14 @@ impl Display {
         if changing > 0 {
             words.push(format!("{} to other nodes", counted(changing, "group")));
         }
-        let is_needed = |it: &&Group| it.slots != it.wanted || !it.before.is_empty();
-        let needed = configuration.groups.iter().filter(is_needed);
-        let mut leaderless = needed.filter(|group| group.leader == 0);
-        words.extend(
-            leaderless
-                .next()
-                .map(|group| format!("group {} has no leader", group.id)),
-        );
+        if self.moved.0 != (all.slots, all.bytes) {
+            self.moved = ((all.slots, all.bytes), Instant::now());
+        } else if all.slots_left > 0 && self.moved.1.elapsed() >= STALLED {
+            words.push("they wait: see `kontiki status`; `kontiki shard stay` gives up".to_owned());
+        }
         let words = words.join("; ");
-        match self {
-            Self::Bar(bar) => {
+        match &mut self.place {
+            Place::Bar(bar) => {
                 // Most of the time is for bytes, if there are any.
                 let (done, left) = match all.bytes + all.bytes_left {
                     0 => (all.slots, all.slots_left),
@@ -167,7 +176,7 @@ impl Display {
                 bar.set_position(done);
                 bar.set_message(words);
             }
-            Self::Lines { last, text } => {
+            Place::Lines { last, text } => {
                 if last.elapsed() >= LINE_EVERY && words != *text {
                     eprintln!("{words}");
                     (*last, *text) = (Instant::now(), words);
@@ -177,7 +186,7 @@ impl Display {
     }
 
     pub(super) fn end(&self) {
-        if let Self::Bar(bar) = self {
+        if let Place::Bar(bar) = &self.place {
             bar.finish_and_clear();
         }
     }
