@@ -151,3 +151,22 @@ pub(crate) fn wait_until(what: &str, mut ready: impl FnMut() -> Result<bool>) ->
     }
     Ok(())
 }
+
+/// Ticks that the host of a virtual machine gave to others, and all ticks: `steal` and the sum of the first eight columns of
+/// `/proc/stat` (`man 5 proc_stat`).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stolen(u64, u64);
+
+impl Stolen {
+    pub(crate) fn now() -> Result<Self> {
+        let text = fs::read_to_string("/proc/stat")?;
+        let columns = text.split_whitespace().skip(1).take(8).map(str::parse);
+        let ticks = columns.collect::<Result<Vec<u64>, _>>()?;
+        Ok(Self(ticks.last().copied().unwrap_or(0), ticks.iter().sum()))
+    }
+
+    pub(crate) fn percent_since(self) -> Result<f64> {
+        let now = Self::now()?;
+        Ok(100.0 * (now.0 - self.0) as f64 / (now.1 - self.1).max(1) as f64)
+    }
+}

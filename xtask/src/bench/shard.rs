@@ -13,7 +13,7 @@ use serde_json::Value;
 use self::growth::Growth;
 use crate::bench::encryption::Certificates;
 use crate::bench::measure::{RedisLoad, Tools};
-use crate::bench::process::processor_time;
+use crate::bench::process::{Stolen, processor_time};
 use crate::bench::redis_cluster::move_slots;
 use crate::bench::report::Table;
 use crate::bench::systems::{Programs, Running, System, clean};
@@ -43,6 +43,8 @@ struct Round {
     single: Seen,
     quiet: Seen,
     moving: Seen,
+    /// Percent of the machine's processor time that its host kept back, while nothing moves and while slots do.
+    stolen: [f64; 2],
     /// MB a second: under load, alone, and alone with long values.
     loaded: f64,
     short: f64,
@@ -85,6 +87,7 @@ fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
     found.single = cluster.steady(seconds)?;
     cluster.add_empty_group()?;
     found.short = megabytes / cluster.there_and_back()?;
+    let began = Stolen::now()?;
     found.moving = thread::scope(|scope| {
         let load = scope.spawn(|| cluster.steady(4 * seconds));
         found.loaded = megabytes / cluster.there_and_back()?;
@@ -93,10 +96,13 @@ fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
         }
         load.join().expect("the load does not panic")
     })?;
+    found.stolen[1] = began.percent_since()?;
     cluster.shard(&["move", HALF, "2"])?;
     cluster.wait_until_idle();
     // As long as the other: checkpoints come by themselves, too.
+    let began = Stolen::now()?;
     found.quiet = cluster.steady(4 * seconds)?;
+    found.stolen[0] = began.percent_since()?;
     cluster.shard(&["join", "3"])?;
     cluster.wait_until_idle();
     found.speeds[1] = cluster.sets(tools, quick)?;

@@ -44,6 +44,13 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
     let others = p99("p99 of writes to other slots", 1, "nothing moves", |it| {
         &it.quiet
     });
+    let beside = |what, both, unit| Row::at_most(what, both, "nothing moves", unit).reported();
+    let longest = (
+        ms(|it| &it.moving, 0, "longest_us"),
+        ms(|it| &it.quiet, 0, "longest_us"),
+    );
+    let stolen = |nth: usize| median(rounds.iter().map(|it| it.stolen[nth]).collect());
+    let stolen = (stolen(1), stolen(0));
     vec![
         at_most(
             0.0,
@@ -65,13 +72,11 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
             "nothing moves",
             |it| &it.quiet,
         ),
-        at_most(
-            50.0,
-            row(
-                "the longest of those writes",
-                ms(|it| &it.moving, 0, "longest_us"),
-                "ms",
-            ),
+        at_most(50.0, beside("the longest of those writes", longest, "ms")),
+        beside(
+            "processor time that the machine's host kept back",
+            stolen,
+            "%",
         ),
     ]
 }
