@@ -18,7 +18,11 @@ use crate::workload::temporary;
 const KEYS: u64 = 10_000;
 
 fn key(number: u64) -> Vec<u8> {
-    let tag = if number % 2 == 0 { "{tag}" } else { "" };
+    let tag = if number.is_multiple_of(2) {
+        "{tag}"
+    } else {
+        ""
+    };
     format!("{tag}key-{number}").into_bytes()
 }
 
@@ -40,7 +44,7 @@ fn fill(engine: &dyn Engine) {
     for number in 0..KEYS {
         let key = key(number);
         let mut put = Put::new(&key, b"first");
-        if number % 3 == 0 {
+        if number.is_multiple_of(3) {
             put.expiry = Expiry::Set(Deadline::After((1 + number % 100).cast_signed()));
         }
         batch.push(&Command::Put(put));
