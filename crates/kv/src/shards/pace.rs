@@ -86,12 +86,15 @@ impl<'h> Pace<'h> {
                 .iter()
                 .all(|it| Change::all(&it.changes).all(|it| it.key().is_none()))
         });
-        if mem::replace(&mut self.turn, turn) != turn || !is_unchanged {
+        let is_seen = mem::replace(&mut self.turn, turn) != turn || !is_unchanged;
+        if is_seen {
             self.company_until = now + COMPANY_STAYS;
         }
         let has_company = now < self.company_until;
-        let had_company = &shared.shards.had_company;
-        had_company.store(has_company, Ordering::Relaxed);
+        // What is only assumed at the beginning says nothing of the next hand-over.
+        if is_seen || !has_company {
+            shared.shards.had_company.store(is_seen, Ordering::Relaxed);
+        }
         has_company
     }
 
