@@ -27,6 +27,10 @@ use crate::store::{Changed, ChangedList, Checkpoint};
 /// Entries copied out under one hold of the lock: some tens of microseconds.
 const CHUNK: usize = 256;
 
+/// A checkpoint makes no more pauses when one of so many parts of what may change has changed since its cut. It is slower than the
+/// changes then, and at the limit nothing is applied until two checkpoints are written.
+const HURRY_PART: u64 = 8;
+
 /// What a checkpoint takes on disk besides what has changed, at most: blocks, filters, a
 /// version of the LSM's manifest.
 const ROOM_LEAST: u64 = 1 << 20;
@@ -265,6 +269,8 @@ impl FjallEngine {
                 return Ok(None);
             }
             let images = live.store.take_images(slot);
+            let dirty_max = self.options.dirty_bytes_max.get();
+            sink.hurries = live.store.dirty_bytes > dirty_max / HURRY_PART;
             drop(live);
             let images = images.iter().filter(|image| is_needed(image));
             images.for_each(|image| copies.push(image));
@@ -272,7 +278,9 @@ impl FjallEngine {
             for (key, stored) in copies.iter() {
                 sink.put(slot, key, stored)?;
             }
-            courtesy.give_way();
+            if !sink.hurries {
+                courtesy.give_way();
+            }
         }
         Ok(Some(cut.saved.clone()))
     }

@@ -388,6 +388,8 @@ pub(crate) struct Sink<'a> {
     key: Vec<u8>,
     write: &'a mut PutStored<'a>,
     evenly: Evenly,
+    /// There is no time to leave the disk to others.
+    pub(crate) hurries: bool,
 }
 
 impl Sink<'_> {
@@ -404,7 +406,7 @@ impl Sink<'_> {
         let bytes = self.key.len() + stored.map_or(0, <[u8]>::len);
         self.disk.spend(bytes)?;
         (self.write)(&self.key, stored).map_err(self.disk.failed("write a checkpoint"))?;
-        self.evenly.wrote(bytes);
+        self.evenly.wrote(bytes, self.hurries);
         Ok(())
     }
 }
@@ -445,6 +447,7 @@ impl Disk {
             key: Vec::new(),
             write: &mut write,
             evenly: Evenly::new(self.keyspace()?.path(), &self.is_merging),
+            hurries: false,
         };
         let Some(saved) = fill(&mut sink)? else {
             return Ok(None);

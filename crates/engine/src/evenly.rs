@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 /// How often tables are looked at while they are merged, and when that is taken to be over.
 const LOOK: Duration = Duration::from_millis(5);
 const LOOKS_IN_VAIN: u32 = 100;
+/// Pieces that are synced together in a hurry.
+const HURRIED_PIECES: usize = 8;
 /// Files that are held at once. With more tables than this, some go at once.
 const HELD_MAX: usize = 256;
 
@@ -57,15 +59,16 @@ impl Evenly {
         }
     }
 
-    /// So much was written to a table. Now and then this waits for the disk.
-    pub(crate) fn wrote(&mut self, bytes: usize) {
+    /// So much was written to a table. Now and then this waits for the disk, and then rests unless it `hurries`.
+    pub(crate) fn wrote(&mut self, bytes: usize, hurries: bool) {
         self.waiting += bytes;
-        if self.waiting < files::PIECE_BYTES {
+        let pieces = if hurries { HURRIED_PIECES } else { 1 };
+        if self.waiting < pieces * files::PIECE_BYTES {
             return;
         }
         self.waiting = 0;
         let begun = Instant::now();
-        if self.sync().is_ok() {
+        if self.sync().is_ok() && !hurries {
             files::rest(begun.elapsed());
         }
     }
