@@ -6,7 +6,7 @@
 use core::time::Duration;
 
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecord};
-use stdx::{GroupId, NodeId, Term};
+use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::time::Instant;
 
 use super::ShardError;
@@ -22,9 +22,9 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// What the names of those records begin with; the group's number follows.
 const PREFIX: &[u8] = b"shards/leader/";
 
-/// Since when a leader has known of a node that should lead instead.
+/// Since when a leader has known of a node that should lead instead, and where its log ended then.
 #[derive(Debug, Default)]
-pub(super) struct Succession(Option<Instant>);
+pub(super) struct Succession(Option<(Instant, LogIndex)>);
 
 impl Succession {
     /// Hands over if it is time; whether there is anybody to hand over to.
@@ -33,8 +33,18 @@ impl Succession {
             self.0 = None;
             return false;
         };
-        if self.0.get_or_insert_with(Instant::now).elapsed() >= WELL_MIN {
-            self.0 = None;
+        let snapshot = handle.shared.published.snapshot();
+        let (since, last) = *self
+            .0
+            .get_or_insert_with(|| (Instant::now(), snapshot.last_index));
+        // A few entries may be a gigabyte, or a snapshot. Nothing is written while it gets them.
+        let mut peers = snapshot.progress.iter();
+        let keeps_up = peers.any(|peer| peer.id == next && peer.matched >= last);
+        if since.elapsed() < WELL_MIN {
+            return true;
+        }
+        self.0 = None;
+        if keeps_up {
             // If it doesn't take over, this node leads on.
             if let Err(error) = handle.transfer(Some(next)).await {
                 tracing::info!("{next} doesn't lead {}: {error}", handle.shared.group);
