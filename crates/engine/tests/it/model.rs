@@ -226,6 +226,7 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
         let indexes = std::thread::scope(|scope| {
             let real = &pair.real;
             let (stop, stopped) = std::sync::mpsc::sync_channel::<()>(1);
+            let (tell, told) = std::sync::mpsc::sync_channel(1);
             let checkpoints = scope.spawn(move || {
                 let mut indexes = Vec::new();
                 while stopped.try_recv().is_err() {
@@ -236,7 +237,10 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
                         Err(error) => assert!(error.is_disk_full(), "{error}"),
                     }
                     real.set_checkpoint_budget(None);
-                    indexes.push(real.checkpoint().unwrap());
+                    let index = real.checkpoint().unwrap();
+                    indexes.push(index);
+                    // If the last one wasn't heard yet, a later one will be.
+                    let _is_told = tell.try_send(index.get());
                 }
                 indexes
             });
@@ -245,6 +249,8 @@ fn checkpoints_taken_while_entries_are_applied_are_states_between_two_entries() 
                 real.apply(LogIndex::new(number), Term::new(1), &payload, None)
                     .unwrap();
                 payloads.push(payload);
+                // On a busy machine all entries could be applied before the other thread has its turn.
+                while number % 1_000 == 500 && told.recv().unwrap() <= number - 500 {}
             }
             stop.send(()).unwrap();
             checkpoints.join().unwrap()

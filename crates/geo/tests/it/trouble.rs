@@ -190,15 +190,32 @@ async fn a_region_restored_from_an_old_copy_is_a_new_life() {
             .into_inner()
             .total
     };
+    let counts_two = async |region: &Region| {
+        eventually(REMOTE * 2, "the counter is 2", async || {
+            let request = pb::CountRequest {
+                counter: "c".into(),
+            };
+            let counted = region.client(0).stub().unwrap().count(request).await;
+            counted.unwrap().into_inner().total == 2
+        })
+        .await;
+    };
     goes.client(0).put("deleted later", "v").await.unwrap();
     goes.client(0).put("changed later", "1").await.unwrap();
     add(&goes).await;
     all_see(&stays.clients(), "changed later", "1", REMOTE).await;
+    // Until then files come and go.
+    eventually(REMOTE * 4, "the directory is proven", async || {
+        let text = std::fs::read_to_string(dir.join("GEO")).unwrap();
+        !text.contains("place none")
+    })
+    .await;
     copy_dir(&dir, &copy);
     goes.client(0).delete("deleted later").await.unwrap();
     goes.client(0).put("changed later", "2").await.unwrap();
     assert_eq!(add(&goes).await, 2);
     all_see(&stays.clients(), "changed later", "2", REMOTE).await;
+    counts_two(&stays).await;
     eventually(REMOTE * 4, "the deletion is forgotten", async || {
         stays.status().await.deleted == 0
     })
@@ -215,6 +232,7 @@ async fn a_region_restored_from_an_old_copy_is_a_new_life() {
         ours == theirs && ours.len() == 1
     })
     .await;
+    counts_two(&back).await;
     assert_eq!(
         add(&back).await,
         3,
@@ -229,7 +247,8 @@ fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
             copy_dir(&entry.path(), &target);
-        } else {
+        } else if !entry.file_name().as_encoded_bytes().starts_with(b"spare-") {
+            // Those hold nothing, and one may just be made.
             std::fs::copy(entry.path(), target).unwrap();
         }
     }
