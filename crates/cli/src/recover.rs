@@ -60,7 +60,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode> {
     let lost: Vec<_> = best.members().iter().filter(|it| **it != node).collect();
     let lost = lost.iter().map(|node| node.get().to_string());
     let lost = lost.collect::<Vec<_>>().join(", ");
-    let has_groups = survivors.iter().any(|it| it.groups().next().is_some());
+    let has_groups = survivors.iter().any(Survivor::has_groups);
     let revived = if has_groups {
         let lost = if args.force {
             Lost::Accept

@@ -4,6 +4,7 @@ mod progress;
 mod sizing;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use indicatif::HumanCount;
 use kv::client::{Client, Configuration, Group, SlotRange, shard_change};
+use kv::shards::CONTROLLER;
 use kv::shards::Sizing;
 use kv_core::SlotSet;
 use kv_proto::shard::v1 as pb;
@@ -423,9 +425,19 @@ pub(crate) struct Shown {
     /// Nodes that have yet to get their part of the groups, and those that get none.
     newcomers: Vec<u64>,
     drained: Vec<u64>,
+    /// Group 0; null while nothing was ever changed.
+    pub(crate) controller: Option<ShownController>,
     pub(crate) groups: Vec<ShownGroup>,
     /// What leaves them, or has left them because of this configuration.
     pub(crate) leaving: Vec<Leaving>,
+}
+
+/// The group that keeps the configurations.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct ShownController {
+    id: u64,
+    nodes: Vec<u64>,
+    pub(crate) leader: Option<u64>,
 }
 
 /// Some nodes, and their part of the data.
@@ -454,7 +466,13 @@ impl Shown {
             slots: set(&group.slots).to_string(),
             wanted: set(&group.wanted).to_string(),
         });
+        let controller = configuration.controller.as_ref();
         Self {
+            controller: controller.map(|controller| ShownController {
+                id: CONTROLLER.get(),
+                nodes: controller.nodes.clone(),
+                leader: Some(controller.leader).filter(|&leader| leader != 0),
+            }),
             number: configuration.number,
             unsettled: configuration.unsettled,
             by_load: configuration.by_load,
@@ -484,16 +502,20 @@ fn table(configuration: &Configuration) -> String {
     for line in Leaving::of(configuration).iter().filter_map(Leaving::line) {
         text += &format!("\n{line}");
     }
-    text += &format!(
-        "\n\n{:>5}  {:<10}  {:>6}  {:>5}  which",
-        "group", "nodes", "leader", "slots"
-    );
+    let row = |group: &dyn fmt::Display, nodes: &str, leader: &str, slots: &dyn fmt::Display| {
+        format!("\n{group:>5}  {nodes:<10}  {leader:>6}  {slots:>5}  ")
+    };
+    let name = |leader: u64| match leader {
+        0 => "?".to_owned(),
+        leader => leader.to_string(),
+    };
+    text += &format!("\n{}which", row(&"group", "nodes", "leader", &"slots"));
+    if let Some(pb::Controller { nodes, leader }) = &configuration.controller {
+        text += &row(&CONTROLLER.get(), &list(nodes), &name(*leader), &0);
+        text += "the controller";
+    }
     let shown = |group: &&Group| group.takes_part || !group.slots.is_empty();
     for group in configuration.groups.iter().filter(shown) {
-        let leader = match group.leader {
-            0 => "?".to_owned(),
-            leader => leader.to_string(),
-        };
         let slots = set(&group.slots);
         let mut which = slots.to_string();
         if which.len() > SLOTS_SHOWN {
@@ -501,12 +523,9 @@ fn table(configuration: &Configuration) -> String {
             which.truncate(end);
             which += ",..";
         }
-        text += &format!(
-            "\n{:>5}  {:<10}  {leader:>6}  {:>5}  {which}",
-            group.id,
-            list(&group.nodes),
-            slots.len()
-        );
+        let (nodes, leader) = (list(&group.nodes), name(group.leader));
+        text += &row(&group.id, &nodes, &leader, &slots.len());
+        text += &which;
     }
     text
 }

@@ -49,6 +49,8 @@ struct Cluster {
     /// Why writes wait, as the leader sees it; empty if it knows of nothing.
     trouble: String,
     nodes: Vec<Node>,
+    /// Group 0, if there is one.
+    controller: Option<shard::ShownController>,
     /// Who has which hash slots; empty if nobody could say.
     groups: Vec<shard::ShownGroup>,
     /// What slots are spread by, if not by their number.
@@ -203,6 +205,7 @@ async fn collect(args: &ClientArgs) -> Result<Cluster> {
                 about_nodes: shard::about_nodes(&groups),
                 by_load: shown.by_load,
                 sizing: shown.sizing,
+                controller: shown.controller,
                 groups: shown.groups,
                 leaving: shown.leaving,
                 ..cluster
@@ -428,7 +431,9 @@ impl Cluster {
         let name = |leader: Option<u64>| {
             leader.map_or_else(|| "nobody".to_owned(), |it| format!("node {it}"))
         };
-        let mut groups = Vec::new();
+        let controller = self.controller.iter();
+        let controller = controller.map(|it| format!("0: controller, led by {}", name(it.leader)));
+        let mut groups: Vec<_> = controller.collect();
         if self.groups.len() <= GROUPS_SHOWN_MAX {
             groups.extend(
                 self.groups

@@ -1,8 +1,9 @@
 //! A cluster whose slots are spread over several groups.
 //!
-//! Which group has which slots is in a record of the system, which every node has (see `shard_core`). As long as there
+//! Which group has which slots is in a record of group 0, which every node has (see `shard_core`). As long as there
 //! is one group, nothing here runs. Otherwise
 //!
+//! * [`controller`] has group 0 begin, and [`escort`] keeps it on the nodes of the cluster;
 //! * [`router`] runs the commands of any client wherever their keys are;
 //! * [`parts`] runs commands whose keys are in several groups, all of it or nothing;
 //! * [`tend`] has the leaders of groups hand over slots ([`giver`], [`hand`]), and end what others left half done;
@@ -18,6 +19,8 @@
 //! `docs/sharding.md` has the protocol.
 
 mod change;
+mod controller;
+mod escort;
 pub(crate) mod follow;
 mod giver;
 mod halt;
@@ -44,15 +47,15 @@ use engine::ReadView;
 use kv_core::system::SHARDS;
 use kv_core::{SlotSet, SystemRecords};
 use parking_lot::RwLock;
-use stdx::GroupId;
+use stdx::{GroupId, NodeId};
 use tokio::sync::watch;
 
 pub use change::ShardError;
 pub use progress::Departure;
-pub use shard_core::{ChangeError, Configuration, Group, Handover, Progress, Sizing};
+pub use shard_core::{CONTROLLER, ChangeError, Configuration, Group, Handover, Progress, Sizing};
 pub(crate) use shard_core::{Known, is_moving};
 
-use crate::node::{HOME_GROUP, Handle};
+use crate::node::{HOME_GROUP, Handle, ReadError};
 
 /// The record that has the latest configuration. Earlier ones are behind it: `shards/7`.
 const RECORD: &[u8] = SHARDS;
@@ -63,16 +66,20 @@ pub(crate) struct Shards {
     known: RwLock<Option<Arc<Known>>>,
     /// Keys may be in more than one group.
     is_sharded: AtomicBool,
-    /// The revision of the system's records that was looked at.
+    /// The cluster has a group 0, or is about to.
+    was_sharded: AtomicBool,
+    /// The revision of the home group's records that was looked at.
     seen: AtomicU64,
-    /// The version of what is known.
-    news: watch::Sender<u64>,
+    /// Rings when any of this changes, or group 0 begins here.
+    news: watch::Sender<()>,
     requests: requests::Requests,
     journeys: progress::Journeys,
     /// Whether clients were there when slots last moved.
     had_company: AtomicBool,
     /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
     turn: tokio::sync::Mutex<()>,
+    /// Held while the members of group 0 change: see [`escort`].
+    members: tokio::sync::Mutex<()>,
 }
 
 impl Default for Shards {
@@ -80,17 +87,19 @@ impl Default for Shards {
         Self {
             known: RwLock::default(),
             is_sharded: AtomicBool::new(false),
+            was_sharded: AtomicBool::new(false),
             seen: AtomicU64::new(0),
-            news: watch::Sender::new(0),
+            news: watch::Sender::new(()),
             requests: requests::Requests::default(),
             journeys: progress::Journeys::default(),
             had_company: AtomicBool::new(true),
             turn: tokio::sync::Mutex::default(),
+            members: tokio::sync::Mutex::default(),
         }
     }
 }
 
-/// What the records say; `None` if there was only ever one group.
+/// What the records of group 0 say, if anything.
 fn read(system: &SystemRecords) -> Option<Known> {
     let record = system.get(RECORD)?;
     match Configuration::decode(&record.value) {
@@ -103,29 +112,46 @@ fn read(system: &SystemRecords) -> Option<Known> {
 }
 
 impl Shards {
-    /// Looks at the system's records, which may have changed.
+    /// The home group has applied something.
+    ///
+    /// It may have given slots away before this node's group 0 has heard of it. So who has caught up with the home group knows
+    /// that it isn't all there is.
     #[inline]
-    pub(crate) fn applied(&self, system: &SystemRecords) {
+    pub(crate) fn home_applied(&self, view: &ReadView<'_>) {
+        let system = view.system();
         if self.seen.load(Ordering::Relaxed) != system.revision() {
-            self.look(system);
+            self.seen.store(system.revision(), Ordering::Relaxed);
+            if system.list(RECORD).next().is_some() {
+                self.raise(&self.was_sharded);
+            }
+        }
+        if !self.is_sharded() && !has_everything(view) {
+            self.raise(&self.is_sharded);
         }
     }
 
     #[cold]
-    fn look(&self, system: &SystemRecords) {
-        self.seen.store(system.revision(), Ordering::Relaxed);
+    fn raise(&self, flag: &AtomicBool) {
+        if !flag.swap(true, Ordering::AcqRel) {
+            self.news.send_replace(());
+        }
+    }
+
+    /// Group 0 has applied something.
+    pub(crate) fn controller_applied(&self, system: &SystemRecords) {
         let known = self.known.read().as_ref().map(|known| known.version);
         if system.get(RECORD).map(|record| record.version) == known {
             return;
         }
         let Some(next) = read(system) else { return };
-        let version = next.version;
         // Where there may be more groups soon, commands go their way already: there they are counted.
-        if next.configuration.groups.len() > 1 || next.configuration.sizing.is_some() {
-            self.is_sharded.store(true, Ordering::Release);
-        }
-        *self.known.write() = Some(Arc::new(next));
-        self.news.send_replace(version);
+        let is_sharded = next.configuration.groups.len() > 1 || next.configuration.sizing.is_some();
+        let mut known = self.known.write();
+        *known = Some(Arc::new(next));
+        self.is_sharded.fetch_or(is_sharded, Ordering::AcqRel);
+        self.was_sharded.store(true, Ordering::Release);
+        drop(known);
+        self.news.send_replace(());
     }
 
     #[inline]
@@ -135,21 +161,32 @@ impl Shards {
 
     /// Notes that the home group has everything again, if it does at this node.
     pub(crate) fn come_together(&self, view: &ReadView<'_>) {
-        let known = self.known();
+        // Neither changes while it is held.
+        let known = self.known.read();
         let stays = |it: &Configuration| it.is_spread() || it.sizing.is_some();
-        let stays = known.is_some_and(|known| stays(&known.configuration));
-        if !stays && view.has_all_slots() && view.shifts().is_empty() {
+        let stays = known.as_ref().is_none_or(|it| stays(&it.configuration));
+        if !stays && has_everything(view) {
             self.is_sharded.store(false, Ordering::Release);
         }
+    }
+
+    fn has_configuration(&self) -> bool {
+        self.known.read().is_some()
     }
 
     pub(crate) fn known(&self) -> Option<Arc<Known>> {
         self.known.read().clone()
     }
 
-    pub(crate) fn watch(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch(&self) -> watch::Receiver<()> {
         self.news.subscribe()
     }
+}
+
+/// Whether a group serves all slots, and none come or go.
+#[inline]
+fn has_everything(view: &ReadView<'_>) -> bool {
+    view.slots().is_none() || view.has_all_slots() && view.shifts().is_empty()
 }
 
 /// The groups that have slots or are about to get some, and the home group, which is the first.
@@ -161,11 +198,23 @@ fn with_data(configuration: &Configuration) -> Vec<GroupId> {
 }
 
 impl Handle {
-    /// The groups that this node leads.
+    /// This node's replica of the home group.
+    fn home(&self) -> Result<Self, ReadError> {
+        self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)
+    }
+
+    /// The members of the cluster, as far as this node knows.
+    fn members(&self) -> Result<Vec<NodeId>, ReadError> {
+        let members = self.home()?.shared.published.snapshot().membership;
+        Ok(members.members().into_iter().collect())
+    }
+
+    /// The groups with data that this node leads.
     pub(crate) fn led_groups(&self) -> Vec<GroupId> {
         let replicas = self.shared.replicas.all();
         let led = replicas.iter().filter(|it| it.published.is_leading());
-        led.map(|it| it.group).collect()
+        let led = led.map(|it| it.group);
+        led.filter(|group| *group != CONTROLLER).collect()
     }
 
     /// Their slots, as far as this node knows.
@@ -181,7 +230,7 @@ impl Handle {
 
     /// Whether there were ever several groups. Then what the home group knows isn't all about its data.
     pub(crate) fn was_sharded(&self) -> bool {
-        self.shared.shards.known().is_some()
+        self.shared.shards.was_sharded.load(Ordering::Acquire)
     }
 
     /// Whether keys are in several groups. Then [`Self::view`] has only some of them.

@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use engine::{Engine as _, EngineError, FjallEngine, SnapshotSource};
 use kv_core::SlotSet;
+use kv_core::system::SHARDS;
 use raft::{LogBase, Membership, Payload};
+use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use wal::{CorruptError, DumpError, LogReader, OpenError, Opened, Recovered};
 
@@ -154,7 +156,14 @@ impl Survivor {
 
     /// The other groups of its cluster that it has replicas of.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.others.keys().copied()
+        let groups = self.others.keys().copied();
+        groups.filter(|group| *group != CONTROLLER)
+    }
+
+    /// Whether its cluster has had several groups. This node may have none of the others.
+    #[must_use]
+    pub fn has_groups(&self) -> bool {
+        !self.others.is_empty()
     }
 
     /// What is wrong with its log.
@@ -189,7 +198,7 @@ impl Survivor {
     ///
     /// When the directory is taken, the disk full, or the storage engine damaged. Nothing is left then.
     pub fn revive(self, into: &Path) -> Result<Revived, SurvivorError> {
-        if !self.others.is_empty() {
+        if self.has_groups() {
             return Self::revive_together(&[self], into, Lost::Refuse);
         }
         stage(into, |staged| self.revive_in(staged))
@@ -235,6 +244,15 @@ impl Survivor {
             damage = apply(&engine, &*reader, last)?.or(damage);
         }
         drop(opened);
+        if engine.view().system().list(SHARDS).next().is_some() {
+            // It ended before group 0 had begun here.
+            drop(engine);
+            for dir in [dir, new.join("snapshots"), old_log] {
+                copy::remove(&dir)?;
+            }
+            drop(new);
+            return groups::revive(&[self], staged, Lost::Refuse);
+        }
         let revision = engine.persist().map_err(of_engine)?;
         let view = engine.view();
         let (keys, time) = (view.len(), view.time());

@@ -10,6 +10,9 @@ use crate::balance::balanced;
 use crate::error::ChangeError;
 use crate::sizing::Sizing;
 
+/// The group that keeps the configurations. It is on all nodes, has no slots, and no configuration names it.
+pub const CONTROLLER: GroupId = GroupId::ZERO;
+
 /// The group that a cluster begins with. Every node belongs to it, so it can't be taken away: it can only have no slots.
 pub(crate) const HOME: GroupId = GroupId::new(1);
 

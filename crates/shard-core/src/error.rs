@@ -9,7 +9,7 @@ use crate::sizing::Sizing;
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ChangeError {
     /// Groups are numbered from 1.
-    #[error("groups are numbered from 1 to {}", u32::MAX)]
+    #[error("groups are numbered from 1 to {}; 0 is the controller", u32::MAX)]
     NoNumber,
     /// A configuration has to fit into a record.
     #[error(

@@ -30,7 +30,7 @@ mod records;
 mod sizing;
 
 pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_across};
-pub use configuration::{Configuration, Ending, Group, Handover};
+pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
 pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
 pub use known::Known;

@@ -1,4 +1,4 @@
-//! Where configurations are kept: in records of the system, which group 1 has, so that every node hears of them.
+//! Where configurations are kept: in records of the system of [group 0](crate::CONTROLLER), which every node has.
 //!
 //! `shards` is the latest one, and `shards/7` number 7, once another has replaced it.
 
@@ -12,7 +12,7 @@ use crate::configuration::Configuration;
 /// Configurations that can be looked at later.
 const KEPT: u64 = 1_000;
 
-/// The bytes that they may take together: users are records of the system, too.
+/// The bytes that they may take together: loads, leaders and progress are records there, too.
 const KEPT_BYTES: usize = SYSTEM_BYTES_MAX / 2;
 
 impl Configuration {

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use kv_core::SLOT_COUNT;
-use shard_core::Configuration;
-use shard_core::Known;
+use shard_core::{CONTROLLER, Configuration, Known};
 use stdx::{GroupId, Instant};
 
 use crate::group::Server;
-use crate::world::{HOME, World, nodes};
+use crate::world::{World, nodes};
 use crate::{Lost, Shared, lock, queue, turn};
 
 /// The configuration that counts, as soon as a server can read it. It gives up at some time.
@@ -59,7 +58,7 @@ async fn configure(
         let Some(next) = change(&present.configuration) else {
             return Ok(false);
         };
-        queue(world, HOME).await;
+        queue(world, CONTROLLER).await;
         let replaced = lock(world).replace(server, &present, &next);
         match replaced {
             Some(true) => return Ok(true),

@@ -30,8 +30,8 @@ pub enum Reach {
     /// Everybody.
     #[default]
     All,
-    /// All but group 1: it hears of no configuration, and can't change any.
-    NotHome,
+    /// All but group 0: it hears of no configuration, and can't change any.
+    NotController,
     /// Nobody, and it knows nothing of that.
     Nobody,
     /// It is down. When it starts, it has what it had written to its disk some time ago.
@@ -40,7 +40,7 @@ pub enum Reach {
 
 impl Reach {
     const fn is_in_touch(self) -> bool {
-        matches!(self, Self::All | Self::NotHome)
+        matches!(self, Self::All | Self::NotController)
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kv_core::layout::put_record;
 use kv_core::shards::{Shift, ShiftStep, Underway};
 use kv_core::{Batch, Command, Kind, Reply, SlotSet, hash_slot};
-use shard_core::Known;
+use shard_core::{CONTROLLER, Known};
 use shard_core::{
     Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead,
 };
@@ -117,7 +117,7 @@ impl Configurer for Node {
     }
 
     async fn replace(&self, latest: Read, next: &Configuration) -> Result<bool, Lost> {
-        queue(&self.world, HOME).await;
+        queue(&self.world, CONTROLLER).await;
         let replaced = lock(&self.world).replace(self.server, &latest.0, next);
         match replaced {
             Some(is_written) => Ok(is_written),

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use futures_util::future::join;
 use kv_core::{Batch, Command, Put, Reply, SlotSet, hash_slot};
-use shard_core::Configuration;
+use shard_core::{CONTROLLER, Configuration};
 use stdx::{GroupId, Prng};
 
 use crate::abandoned::end_abandoned;
@@ -18,13 +18,13 @@ use crate::clients::{ask, count, name, once, share};
 use crate::group::{Reach, Server};
 use crate::leader::tend;
 use crate::settings::Settings;
-use crate::world::{HOME, World, nodes, servers_of};
+use crate::world::{World, nodes, servers_of};
 use crate::{Shared, Summary, lock, turn};
 
 /// How often a task has its turn, on average: about as long as a request takes that a majority has to write.
 const ACTION: Duration = Duration::from_millis(5);
 
-/// For so long a change may wait for group 1.
+/// For so long a change may wait for group 0.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// Within so long everything must be well when nothing fails any more.
@@ -110,6 +110,8 @@ impl Story {
             let tasks = u32::try_from(self.tasks.len().max(1)).expect("there are few tasks");
             world.pass(ACTION / tasks);
             let started = core::mem::take(&mut world.started).into_iter();
+            // The controller has no slots to look after.
+            let started = started.filter(|server| server.group != CONTROLLER);
             let started = started.map(|server| (server, world.replica(server).starts));
             started.collect::<Vec<_>>()
         };
@@ -222,20 +224,20 @@ impl Story {
         self.world().latest().configuration.clone()
     }
 
-    /// The configuration with a number, as any replica of group 1 knows it that is in touch with the others.
+    /// The configuration with a number, as any replica of group 0 knows it that is in touch with the others.
     #[must_use]
     pub fn replaced(&self, number: u64) -> Option<Configuration> {
         let world = self.world();
-        let home = world.groups.values().next()?;
-        home.leader()?;
-        Configuration::replaced(home.led().machine.system(), number)
+        let controller = &world.groups[&CONTROLLER];
+        controller.leader()?;
+        Configuration::replaced(controller.led().machine.system(), number)
     }
 
     /// Has an administrator change the configuration. False if `change` makes none.
     ///
     /// # Errors
     ///
-    /// What should never have happened, and when group 1 doesn't answer.
+    /// What should never have happened, and when group 0 doesn't answer.
     pub fn change(
         &mut self,
         change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync + 'static,
@@ -249,7 +251,7 @@ impl Story {
                     (world.random_server(), world.patience())
                 };
                 // Nobody asks a node that is down, and another one may do what this one couldn't.
-                if lock(&world).reaches(server, HOME)
+                if lock(&world).reaches(server, CONTROLLER)
                     && let Ok(is_changed) = command(&world, server, until, &change).await
                 {
                     return is_changed;

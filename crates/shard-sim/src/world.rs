@@ -8,8 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use kv_core::system::SHARDS;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, begin_payload};
-use shard_core::Configuration;
-use shard_core::Known;
+use shard_core::{CONTROLLER, Configuration, Known};
 use sim::linear::History;
 use stdx::{GroupId, Instant, NodeId, Prng};
 
@@ -17,7 +16,7 @@ use crate::Summary;
 use crate::group::{Group, REPLICAS, Reach, Server};
 use crate::settings::{Network, Settings};
 
-/// The group that has everything at first, and keeps the configurations.
+/// The group that has everything at first.
 pub(crate) const HOME: GroupId = GroupId::new(1);
 
 /// Requests that are still on their way, and may arrive at any time.
@@ -69,7 +68,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, settings: Settings) -> Self {
         let first = Arc::new(Known::new(0, Configuration::first(nodes())));
-        let ids = (1..=settings.groups).map(GroupId::new);
+        let ids = (0..=settings.groups).map(GroupId::new);
         let servers: Vec<_> = ids.clone().flat_map(servers_of).collect();
         let heard = servers.iter().map(|server| (*server, Arc::clone(&first)));
         Self {
@@ -125,8 +124,8 @@ impl World {
     /// A server hears what others know, sooner or later.
     fn hear(&mut self, server: Server) {
         let is_quick = self.settings.network == Network::Reliable;
-        let is_led = self.groups[&HOME].leader().is_some();
-        if (is_quick || self.prng.chance(1, 4)) && is_led && self.reaches(server, HOME) {
+        let is_led = self.groups[&CONTROLLER].leader().is_some();
+        if (is_quick || self.prng.chance(1, 4)) && is_led && self.reaches(server, CONTROLLER) {
             self.heard.insert(server, Arc::clone(&self.latest));
         }
         if (is_quick || self.prng.chance(1, 8)) && self.reaches(server, server.group) {
@@ -141,7 +140,7 @@ impl World {
     }
 
     fn make_trouble(&mut self, server: Server) {
-        let reaches = [Reach::NotHome, Reach::Nobody, Reach::Down];
+        let reaches = [Reach::NotController, Reach::Nobody, Reach::Down];
         let reach = *self.prng.choose(&reaches).expect("there are some");
         let end = self.prng.duration(Duration::ZERO..TROUBLE_MAX);
         self.set_reach(server, reach);
@@ -184,7 +183,7 @@ impl World {
 
     pub(crate) fn random_server(&mut self) -> Server {
         Server {
-            group: GroupId::new(1 + self.prng.below(self.settings.groups)),
+            group: GroupId::new(self.prng.below(self.settings.groups + 1)),
             replica: self.prng.index(REPLICAS),
         }
     }
@@ -217,7 +216,7 @@ impl World {
     pub(crate) fn reaches(&self, server: Server, group: GroupId) -> bool {
         match self.groups[&server.group].replicas[server.replica].reach {
             Reach::All => true,
-            Reach::NotHome => group != HOME,
+            Reach::NotController => group != CONTROLLER,
             Reach::Nobody | Reach::Down => false,
         }
     }
@@ -234,9 +233,9 @@ impl World {
 
     /// The configuration that counts, if a server can read it.
     pub(crate) fn certain(&mut self, server: Server) -> Option<Arc<Known>> {
-        let is_led = self.groups[&HOME].leader().is_some();
+        let is_led = self.groups[&CONTROLLER].leader().is_some();
         let is_lost = self.is_lost();
-        let is_read = is_led && !is_lost && self.reaches(server, HOME);
+        let is_read = is_led && !is_lost && self.reaches(server, CONTROLLER);
         is_read.then(|| Arc::clone(&self.latest))
     }
 
@@ -248,7 +247,7 @@ impl World {
         present: &Known,
         next: &Configuration,
     ) -> Option<bool> {
-        let system = self.groups[&HOME].led().machine.system();
+        let system = self.groups[&CONTROLLER].led().machine.system();
         let records = next.records_over(&present.configuration, system);
         if let Some((_, Some(encoded))) = records.first() {
             self.draft = Some((encoded.clone(), next.clone()));
@@ -261,7 +260,7 @@ impl World {
                 .map(|(name, value)| (&name[..], value.as_deref()))
                 .collect(),
         })));
-        let replies = self.ask(server, HOME, &batch)?;
+        let replies = self.ask(server, CONTROLLER, &batch)?;
         match replies[..] {
             [Reply::Version(_)] => Some(true),
             [Reply::Error(ReplyError::VersionMismatch { .. })] => Some(false),
@@ -334,7 +333,7 @@ impl World {
     }
 
     fn read_configuration(&mut self) {
-        let system = self.groups[&HOME].led().machine.system();
+        let system = self.groups[&CONTROLLER].led().machine.system();
         if let Some(record) = system.get(SHARDS)
             && record.version != self.latest.version
         {

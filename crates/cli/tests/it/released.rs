@@ -1,7 +1,7 @@
 //! Directories that released versions wrote open whole.
 //!
 //! `tests/released/COMMIT` holds what the binary of that commit left behind: `up` three nodes that
-//! were stopped in order, `text` one node with `--log-format text` that was killed, `market` a market. The files are
+//! were stopped in order, `text` one node with `--log-format text` that was killed, `groups` the three nodes with their keys in three groups, `market` a market. The files are
 //! archives of `tar --sparse`; spare segments of the log are left out. [`check`] tells what is in them.
 
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use redis::Value;
 
-use crate::cluster::{Cluster, free_ports};
+use crate::cluster::{Cluster, free_ports, run};
 use crate::market;
 use crate::up::Up;
 
@@ -81,6 +81,32 @@ fn a_cluster_of_fc7205b_opens_whole_and_goes_on() {
         change(&mut up.redis(0));
         up.stop();
     }
+}
+
+/// Their configurations were kept in group 1.
+#[test]
+fn groups_of_92779bf_open_whole_and_go_on() {
+    let directory = tempfile::tempdir().unwrap();
+    unpack("92779bf/groups.tar.zst", &directory.path().join("data"));
+    let port = free_ports(9);
+    let up = Up::start(directory.path(), port, "3");
+    for node in 0..3 {
+        check(&mut up.redis(node));
+    }
+    let shard = |words: &[&str]| {
+        let endpoint = format!("--endpoint=127.0.0.1:{}", port + 3);
+        let output = run(&[&["shard"], words, &[&endpoint]].concat());
+        assert!(output.status.success(), "{words:?}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let earlier = shard(&["query", "2"]);
+    assert!(earlier.contains("8192-16383"), "{earlier}");
+    assert!(earlier.contains("the controller"), "{earlier}");
+    let left = shard(&["leave", "3"]);
+    assert!(left.starts_with("configuration 4:"), "{left}");
+    check(&mut up.redis(0));
+    change(&mut up.redis(0));
+    up.stop();
 }
 
 #[test]

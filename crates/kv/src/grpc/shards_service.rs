@@ -3,7 +3,7 @@
 use kv_core::SlotSet;
 use kv_proto::shard::v1 as pb;
 use pb::change_request::Change;
-use shard_core::{ChangeError, Configuration, Homes, Sizing};
+use shard_core::{CONTROLLER, ChangeError, Configuration, Homes, Sizing};
 use stdx::{GroupId, NodeId};
 use tonic::{Request, Response, Status};
 
@@ -130,6 +130,14 @@ fn refused(error: &ShardError, handle: &Handle) -> Status {
     }
 }
 
+fn controller(handle: &Handle) -> Option<pb::Controller> {
+    let nodes = handle.controller_nodes();
+    (!nodes.is_empty()).then(|| pb::Controller {
+        nodes: nodes.into_iter().map(NodeId::get).collect(),
+        leader: handle.leader_of(CONTROLLER).map_or(0, NodeId::get),
+    })
+}
+
 fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration {
     let ranges = |slots: Option<&SlotSet>| {
         let ranges = slots.into_iter().flat_map(SlotSet::ranges);
@@ -174,6 +182,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
     });
     pb::Configuration {
         number: configuration.number,
+        controller: controller(handle),
         departures: departures.collect(),
         groups: groups.collect(),
         by_load: configuration.by_load,

@@ -8,6 +8,7 @@ use engine::EngineError;
 use group_core::{Host, Leadership, Notice, Outcome};
 use kv_core::{Batch, ClusterTime, Reply};
 use raft::{Committed, Entry, Membership, Payload, Raft};
+use shard_core::CONTROLLER;
 use stdx::{Instant, LogIndex, NodeId};
 use tokio::sync::oneshot;
 
@@ -37,12 +38,20 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    /// Records of the system may have changed. Only the home group has any.
+    /// Records of the system may have changed. Only the home group and group 0 have any.
     pub(crate) fn tell_system(&self) {
-        if self.shared.group == HOME_GROUP {
-            let view = self.shared.engine.view();
-            self.shared.rights.applied(view.system());
-            self.shared.shards.applied(view.system());
+        let shared = &self.shared;
+        match shared.group {
+            HOME_GROUP => {
+                let view = shared.engine.view();
+                shared.rights.applied(view.system());
+                shared.shards.home_applied(&view);
+            }
+            CONTROLLER => {
+                let system = shared.engine.view().system().clone();
+                shared.shards.controller_applied(&system);
+            }
+            _ => {}
         }
     }
 }

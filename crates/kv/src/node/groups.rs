@@ -92,6 +92,11 @@ impl Groups {
         self.awake.values_mut().map(Box::as_mut)
     }
 
+    /// One of them.
+    pub(super) fn if_awake(&self, id: GroupId) -> Option<&Group> {
+        self.awake.get(&id).map(Box::as_ref)
+    }
+
     /// All have done what there was to do: who is awake goes to sleep.
     pub(super) fn rest(&mut self, now: Instant) {
         // Who dozes has no timer, as a rule.

@@ -161,6 +161,9 @@ impl Handle {
         }
         // Only a leader with a lease surely knows whether keys are in other groups: others may be behind.
         let kept = self.try_read().is_none().then(|| batch.clone());
+        if kept.is_some() && !self.is_all_at_home(&batch).await.map_err(execute_error)? {
+            return Box::pin(self.execute_anywhere(batch)).await;
+        }
         let replies = self.execute_in_group(batch).await?;
         match kept {
             Some(batch) if replies.iter().any(is_moving) => {
@@ -516,14 +519,15 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// See [`AdminError`]; only the leader can do it.
+    /// See [`AdminError`]; only the leader can do it. In a cluster with a [controller](crate::shards::CONTROLLER), a leader that
+    /// is to remove itself hands over, and names the node that can do it now.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
         self.do_without(node)
             .await
             .map_err(|error| AdminError::Refused {
                 reason: error.to_string().into(),
             })?;
-        self.change(MembershipChange::Remove(node)).await
+        self.dismiss(node).await
     }
 
     /// Chooses how the cluster's leaders serve linearizable reads by themselves. Nothing happens if
@@ -551,7 +555,7 @@ impl Handle {
         if members().is_voter(node) || self.transport.knows_store(node) {
             tracing::warn!("{node} can't read its data: it begins again without a vote");
             // It comes back at once, and to other groups by itself: see `renewing.rs`.
-            self.change(MembershipChange::Remove(node)).await?;
+            self.dismiss(node).await?;
         }
         if !members().contains(node) {
             self.add_member(node, address).await?;
@@ -629,6 +633,16 @@ impl Handle {
     /// Whether this node has a vote.
     pub(crate) fn is_learner(&self) -> bool {
         self.shared.published.snapshot().role == Role::Learner
+    }
+}
+
+/// Why nothing was executed when it couldn't be made sure that this node is up to date.
+pub(crate) const fn execute_error(error: ReadError) -> ExecuteError {
+    match error {
+        ReadError::ShuttingDown => ExecuteError::ShuttingDown,
+        ReadError::Overloaded => ExecuteError::Overloaded,
+        ReadError::NoLeader { leader } => ExecuteError::NoLeader { leader },
+        _ => ExecuteError::NoLeader { leader: None },
     }
 }
 

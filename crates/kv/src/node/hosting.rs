@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! groups/N/GROUP       "kontiki-group 1", then "voters " and the nodes that the group began with, none if this isn't one
-//!                      of them
+//!                      of them; "kontiki-group 2" for group 0
 //! groups/N/engine      as the home group's `engine`
 //! groups/N/snapshots   as the home group's `snapshots`
 //! groups/N/LEFT        if the node left the group: see `leaving.rs`
@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft::Raft;
+use shard_core::CONTROLLER;
 use stdx::{GroupId, NodeId};
 use tokio::task::spawn_blocking;
 
@@ -33,6 +34,9 @@ use crate::node::start::random;
 use crate::node::status::Role;
 
 const VERSION_LINE: &str = "kontiki-group 1";
+
+/// That of group 0. A release that looks for configurations in the home group must not start with those that it finds there.
+const CONTROLLER_VERSION_LINE: &str = "kontiki-group 2";
 
 /// The directories of groups, whether the node takes part in them or not.
 fn directories(data_dir: &Path) -> Result<Vec<(GroupId, PathBuf)>, StartError> {
@@ -92,8 +96,8 @@ fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
         what,
     };
     let mut lines = text.lines();
-    if lines.next() != Some(VERSION_LINE) {
-        return Err(malformed(1, "expected `kontiki-group 1`"));
+    if !matches!(lines.next(), Some(VERSION_LINE | CONTROLLER_VERSION_LINE)) {
+        return Err(malformed(1, "expected `kontiki-group 1` or `2`"));
     }
     let voters = lines.next().and_then(|line| line.strip_prefix("voters "));
     let voters = voters.ok_or_else(|| malformed(2, "expected `voters` and numbers"))?;
@@ -126,7 +130,11 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
     let mut restored = restore(wal::Recovered::default(), &*engine, &dir, voters)?;
     memory.recall(&mut restored);
     let names: Vec<_> = voters.iter().map(|it| it.get().to_string()).collect();
-    let text = format!("{VERSION_LINE}\nvoters {}\n", names.join(","));
+    let version = match group {
+        CONTROLLER => CONTROLLER_VERSION_LINE,
+        _ => VERSION_LINE,
+    };
+    let text = format!("{version}\nvoters {}\n", names.join(","));
     // Last: a group whose file isn't there has never said anything.
     files::replace(&dir.join("GROUP"), text.as_bytes()).map_err(failed)?;
     let recovered = Recovered {

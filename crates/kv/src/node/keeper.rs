@@ -46,6 +46,9 @@ const REPLAYED_BYTES_MAX: u64 = 64 << 10;
 /// A change waits at most so long for a checkpoint.
 const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
 
+/// So much log counts as a change though no key has changed: all of group 0 is such.
+const LOGGED_BYTES_MIN: u64 = 1 << 20;
+
 #[derive(Debug, Default)]
 struct State {
     woken: bool,
@@ -188,12 +191,14 @@ impl KeeperThread {
                 && (is_refusing || shared.full_disk.is_found_by(Finder::Log));
         past.was_full = is_full;
         let log_max = log_max(&shared.config, stats, is_full);
+        let logged = applied_bytes.saturating_sub(past.persisted_bytes);
+        let has_changed = stats.dirty_bytes > 0 || logged >= LOGGED_BYTES_MIN;
         let is_due = wants_room
-            || applied_bytes.saturating_sub(past.persisted_bytes) >= log_max
+            || logged >= log_max
             || stats.dirty_bytes >= self.dirty_max(past)
             || stats.dirty_bytes > shares.dirty_bytes
             || stats.cleared
-            || (stats.dirty_bytes > 0 && past.checkpointed.elapsed() >= CHECKPOINT_PERIOD)
+            || (has_changed && past.checkpointed.elapsed() >= CHECKPOINT_PERIOD)
             || past.failed.is_some();
         if !is_due {
             return Ok(());

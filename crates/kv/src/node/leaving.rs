@@ -1,7 +1,7 @@
 //! How a node leaves a group that other nodes have now.
 //!
 //! 1. The group rests: it takes part in nothing, and nobody asks it. Whoever waits for it looks elsewhere.
-//! 2. Only then the home group is asked whether the group is still to be elsewhere. Had it been given back to this node,
+//! 2. Only then group 0 is asked whether the group is still to be elsewhere. Had it been given back to this node,
 //!    what it acknowledged since would be lost.
 //! 3. A few words are written down that a later place among the group's nodes has to begin with: see [`Memory`].
 //! 4. Without its `GROUP` file the group is no more. Log, engine and snapshots follow; what a crash leaves of them, the next
@@ -29,7 +29,7 @@ use crate::snapshot;
 
 const VERSION_LINE: &str = "kontiki-left 1";
 
-/// Between two attempts to ask the home group, or to write something down.
+/// Between two attempts to ask group 0, or to write something down.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// A storage engine that was just closed may still be writing, and gives no sign when it is done.

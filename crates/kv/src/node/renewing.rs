@@ -1,7 +1,7 @@
 //! How a node gets a group back whose log it can't read any more.
 //!
 //! What it promised there is lost, so it must not go on as who it was. It has the group's other nodes go on without it, and
-//! comes back as one that never had anything. `repair.rs` does the same for the home group, which all of this needs.
+//! comes back as one that never had anything. `repair.rs` does the same for the home group and group 0, which all of this needs.
 //!
 //! ```text
 //! groups/N/LOST    kontiki-lost 1 | `returns` once the others were asked to go on without this node

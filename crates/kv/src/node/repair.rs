@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 use engine::Engine;
 use raft::{LogBase, Membership};
+use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex};
 use wal::OpenError;
 
@@ -31,6 +32,7 @@ use crate::node::disk::{self, DataDir, group_dir};
 use crate::node::error::StartError;
 use crate::node::handle::Shared;
 use crate::node::hosting;
+use crate::node::leaving::{self, Memory};
 use crate::node::log_writer::describe;
 use crate::node::recovery::{begin_log, open_engine};
 use crate::node::renewing;
@@ -60,8 +62,9 @@ pub(crate) fn is_possible(shared: &Shared) -> bool {
     shared.replicas.all().iter().all(|replica| {
         let voters = &replica.published.snapshot().membership.voters;
         let others = voters.iter().filter(|voter| **voter != own).count();
-        // The home group's others can be asked as long as there are some. Any other must go on without this node.
-        others > 0 && (replica.group == HOME_GROUP || others > voters.len() / 2)
+        // Where all nodes are, the others can be asked as long as there are some. Any other group must go on without this node.
+        let is_everywhere = matches!(replica.group, HOME_GROUP | CONTROLLER);
+        others > 0 && (is_everywhere || others > voters.len() / 2)
     })
 }
 
@@ -130,7 +133,13 @@ pub(crate) fn put_aside(
     };
     // All groups have one log.
     for (group, _) in hosting::on_disk(data.path())? {
-        renewing::lose(&group_dir(data.path(), group)).map_err(failed)?;
+        let dir = group_dir(data.path(), group);
+        let given_up = match group {
+            // The others have just taken this node out of it, with the home group.
+            CONTROLLER => leaving::give_up(&dir, Memory::read(&dir).unwrap_or_default()),
+            _ => renewing::lose(&dir),
+        };
+        given_up.map_err(failed)?;
     }
     let snapshots = data.join("snapshots");
     if snapshots.is_dir() {

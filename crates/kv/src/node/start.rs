@@ -52,7 +52,7 @@ use crate::trace::Trace;
 use crate::transport::{self, Book, FrameError, GrpcQueues, Identity, Joined, Stores, Transport};
 use crate::visitors::Visitors;
 
-/// The group that every node belongs to. It has the records of the system, and data; once it had all of it.
+/// The group that every node belongs to. It has the members, users and locks, and data; once it had all of it.
 pub(crate) const HOME_GROUP: GroupId = GroupId::new(1);
 
 /// Connections of gRPC clients that wait to be taken.

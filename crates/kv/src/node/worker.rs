@@ -28,6 +28,7 @@ use std::sync::atomic::Ordering;
 
 use group_core::Contact;
 use raft::{Pulses, RoleKind, SnapshotAction};
+use shard_core::CONTROLLER;
 use stdx::{GroupId, Instant, NodeId};
 use wal::Spares;
 
@@ -307,8 +308,7 @@ impl Worker {
     /// Whether this node has just been cut off from the leader of the home group, or is no longer.
     fn look_at_contact(&mut self, now: Instant) -> bool {
         // Without a leader that group is woken by its timeouts, and a leader is news to it.
-        let is_home = |group: &&mut Group| group.id == HOME_GROUP;
-        let home = self.groups.awake().next().filter(is_home);
+        let home = self.groups.if_awake(HOME_GROUP);
         let Some(has_leader) = home.map(|home| home.raft.leader().is_some()) else {
             return false;
         };
@@ -428,8 +428,9 @@ impl Worker {
             for group in groups.awake() {
                 busy |= self.apply(group)?;
                 group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
-                // The home group doesn't doze: its heartbeats tell who is there.
-                let pulses = (group.id != HOME_GROUP).then_some(&mut self.pulses);
+                // The home group's heartbeats tell who is there, and group 0 is asked with every look at all keys.
+                let may_doze = group.id != HOME_GROUP && group.id != CONTROLLER;
+                let pulses = may_doze.then_some(&mut self.pulses);
                 busy |= group.settle(now, pulses);
                 self.publish(group);
             }

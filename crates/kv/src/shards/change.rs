@@ -1,7 +1,7 @@
 //! Changing who should have which slots.
 
-use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
-use shard_core::{ChangeError, Configuration, Homes};
+use kv_core::{ReplyError, SystemChange, SystemRecords};
+use shard_core::{CONTROLLER, ChangeError, Configuration, Homes};
 use stdx::NodeId;
 use thiserror::Error;
 
@@ -41,22 +41,20 @@ pub enum ShardError {
 }
 
 impl Handle {
-    /// The records as they certainly are.
-    async fn system(&self) -> Result<SystemRecords, ShardError> {
-        let home = self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)?;
-        home.read_barrier().await?;
-        Ok(home.view().system().clone())
-    }
-
-    fn present(&self, system: &SystemRecords) -> Known {
-        let home = self.of_group(HOME_GROUP);
-        let home = home.as_ref().unwrap_or(self);
-        let members = home.shared.published.snapshot().membership.members();
-        let members: Vec<_> = members.into_iter().collect();
-        let Some(known) = read(system) else {
-            return Known::new(0, Configuration::first(members));
+    /// The records of group 0 as they certainly are, none if there is no such group; and the latest configuration with the members
+    /// of today.
+    async fn present(&self) -> Result<(SystemRecords, Known), ShardError> {
+        self.home()?.read_barrier().await?;
+        let system = match self.was_sharded() {
+            true => self.certain_records().await?,
+            false => SystemRecords::default(),
         };
-        Known::new(known.version, known.configuration.with_members(&members))
+        let members = self.members()?;
+        let present = match read(&system) {
+            Some(known) => Known::new(known.version, known.configuration.with_members(&members)),
+            None => Known::new(0, Configuration::first(members)),
+        };
+        Ok((system, present))
     }
 
     /// The configuration with a number, or the latest.
@@ -65,8 +63,8 @@ impl Handle {
     ///
     /// When it can't be read, or isn't known any more.
     pub async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
-        let system = self.system().await?;
-        let latest = self.present(&system).configuration;
+        let (system, latest) = self.present().await?;
+        let latest = latest.configuration;
         let Some(number) = number.filter(|&number| number != latest.number) else {
             return Ok(latest);
         };
@@ -83,11 +81,12 @@ impl Handle {
         change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
     ) -> Result<Configuration, ShardError> {
         for _ in 0..ATTEMPTS {
-            let system = self.system().await?;
-            let present = self.present(&system);
+            let (_, present) = self.present().await?;
             let next = change(&present.configuration)?.recall();
             self.check_nodes(&next)?;
-            if self.write_shards(&present, &next).await? {
+            if present.version == 0 {
+                self.found_controller().await?;
+            } else if self.write_shards(&present, &next).await? {
                 return Ok(next);
             }
         }
@@ -96,7 +95,7 @@ impl Handle {
 
     /// Makes sure that no group needs a node that is about to go.
     pub(crate) async fn do_without(&self, node: NodeId) -> Result<(), ShardError> {
-        if self.shared.shards.known().is_none() {
+        if !self.was_sharded() {
             return Ok(());
         }
         let present = self.shards(None).await?;
@@ -120,8 +119,7 @@ impl Handle {
     }
 
     fn check_nodes(&self, next: &Configuration) -> Result<(), ShardError> {
-        let home = self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)?;
-        let members = home.shared.published.snapshot().membership.members();
+        let members = self.members()?;
         let groups = next.groups.values().filter(|group| group.takes_part);
         let mut nodes = groups.flat_map(|group| &group.nodes);
         match nodes.find(|node| !members.contains(node)) {
@@ -136,9 +134,7 @@ impl Handle {
         present: &Known,
         next: &Configuration,
     ) -> Result<bool, ShardError> {
-        let home = self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)?;
-        let system = home.view().system().clone();
-        let records = next.records_over(&present.configuration, &system);
+        let records = next.records_over(&present.configuration, &self.heard_records());
         let progress = self.progress_with(&present.configuration, next);
         let writes = records.iter();
         let mut change = SystemChange {
@@ -150,24 +146,16 @@ impl Handle {
         if let Some((name, record)) = &progress {
             change.writes.push((name, Some(record)));
         }
-        let mut batch = Batch::new();
-        batch.push(&Command::System(Box::new(change)));
-        match self.ask(HOME_GROUP, batch).await {
-            Ok(mut replies) => match replies.pop() {
-                Some(Reply::Version(_)) => Ok(true),
-                Some(Reply::Error(ReplyError::VersionMismatch { .. })) => Ok(false),
-                Some(Reply::Error(error)) => Err(ShardError::Refused(error)),
-                _ => Err(ExecuteError::Unknown.into()),
-            },
+        match self.change_records(CONTROLLER, change).await {
             // What is there now tells.
-            Err(ExecuteError::Unknown) => {
-                let system = self.system().await?;
+            Err(ShardError::Execute(ExecuteError::Unknown)) => {
+                let system = self.certain_records().await?;
                 let mut records = records.iter();
                 Ok(records.all(|(name, value)| {
                     system.get(name).map(|record| &record.value) == value.as_ref()
                 }))
             }
-            Err(error) => Err(error.into()),
+            outcome => outcome,
         }
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct Following {
     told: mpsc::Receiver<Told>,
     teller: mpsc::Sender<Told>,
     tellers: JoinSet<()>,
-    news: watch::Receiver<u64>,
+    news: watch::Receiver<()>,
     /// Shifts whose slots have left, as far as that was told, or happened before.
     left: BTreeSet<u64>,
     /// A group that may have had something to tell, and has ended.

@@ -1,11 +1,12 @@
 //! Leaders are spread over the nodes: each group has one that leads it when all are well.
 //!
 //! A node without a replica of a group hears nothing of its elections. For such nodes the leader writes its term and its id into a
-//! record of the system, as text: `7 2`.
+//! record of group 0, as text: `7 2`.
 
 use core::time::Duration;
 
-use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecord};
+use kv_core::{SystemChange, SystemRecord};
+use shard_core::CONTROLLER;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::time::Instant;
 
@@ -22,25 +23,33 @@ const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// What the names of those records begin with; the group's number follows.
 const PREFIX: &[u8] = b"shards/leader/";
 
-/// Since when a leader has known of a node that should lead instead, and where its log ended then.
+/// The node that should lead instead, since when a leader has known that, and where its log ended then.
 #[derive(Debug, Default)]
-pub(super) struct Succession(Option<(Instant, LogIndex)>);
+pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
 
 impl Succession {
-    /// Hands over if it is time; whether there is anybody to hand over to.
+    /// Hands a group with data over if it is time; whether there is anybody to hand over to.
     pub(super) async fn look(&mut self, handle: &Handle) -> bool {
-        let Some(next) = successor(handle) else {
-            self.0 = None;
-            return false;
-        };
+        self.pass_on(handle, successor(handle), WELL_MIN).await
+    }
+
+    /// Hands over to a node that has been the next one for so long; whether there is one.
+    pub(super) async fn pass_on(
+        &mut self,
+        handle: &Handle,
+        next: Option<NodeId>,
+        span: Duration,
+    ) -> bool {
+        self.0.take_if(|(node, ..)| Some(*node) != next);
+        let Some(next) = next else { return false };
         let snapshot = handle.shared.published.snapshot();
-        let (since, last) = *self
+        let (_, since, last) = *self
             .0
-            .get_or_insert_with(|| (Instant::now(), snapshot.last_index));
+            .get_or_insert_with(|| (next, Instant::now(), snapshot.last_index));
         // A few entries may be a gigabyte, or a snapshot. Nothing is written while it gets them.
         let mut peers = snapshot.progress.iter();
         let keeps_up = peers.any(|peer| peer.id == next && peer.matched >= last);
-        if since.elapsed() < WELL_MIN {
+        if since.elapsed() < span {
             return true;
         }
         self.0 = None;
@@ -91,7 +100,7 @@ fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
 }
 
 /// Writes down that this node leads its group, if some nodes can't know; whether that has to be looked at again.
-pub(super) async fn announce(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
+pub(super) async fn announce(handle: &Handle) -> Result<bool, ShardError> {
     let (group, own) = (handle.shared.group, handle.shared.identity.node);
     let known = handle.shared.shards.known().filter(|_| group != HOME_GROUP);
     let is_on_few = known.is_some_and(|known| {
@@ -106,25 +115,20 @@ pub(super) async fn announce(handle: &Handle, home: &Handle) -> Result<bool, Sha
         return Ok(false);
     }
     let name = record_of(group);
-    let before = home.view().system().get(&name).cloned();
+    let before = handle.heard_records().get(&name).cloned();
     let told = before.as_ref().and_then(read);
     if told.is_some_and(|(term, _)| term >= role.term) {
         return Ok(false);
     }
     let value = format!("{} {}", role.term.get(), own.get());
-    let mut batch = Batch::new();
-    batch.push(&Command::System(Box::new(SystemChange {
+    let change = SystemChange {
         expected: vec![(&name, before.map_or(0, |it| it.version))],
         writes: vec![(&name, Some(value.as_bytes()))],
-    })));
-    let replies = handle.ask(HOME_GROUP, batch).await?;
+    };
+    let is_written = handle.change_records(CONTROLLER, change).await?;
     // Whoever wrote it last, this node has that now.
-    home.read_barrier().await?;
-    match replies[..] {
-        [Reply::Error(ReplyError::VersionMismatch { .. })] => Ok(true),
-        [Reply::Error(error)] => Err(ShardError::Refused(error)),
-        _ => Ok(false),
-    }
+    handle.certain_records().await?;
+    Ok(!is_written)
 }
 
 impl Handle {
@@ -134,8 +138,7 @@ impl Handle {
         if let Some(replica) = self.shared.replicas.get(group) {
             return replica.published.leadership().leader;
         }
-        let home = self.shared.replicas.get(HOME_GROUP)?;
-        let (_, leader) = read(home.engine.view().system().get(&record_of(group))?)?;
+        let (_, leader) = read(self.heard_records().get(&record_of(group))?)?;
         let known = self.shared.shards.known()?;
         let mut hosts = known.configuration.groups.get(&group)?.hosts();
         (leader != self.shared.identity.node && hosts.any(|it| it == leader)).then_some(leader)

@@ -1,19 +1,19 @@
 //! Slots and groups that follow the load.
 //!
-//! Nodes write down now and then what their clients asked for, in a record of the system each. The leader of the home group adds
+//! Nodes write down now and then what their clients asked for, in a record of group 0 each. The leader of the home group adds
 //! that up. It moves slots when it is worth it ([`Configuration::relieve`]), and has groups come and go where that is wanted
 //! ([`Configuration::resize`]).
 
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use kv_core::{Batch, Command, SLOT_COUNT, SystemChange};
-use shard_core::{Configuration, Loads, Trend};
+use kv_core::{SLOT_COUNT, SystemChange};
+use shard_core::{CONTROLLER, Configuration, Loads, Trend};
 use tokio::time::sleep;
 
 use super::members::ready;
 use super::{RECORD, ShardError};
-use crate::node::{HOME_GROUP, Handle};
+use crate::node::Handle;
 
 /// What all have told is looked at after so many times that nodes told it: loads last longer than that, or aren't worth a move.
 const PATIENCE: u32 = 3;
@@ -54,8 +54,8 @@ fn record_of(node: &str) -> Vec<u8> {
 
 /// Writes down what clients ask this node for, and how much is in the groups that it leads.
 async fn tell(handle: &Handle, requests: &[u64]) -> Result<(), ShardError> {
-    let replicas = handle.shared.replicas.all();
-    let led = replicas.iter().filter(|it| it.published.is_leading());
+    let led = handle.led_groups().into_iter();
+    let led = led.filter_map(|group| handle.shared.replicas.get(group));
     let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
     let (span, period) = (Loads::SPAN, handle.shared.config.load_period);
     let in_span = |count: u64| u128::from(count) * span.as_nanos() / period.as_nanos();
@@ -64,12 +64,11 @@ async fn tell(handle: &Handle, requests: &[u64]) -> Result<(), ShardError> {
     let mut loads = BytesMut::new();
     Loads::new(&requests, bytes.collect()).encode(&mut loads);
     let name = record_of(&handle.shared.identity.node.get().to_string());
-    let mut batch = Batch::new();
-    batch.push(&Command::System(Box::new(SystemChange {
+    let change = SystemChange {
         expected: Vec::new(),
         writes: vec![(&name, Some(&loads))],
-    })));
-    handle.ask(HOME_GROUP, batch).await?;
+    };
+    handle.change_records(CONTROLLER, change).await?;
     Ok(())
 }
 
@@ -107,7 +106,7 @@ impl Watch {
 
     fn add_up(&mut self, handle: &Handle) -> Loads {
         let mut loads = Loads::default();
-        let system = handle.view().system().clone();
+        let system = handle.heard_records();
         for (name, record) in system.list(&record_of("")) {
             let before = self.heard.insert(name.to_vec(), record.version);
             if before != Some(record.version)

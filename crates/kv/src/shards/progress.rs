@@ -1,6 +1,6 @@
 //! How far groups are with the slots that they give away.
 //!
-//! Whoever leads such a group counts, and writes it down in a record of the system: together with each configuration that
+//! Whoever leads such a group counts, and writes it down in a record of group 0: together with each configuration that
 //! begins or ends a hand-over, and every second in between. So every node can tell, and what went is known for good as soon
 //! as it is elsewhere.
 
@@ -9,14 +9,14 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use kv_core::{Batch, Command, SystemChange, SystemRecords};
+use kv_core::{SystemChange, SystemRecords};
 use parking_lot::Mutex;
-use shard_core::{Configuration, Handover, Journey, Progress};
+use shard_core::{CONTROLLER, Configuration, Handover, Journey, Progress};
 use stdx::GroupId;
 use tokio::time::sleep;
 
 use super::RECORD;
-use crate::node::{HOME_GROUP, Handle, clock};
+use crate::node::{Handle, clock};
 
 /// How often it is told how far a hand-over is.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -52,10 +52,7 @@ impl Handle {
     /// there.
     #[must_use]
     pub fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
-        let Some(home) = self.of_group(HOME_GROUP) else {
-            return BTreeMap::new();
-        };
-        let system = home.view().system().clone();
+        let system = self.heard_records();
         let leaving = configuration.leaving();
         let departure = |group: &GroupId| {
             let slots_left = leaving.get(group).copied().unwrap_or(0);
@@ -71,8 +68,7 @@ impl Handle {
 
     /// What has gone from all groups because of the configuration with this number; `None` if that isn't known (any more).
     pub(crate) fn moved_for(&self, number: u64) -> Option<Progress> {
-        let home = self.of_group(HOME_GROUP)?;
-        let system = home.view().system().clone();
+        let system = self.heard_records();
         let told = system.list(PREFIX).filter_map(|(_, record)| {
             let progress = Progress::decode(&record.value).ok();
             progress.filter(|progress| progress.number == number)
@@ -117,8 +113,7 @@ impl Handle {
     fn count_for(&self, configuration: &Configuration, handover: &Handover) -> Progress {
         let (group, number) = (self.shared.group, configuration.number);
         let (now, date_ms) = (clock::now(), self.date_ms());
-        let home = self.of_group(HOME_GROUP);
-        let before = home.and_then(|home| told(home.view().system(), group, number));
+        let before = told(&self.heard_records(), group, number);
         let before = before.unwrap_or_else(|| Progress::new(number, date_ms));
         let data_bytes = self.shared.engine.stats().data_bytes;
         let mut journeys = self.shared.shards.journeys.lock();
@@ -182,13 +177,12 @@ impl Handle {
         measure(handover.from, leaving.unwrap_or(0), &progress);
         let (name, mut record) = (record_of(handover.from), BytesMut::new());
         progress.encode(&mut record);
-        let mut batch = Batch::new();
-        batch.push(&Command::System(Box::new(SystemChange {
+        let change = SystemChange {
             // What is told when the slots have arrived may not be overwritten.
             expected: vec![(RECORD, known.version)],
             writes: vec![(&name, Some(&record))],
-        })));
-        if let Err(error) = self.ask(HOME_GROUP, batch).await {
+        };
+        if let Err(error) = self.change_records(CONTROLLER, change).await {
             tracing::debug!("nobody hears how far {} is: {error}", handover.from);
         }
     }

@@ -122,6 +122,7 @@ impl Handle {
 
     /// Sends each record to the group that has its slot. The others hear that it goes on.
     async fn bring_records(&self, id: u64, records: &[u8]) -> Result<Reply, ExecuteError> {
+        self.hear_of_shards().await?;
         let mut patience = Patience::new(self.shared.config.leader_wait);
         loop {
             let known = self.known_shards()?;

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::parts::Across;
 use super::{Known, RECORD};
+use crate::node::handle::execute_error;
 use crate::node::{ExecuteError, HOME_GROUP, Handle, ReadError};
 
 /// The first pause before a command is tried again whose keys are on their way; it doubles.
@@ -37,14 +38,12 @@ enum Place {
 }
 
 fn place(command: &Command<'_>, configuration: &Configuration) -> Place {
-    match command {
-        Command::List(_) | Command::Count | Command::Clear => return Place::Everywhere,
-        Command::Scan { cursor, .. } => {
-            let slot = slot_of_cursor(*cursor).unwrap_or(0);
-            return Place::One(configuration.holder(slot));
-        }
-        Command::Once(once) if matches!(once.command, Command::Clear) => return Place::Everywhere,
-        _ => {}
+    if is_about_all(command) {
+        return Place::Everywhere;
+    }
+    if let Command::Scan { cursor, .. } = command {
+        let slot = slot_of_cursor(*cursor).unwrap_or(0);
+        return Place::One(configuration.holder(slot));
     }
     let mut found = None;
     command.for_each_key(&mut |key| {
@@ -60,6 +59,13 @@ fn place(command: &Command<'_>, configuration: &Configuration) -> Place {
         Some(Place::One(group)) if is_fenced(command) && group != HOME_GROUP => Place::Several,
         // So it is with the system's records.
         found => found.unwrap_or(Place::One(HOME_GROUP)),
+    }
+}
+
+fn is_about_all(command: &Command<'_>) -> bool {
+    match command {
+        Command::Once(once) => matches!(once.command, Command::Clear),
+        _ => matches!(command, Command::List(_) | Command::Count | Command::Clear),
     }
 }
 
@@ -102,8 +108,26 @@ impl Handle {
         self.shared.shards.known().ok_or(no_leader)
     }
 
+    /// Waits until this node knows any configuration: one that has just come may not.
+    pub(super) async fn hear_of_shards(&self) -> Result<(), ExecuteError> {
+        if !self.shared.shards.has_configuration() {
+            Box::pin(self.certain_shards()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the home group is all there is for these commands, which are about to go there from a node that may be behind.
+    /// Where keys are in another group it says so by itself, but not when it is asked about all keys.
+    pub(crate) async fn is_all_at_home(&self, batch: &Batch) -> Result<bool, ReadError> {
+        if batch.each().any(|(command, _)| is_about_all(&command)) {
+            self.read_barrier().await?;
+        }
+        Ok(!self.is_sharded())
+    }
+
     /// Runs a batch in a cluster of several groups.
     pub(crate) async fn execute_anywhere(&self, batch: Batch) -> Outcome {
+        self.hear_of_shards().await?;
         let commands: Vec<_> = batch.each().collect();
         let mut replies = Vec::with_capacity(commands.len());
         while replies.len() < commands.len() {
@@ -268,12 +292,7 @@ impl Handle {
                 return Ok(replies);
             }
         }
-        self.read_barrier().await.map_err(|error| match error {
-            ReadError::ShuttingDown => ExecuteError::ShuttingDown,
-            ReadError::Overloaded => ExecuteError::Overloaded,
-            ReadError::NoLeader { leader } => ExecuteError::NoLeader { leader },
-            _ => ExecuteError::NoLeader { leader: None },
-        })?;
+        self.read_barrier().await.map_err(execute_error)?;
         answers(&self.view(), batch).map_err(failed)
     }
 
@@ -371,9 +390,9 @@ impl Handle {
     /// The configuration that counts now.
     pub(crate) async fn certain_shards(&self) -> Result<Arc<Known>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
-        let home = self.of_group(HOME_GROUP).ok_or(no_leader)?;
-        home.read_barrier().await.map_err(|_| no_leader)?;
-        let system = home.view().system().clone();
+        // On the heap: it may ask group 0 to do something, and whoever asks may come here.
+        let system = Box::pin(self.certain_records()).await;
+        let system = system.map_err(|_| no_leader)?;
         let version = system.get(RECORD).map(|record| record.version);
         let known = self.shared.shards.known();
         match known.filter(|known| Some(known.version) == version) {

@@ -1,6 +1,7 @@
 //! The lease policy and the zones are chosen for the cluster, in its home group. Leaders of the others take them over.
 
 use raft::{Membership, MembershipChange, ZoneChange};
+use shard_core::CONTROLLER;
 use stdx::NodeId;
 
 use super::ShardError;
@@ -9,15 +10,19 @@ use crate::node::{HOME_GROUP, Handle};
 /// Does the next step; whether there may be more.
 pub(super) async fn adopt_rules(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
     let group = handle.shared.group;
-    let known = handle.shared.shards.known().filter(|_| group != HOME_GROUP);
-    let Some(wanted) = known
-        .as_ref()
-        .and_then(|it| it.configuration.groups.get(&group))
-    else {
+    let members = |handle: &Handle| handle.shared.published.snapshot().membership;
+    let nodes = match group {
+        HOME_GROUP => None,
+        CONTROLLER => Some(members(home).voters.iter().copied().collect()),
+        _ => handle.shared.shards.known().and_then(|known| {
+            let wanted = known.configuration.groups.get(&group)?;
+            Some(wanted.nodes.clone())
+        }),
+    };
+    let Some(nodes) = nodes else {
         return Ok(false);
     };
-    let members = |handle: &Handle| handle.shared.published.snapshot().membership;
-    let next = || next_change(&members(home), &members(handle), &wanted.nodes);
+    let next = || next_change(&members(home), &members(handle), &nodes);
     if next().is_none() {
         return Ok(false);
     }

@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ShardError;
+use super::escort::escort;
 use super::giver::Giver;
 use super::leaders::{Succession, announce};
 use super::load::spread_by_load;
 use super::members::change_members;
 use super::parts::end_abandoned;
 use super::restore::Sealed;
-use super::router::Patience;
 use super::rules::adopt_rules;
 use crate::node::watches::tell_watches;
 use crate::node::{HOME_GROUP, Handle, describe};
@@ -32,7 +32,11 @@ pub(crate) async fn tend_groups(handle: Handle) {
     // Those that the node is leaving. Should one of them come back, it begins when that is done.
     let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
     let mut news = handle.shared.shards.watch();
+    let mut controller = JoinSet::new();
     loop {
+        if handle.was_sharded() && controller.is_empty() {
+            controller.spawn(escort(handle.clone()));
+        }
         if let Some(known) = handle.shared.shards.known() {
             let own = handle.shared.identity.node;
             for (id, group) in &known.configuration.groups {
@@ -65,19 +69,7 @@ pub(crate) async fn tend_groups(handle: Handle) {
                     continue;
                 }
                 match handle.host(*id, group.first_members(own).to_vec()).await {
-                    Ok(()) => {
-                        let home = handle.clone();
-                        if let Some(handle) = handle.of_group(*id) {
-                            let tasks = tended.entry(*id).or_default();
-                            if *id == HOME_GROUP {
-                                tasks.spawn(spread_by_load(handle.clone()));
-                            } else {
-                                tasks.spawn(tell_watches(handle.clone()));
-                            }
-                            tasks.spawn(end_abandoned(handle.clone()));
-                            tasks.spawn(tend(handle, home));
-                        }
-                    }
+                    Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
                     Err(error) => {
                         tracing::error!("{own} can't take part in {id}: {}", describe(&error));
                     }
@@ -95,6 +87,20 @@ pub(crate) async fn tend_groups(handle: Handle) {
             }
         }
     }
+}
+
+/// Begins all that is done for a group that is here.
+fn tasks_of(home: &Handle, group: GroupId) -> Option<JoinSet<()>> {
+    let handle = home.of_group(group)?;
+    let mut tasks = JoinSet::new();
+    if group == HOME_GROUP {
+        tasks.spawn(spread_by_load(handle.clone()));
+    } else {
+        tasks.spawn(tell_watches(handle.clone()));
+    }
+    tasks.spawn(end_abandoned(handle.clone()));
+    tasks.spawn(tend(handle, home.clone()));
+    Some(tasks)
 }
 
 /// Looks after one group while this node leads it.
@@ -148,7 +154,7 @@ async fn tend(handle: Handle, home: Handle) {
 /// Does what is next; whether there may be more.
 async fn lead_once(handle: &Handle, home: &Handle) -> Result<bool, ShardError> {
     // Nothing else depends on these two.
-    let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle, home));
+    let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle));
     if change_members(handle).await? || handle.is_sharded() && tend_once(handle).await? {
         return Ok(true);
     }
@@ -173,9 +179,6 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
     if group != HOME_GROUP && handle.view().slots().is_none() {
         Giver(handle).shift(0, ShiftStep::Found).await?;
     }
-    if group == HOME_GROUP && handle.view().slots().is_none() && !known.givers.is_empty() {
-        told_everybody(handle).await;
-    }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
     let gives = known.givers.contains(&group);
@@ -185,16 +188,4 @@ async fn tend_once(handle: &Handle) -> Result<bool, ShardError> {
 fn count_slots(group: GroupId, slots: usize) {
     let slots = u32::try_from(slots).expect("there are few slots");
     metrics::gauge!("kontiki_group_slots", "group" => group.get().to_string()).set(slots);
-}
-
-/// Waits until all nodes have heard that there are groups, as far as they hear anything: who hasn't asks this group
-/// for everything.
-async fn told_everybody(handle: &Handle) {
-    let index = handle.view().applied();
-    let mut patience = Patience::new(PERIOD);
-    let is_told = || {
-        let progress = handle.shared.published.snapshot().progress;
-        progress.iter().all(|peer| peer.matched >= index)
-    };
-    while !is_told() && patience.wait().await {}
 }

@@ -34,7 +34,7 @@ use crate::node::error::ExecuteError;
 use crate::node::submission::Outcome;
 
 /// What a connection begins with. The last byte is the version of all that follows.
-pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x04";
+pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x05";
 
 /// The largest item: the largest entry, and room for what surrounds it.
 pub(crate) const ITEM_BYTES_MAX: usize = 64 << 20;

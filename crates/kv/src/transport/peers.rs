@@ -232,7 +232,7 @@ impl Transport {
         let (changed, met) = {
             let mut stores = self.inner.stores.lock();
             let changed = stores.set_members(members);
-            let met = |node: &NodeId| stores.knows(*node);
+            let met = |node: &NodeId| stores.of(*node).is_some();
             (
                 changed,
                 members.iter().copied().filter(met).collect::<BTreeSet<_>>(),
@@ -263,7 +263,12 @@ impl Transport {
 
     /// Whether a member was met with a data directory, which it must keep.
     pub(crate) fn knows_store(&self, node: NodeId) -> bool {
-        self.inner.stores.lock().knows(node)
+        self.store_of(node).is_some()
+    }
+
+    /// The number of that directory.
+    pub(crate) fn store_of(&self, node: NodeId) -> Option<u64> {
+        self.inner.stores.lock().of(node)
     }
 
     /// Ends all connections.

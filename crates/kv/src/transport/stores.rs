@@ -98,9 +98,9 @@ impl Stores {
         self.known.len() != before
     }
 
-    /// Whether this member's directory is known.
-    pub(crate) fn knows(&self, node: NodeId) -> bool {
-        self.known.contains_key(&node)
+    /// This member's directory, if it is known.
+    pub(crate) fn of(&self, node: NodeId) -> Option<u64> {
+        self.known.get(&node).copied()
     }
 
     pub(crate) fn save(&self) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +40,12 @@ pub(crate) const fn n(id: u64) -> NodeId {
     NodeId::new(id)
 }
 
-/// A port that nobody listened on a moment ago.
+/// A port that nobody listened on a moment ago. Where the loopback has many addresses, as on Linux, each process takes its own: there
+/// no other test and no outgoing connection gets the port before a node listens, or while it is down.
 pub(crate) fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let own = TcpListener::bind((Ipv4Addr::new(127, high + 1, middle, low), 0));
+    let listener = own.or_else(|_| TcpListener::bind("127.0.0.1:0")).unwrap();
     listener.local_addr().unwrap().to_string()
 }
 

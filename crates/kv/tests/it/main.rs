@@ -28,6 +28,7 @@ mod resp_clients;
 mod resp_raw;
 mod resp_transcript;
 mod shard_backups;
+mod shard_controller;
 mod shard_parts;
 mod shard_progress;
 mod shard_scenarios;

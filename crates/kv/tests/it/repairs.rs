@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::{TestCluster, n, within};
+use crate::shard_controller::controlled_by;
 use crate::shards::{change, get, group, set};
 
 /// The newest file of the log.
@@ -49,13 +50,14 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
         }
     })
     .await;
-    // It has a vote again in both groups, and all data.
+    // It has a vote again in all groups, and all data.
     within("the node's vote", async {
         while !handle.status().members.iter().all(|it| it.voter) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
     .await;
+    controlled_by(&cluster, n(2), &[1, 2, 3].map(n)).await;
     cluster.shut_down(n(1)).await;
     let handle = cluster.handle(n(2));
     assert_eq!(get(&handle, "key-0").await.as_deref(), Some("second"));
@@ -64,4 +66,5 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
         assert_eq!(found.as_deref(), Some("first"));
     }
     set(&handle, "key-0", "third").await;
+    assert_eq!(handle.shards(None).await.unwrap().groups.len(), 2);
 }

@@ -1,5 +1,5 @@
 //! MIT 6.5840's tests of a sharded store and of its controller, with the originals' thresholds. Here every node belongs to
-//! the home group, which has the configurations; a group that is down is one whose only node is.
+//! group 0, which has the configurations; a group that is down is one whose only node is.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,13 +3,13 @@
 //! An administrator writes which group should have which slots; the leaders of groups do the rest. So the lab's controller is
 //! both of them, and the group that keeps the configurations.
 
-use shard_core::Configuration;
+use shard_core::{CONTROLLER, Configuration};
 use shard_sim::{Network, REPLICAS, Reach, Server, Settings, Story, Summary};
 
 use crate::{FOUR, SOON, Told, check, found, group, join, keys, leave, ms, read, tell, write};
 
 fn leaders(story: &Story) -> Vec<Server> {
-    let groups = [1, 2, 3, 4].map(group).into_iter();
+    let groups = [0, 1, 2, 3, 4].map(group).into_iter();
     groups.filter_map(|id| story.leader(id)).collect()
 }
 
@@ -118,7 +118,7 @@ fn partition_recovery(rounds: u64, clerks: usize, network: Network) -> Summary {
         found(story, [2])?;
         write(story, &keys, "here")?;
         for round in 0..rounds {
-            let first = story.leader(group(1)).ok_or("there is no leader")?;
+            let first = story.leader(CONTROLLER).ok_or("there is no leader")?;
             story.begin_change(first, toggle(3));
             story.run(ms(5 + 17 * round))?;
             let cut = leaders(story);
@@ -182,9 +182,8 @@ fn test_basic_historical_queries() {
         // While slots move it is the same number. The last one is not replaced yet.
         configurations.pop();
         for replica in 0..REPLICAS {
-            let home = group(1);
             let server = Server {
-                group: home,
+                group: CONTROLLER,
                 replica,
             };
             story.set_reach(server, Reach::Down);
@@ -266,7 +265,7 @@ fn test_multi_agree_config() {
         story.join([2, 3, 4])?;
         story.leave([1, 3])?;
         let before = story.configuration();
-        let leader = story.leader(group(1)).ok_or("there is no leader")?;
+        let leader = story.leader(CONTROLLER).ok_or("there is no leader")?;
         story.set_reach(leader, Reach::Down);
         story.run(ms(1_000))?;
         // It is made anew from what that leader has.

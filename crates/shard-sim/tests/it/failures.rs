@@ -88,7 +88,7 @@ fn a_leader_that_is_cut_off_from_the_configurations_serves_on() {
         found(story, [2])?;
         write(story, &keys, "1")?;
         let leader = story.leader(group(2)).ok_or("there is no leader")?;
-        story.set_reach(leader, Reach::NotHome);
+        story.set_reach(leader, Reach::NotController);
         story.change(join(3))?;
         let settled = story.settle(SOON)?;
         check(settled.is_none(), || "it gave slots away".to_owned())?;

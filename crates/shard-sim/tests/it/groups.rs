@@ -172,7 +172,7 @@ fn test_shutdown_5a() {
         let keys = keys(60);
         story.join([2, 3])?;
         write(story, &keys, "here")?;
-        for groups in [&[1][..], &[2], &[3], &[1, 2, 3]] {
+        for groups in [&[0][..], &[1], &[2], &[3], &[0, 1, 2, 3]] {
             story.set_groups(groups.iter().copied(), Reach::Down);
             story.run(ms(100))?;
             story.set_groups(groups.iter().copied(), Reach::All);

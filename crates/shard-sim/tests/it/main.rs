@@ -19,7 +19,7 @@ use stdx::{GroupId, NodeId};
 /// What a step of a story comes to: an error says what went wrong.
 type Told<T = ()> = Result<T, String>;
 
-/// Group 1, which keeps the configurations, and three others.
+/// Four groups beside the controller.
 const FOUR: Settings = Settings {
     groups: 4,
     ..Settings::QUIET
@@ -90,7 +90,7 @@ fn read(story: &mut Story, keys: &[String], value: &str) -> Told {
     })
 }
 
-/// The labs keep configurations elsewhere: so group 1 has no slots, and these others share them.
+/// These groups share all slots; group 1, which had them at first, has none.
 fn found(story: &mut Story, groups: impl IntoIterator<Item = u64>) -> Told {
     story.join(groups)?;
     story.leave([1])

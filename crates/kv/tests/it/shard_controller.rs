@@ -1,0 +1,107 @@
+//! Group 0, which keeps the configurations: it begins with the first change, and goes where the cluster goes.
+
+use std::time::Duration;
+
+use kv::node::{AdminError, Handle};
+use kv::shards::CONTROLLER;
+use kv_core::{Command, Reply};
+use stdx::NodeId;
+
+use crate::cluster::{TestCluster, n, within};
+use crate::members::{joining, started};
+use crate::shards::{change, get, group, place, run, set};
+
+/// Waits until a node knows that these have a vote in group 0.
+pub(crate) async fn controlled_by(cluster: &TestCluster, node: NodeId, voters: &[NodeId]) {
+    let handle = cluster.handle(node);
+    let what = format!("group 0 on {voters:?}");
+    (cluster.until(&what, |_| handle.controller_nodes() == voters)).await;
+}
+
+/// The names of the records about groups that the home group has.
+fn at_home(handle: &Handle) -> Vec<String> {
+    let system = handle.view().system().clone();
+    let names = system.list(b"shards").map(|(name, _)| name.to_vec());
+    names.map(|it| String::from_utf8(it).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_0_begins_with_the_first_change_and_is_led_where_the_cluster_is() {
+    let cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let (handle, all) = (cluster.handle(leader), [1, 2, 3].map(n));
+    assert_eq!(handle.shards(None).await.unwrap().number, 1);
+    let refused = handle.change_shards(|it| it.join(CONTROLLER, all.to_vec()));
+    let refused = refused.await.unwrap_err().to_string();
+    assert!(refused.contains("0 is the controller"), "{refused}");
+    assert!(!cluster.data_dir(leader).join("groups").exists());
+
+    // Two administrators begin at once, at different nodes.
+    let (one, other) = (cluster.handle(n(1)), cluster.handle(n(2)));
+    tokio::join!(
+        change(&one, |it| it.join(group(2), all.to_vec())),
+        change(&other, |it| it.join(group(3), all.to_vec()))
+    );
+    for node in all {
+        controlled_by(&cluster, node, &all).await;
+        let handle = cluster.handle(node);
+        assert_eq!(handle.shards(None).await.unwrap().number, 3);
+        assert_eq!(handle.shards(Some(1)).await.unwrap().groups.len(), 1);
+        assert_eq!(at_home(&handle), ["shards/controller"]);
+    }
+    let leader = cluster.leader().await;
+    let next = cluster.handle(leader).transfer(None).await.unwrap();
+    let is_there = |_: &_| handle.leader_of(CONTROLLER) == Some(next);
+    cluster.until("one leader of both", is_there).await;
+}
+
+/// In the end none of those is left that it began with, and the last one to go leads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn group_0_outlives_the_nodes_that_it_began_with() {
+    let mut cluster = TestCluster::started(1).await;
+    let first = cluster.handle(n(1));
+    change(&first, |it| it.join(group(2), vec![n(1)])).await;
+    let keys: Vec<_> = (0..20).map(|number| format!("key-{number}")).collect();
+    for key in &keys {
+        set(&first, key, key).await;
+    }
+    let node = started(joining(&cluster, n(2), n(1))).await;
+    cluster.nodes.insert(n(2), node);
+    let second = cluster.handle(n(2));
+    // It has heard of no configuration yet, and perhaps not that there are any.
+    assert_eq!(run(&second, &Command::Count).await, Reply::Integer(20));
+    controlled_by(&cluster, n(2), &[n(1), n(2)]).await;
+    place(&second, group(2), &[n(2)]).await;
+
+    let sent_on = within("a refusal", first.remove_member(n(1))).await;
+    let is_right =
+        matches!(sent_on, Err(AdminError::NotLeader { leader, .. }) if leader == Some(n(2)));
+    assert!(is_right, "{sent_on:?}");
+    (within("the removal", second.remove_member(n(1))).await).unwrap();
+    assert_eq!(second.controller_nodes(), [n(2)]);
+    cluster.kill(n(1));
+
+    change(&second, |it| it.leave(group(1))).await;
+    for key in &keys {
+        assert_eq!(get(&second, key).await.as_ref(), Some(key));
+    }
+}
+
+/// It was down when the groups came, and takes the first one for all there is.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_behind_deletes_the_keys_of_all_groups() {
+    let mut cluster = TestCluster::started(3).await;
+    cluster.leader().await;
+    cluster.shut_down(n(3)).await;
+    let handle = cluster.handle(cluster.leader().await);
+    change(&handle, |it| it.join(group(2), vec![n(1), n(2)])).await;
+    for number in 0..20 {
+        set(&handle, &format!("key-{number}"), "v").await;
+    }
+    cluster.start(n(3)).await;
+    let late = cluster.handle(n(3));
+    assert_eq!(run(&late, &Command::Clear).await, Reply::Ok);
+    assert_eq!(run(&handle, &Command::Count).await, Reply::Integer(0));
+    let known = tokio::time::timeout(Duration::from_secs(10), late.shards(None));
+    assert_eq!(known.await.unwrap().unwrap().number, 2);
+}
