@@ -28,7 +28,7 @@ use crate::store::{Changed, ChangedList, Checkpoint};
 const CHUNK: usize = 256;
 
 /// A checkpoint makes no more pauses when one of so many parts of what may change has changed since its cut. It is slower than the
-/// changes then, and at the limit nothing is applied until two checkpoints are written.
+/// changes then, and near the limit nothing more is written until it ends.
 const HURRY_PART: u64 = 8;
 
 /// What a checkpoint takes on disk besides what has changed, at most: blocks, filters, a

@@ -109,6 +109,11 @@ pub trait Engine: Send + Sync {
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;
 
+    /// Whether [`Self::apply`] will soon wait for a checkpoint. Who can't afford that applies nothing until the next one has begun.
+    fn is_saturated(&self) -> bool {
+        false
+    }
+
     /// Takes no more memory than this from now on, as far as it has a disk for the rest.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);

@@ -572,6 +572,14 @@ impl Engine for FjallEngine {
         key.into_iter().chain(others.into_iter().flatten()).min()
     }
 
+    fn is_saturated(&self) -> bool {
+        // The last quarter is for entries that are on their way.
+        self.state.read().store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
+            // No checkpoint would come in either case: one needs room, the other an entry.
+            && !self.disk_full.load(Ordering::Acquire)
+            && !self.halts.is_open()
+    }
+
     fn set_budget(&self, budget: Budget) {
         self.history.limit(budget.history_bytes_max);
         let bytes_max = budget.memory_bytes_max.get();

@@ -14,7 +14,8 @@ pub struct Options {
     pub memory_bytes_max: ByteSize,
     /// How many bytes may change before an apply waits for a checkpoint of its own:
     /// the bound on memory that can't be dropped. The node should start one in the
-    /// background long before, at about an eighth. Default 512 MiB.
+    /// background long before, at about an eighth, and at three quarters the engine
+    /// [is saturated](crate::Engine::is_saturated). Default 512 MiB.
     pub dirty_bytes_max: ByteSize,
     /// How much more than twice all records the disk may hold before a checkpoint writes everything
     /// anew, which frees what is outdated. Only while all records are in memory and take at most half

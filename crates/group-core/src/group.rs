@@ -7,6 +7,7 @@ mod disk;
 mod propose;
 pub(crate) mod publish;
 mod read;
+mod saturation;
 mod time;
 mod zones;
 
@@ -21,6 +22,7 @@ use self::apply::Proposal;
 use self::disk::DiskWatch;
 use self::propose::Held;
 use self::publish::Known;
+use self::saturation::Saturation;
 use self::zones::Seeker;
 use crate::config::Config;
 use crate::error::ReadError;
@@ -61,6 +63,7 @@ pub struct Group<H: Host> {
     /// Applied indexes and the bytes applied until then, every [`Config::mark_bytes`]: for cutting the log.
     marks: VecDeque<(LogIndex, u64)>,
     payload: BytesMut,
+    saturation: Option<Saturation>,
     disk_watch: DiskWatch,
     seeker: Seeker,
 }
@@ -92,6 +95,7 @@ impl<H: Host> Group<H> {
             applied_bytes: 0,
             marks: VecDeque::from([(applied, 0)]),
             payload: BytesMut::new(),
+            saturation: None,
             disk_watch: DiskWatch::default(),
             seeker: Seeker::default(),
         }
@@ -104,6 +108,9 @@ impl<H: Host> Group<H> {
         }
         self.proposals.give_up_while(|it| it.deadline <= now);
         self.look_for_better(now);
+        if self.saturation.is_some_and(|it| it.look_at <= now) {
+            self.look_for_room(|| now);
+        }
     }
 
     /// All that has arrived was handed in: proposes what may go, or a tick.
@@ -178,6 +185,7 @@ impl<H: Host> Group<H> {
             self.raft.poll_timeout(),
             self.proposals.oldest().map(|proposal| proposal.deadline),
             self.held.due,
+            self.saturation.map(|saturation| saturation.look_at),
             self.comeback.map(|comeback| comeback.next_look()),
             self.next_tick(now),
             self.next_look_at_calendar(),

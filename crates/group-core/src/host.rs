@@ -80,6 +80,9 @@ pub trait Host {
     /// See [`kv_core::Timekeeper::correction`].
     fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64>;
 
+    /// Whether so many changes wait for the disk that there should be no more for now. It ends by itself.
+    fn is_saturated(&self) -> bool;
+
     /// Whether the disk has no room for writes.
     fn is_disk_full(&self) -> bool;
 

@@ -9,7 +9,7 @@
 //! flush
 //! until nothing is left to do {
 //!     raft.poll_persist
-//!     raft.poll_committed, apply
+//!     poll_committed, apply     the group's, never the core's
 //!     settle
 //!     publish                  before a message tells the commit index
 //!     raft.poll_transmit, poll_fetch, poll_snapshot

@@ -292,8 +292,10 @@ impl Configuration {
         if nodes.is_empty() {
             return Err(ChangeError::NoNodes);
         }
-        if group == HOME {
-            return Err(ChangeError::Everywhere);
+        match group {
+            CONTROLLER => return Err(ChangeError::Controller),
+            HOME => return Err(ChangeError::Everywhere),
+            _ => {}
         }
         let mut next = self.next();
         let known = next.groups.get_mut(&group);
@@ -374,6 +376,9 @@ impl Configuration {
     }
 
     fn check(&self, group: GroupId) -> Result<(), ChangeError> {
+        if group == CONTROLLER {
+            return Err(ChangeError::Controller);
+        }
         let takes_part = self.groups.get(&group).is_some_and(|it| it.takes_part);
         takes_part
             .then_some(())

@@ -11,6 +11,9 @@ pub enum ChangeError {
     /// Groups are numbered from 1.
     #[error("groups are numbered from 1 to {}; 0 is the controller", u32::MAX)]
     NoNumber,
+    /// Group 0 was named.
+    #[error("group 0 is the controller: it has no slots, and is on all nodes")]
+    Controller,
     /// A configuration has to fit into a record.
     #[error(
         "a cluster has {GROUPS_KNOWN_MAX} groups at most, with those that left and may come back"

@@ -158,6 +158,32 @@ fn applying_goes_on_when_its_own_checkpoint_finds_no_room() {
 }
 
 #[test]
+fn it_is_saturated_before_an_entry_waits_and_only_while_a_checkpoint_can_help() {
+    let dir = temporary();
+    let options = Options {
+        dirty_bytes_max: ByteSize::kib(256),
+        ..Options::default()
+    };
+    let engine = FjallEngine::open(dir.path(), options).unwrap();
+    let saturate = || {
+        let mut sizes = (1..100).map(|step| 100 * step);
+        assert!(sizes.any(|keys| {
+            fill(&engine, 0, keys);
+            engine.is_saturated()
+        }));
+    };
+    saturate();
+    fill(&engine, 1, 100);
+    assert_eq!(engine.stats().checkpoints, 0);
+    engine.checkpoint().unwrap();
+    assert!(!engine.is_saturated());
+    saturate();
+    engine.set_checkpoint_budget(Some(0));
+    assert!(engine.checkpoint().unwrap_err().is_disk_full());
+    assert!(!engine.is_saturated());
+}
+
+#[test]
 fn what_came_and_went_since_a_checkpoint_is_hardly_reason_for_another() {
     let dir = temporary();
     let engine = FjallEngine::open(dir.path(), Options::default()).unwrap();

@@ -62,6 +62,7 @@ impl<H: Host> Group<H> {
             self.comeback = Some(Comeback::new(now(), answered, held, self.patience.pause()));
         }
         self.mark(last);
+        self.look_for_room(now);
         self.expiry = self.host.next_deadline();
         if !self.keeps_time {
             self.catch_up_time();

@@ -31,8 +31,8 @@ impl<H: Host> Group<H> {
     /// else can do more.
     pub(super) fn watch_disk(&mut self, now: Instant) -> bool {
         let (full, is_cut_off) = (self.host.is_disk_full(), self.disk_watch.is_cut_off);
-        self.raft
-            .set_disk_fit(!full && !is_cut_off && self.disk_watch.slow.is_fit(now));
+        let keeps_up = self.saturation.is_none() && self.disk_watch.slow.is_fit(now);
+        self.raft.set_disk_fit(!full && !is_cut_off && keeps_up);
         if !self.is_leader() {
             // The next reign begins anew.
             self.disk_watch.stays_until = Instant::EPOCH;

@@ -50,7 +50,7 @@ impl<H: Host> Group<H> {
             // Nobody has looked at its calendar meanwhile.
             self.keep_time(now);
         }
-        let waits = self.lease_wait(now).is_some() || !self.keeps_time;
+        let waits = self.lease_wait(now).is_some() || !self.keeps_time || self.saturation.is_some();
         for (writer, batch) in submissions {
             if waits && self.held.is_full(&self.config) {
                 self.host.answer(writer, Err(ExecuteError::Overloaded));
@@ -84,6 +84,16 @@ impl<H: Host> Group<H> {
             // In a moment, unless another node leads soon. No timer brings that about.
             self.held.due = None;
             return false;
+        } else if let Some(saturation) = self.saturation.filter(|_| !refuse) {
+            self.held.due = None;
+            // By now clients give up, and wouldn't know what became of it.
+            let is_long = now.since(saturation.since) >= self.config.execute_timeout;
+            if is_long {
+                for (writer, _) in self.held.take().submissions {
+                    self.host.answer(writer, Err(ExecuteError::Overloaded));
+                }
+            }
+            return is_long;
         } else if self.enough(now) > 0 && self.held.bytes < GATHERED_BYTES_MAX {
             let delay = self.patience.wait_max(self.config.entry_delay);
             if now < *self.held.due.get_or_insert_with(|| now.after(delay)) {

@@ -38,6 +38,7 @@ pub(crate) struct Notebook {
     pub(crate) entries: Vec<usize>,
     pub(crate) deadline: Option<u64>,
     pub(crate) is_disk_full: bool,
+    pub(crate) is_saturated: bool,
     pub(crate) is_alone: bool,
     pub(crate) is_out_of_step: bool,
     now: Instant,
@@ -110,6 +111,10 @@ impl Host for Notebook {
 
     fn correction(&self, _: &Membership, _: ClusterTime) -> Option<i64> {
         None
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.is_saturated
     }
 
     fn is_disk_full(&self) -> bool {
@@ -230,7 +235,7 @@ impl Trio {
         while let Some(persist) = group.raft.poll_persist() {
             group.raft.on_persisted(now, persist.into_durable());
         }
-        while let Some(committed) = group.raft.poll_committed() {
+        while let Some(committed) = group.poll_committed() {
             let Ok(()) = group.apply(committed, || now);
         }
         busy |= group.settle(now, None);

@@ -137,6 +137,10 @@ impl Host for Shell {
         self.shared.time.correction(members, applied)
     }
 
+    fn is_saturated(&self) -> bool {
+        self.shared.engine.is_saturated()
+    }
+
     fn is_disk_full(&self) -> bool {
         self.shared.full_disk.is_full()
     }

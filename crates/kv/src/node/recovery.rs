@@ -25,6 +25,10 @@ use crate::transport::Identity;
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 
+/// So many times the changes that make a checkpoint due may gather while one is written, and this much always.
+const DIRTY_MAX_TIMES: u64 = 8;
+const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
+
 /// What a node starts from.
 pub(crate) struct Recovery {
     pub(crate) log: Box<dyn Log>,
@@ -180,9 +184,14 @@ pub(crate) fn open_engine(
     group: GroupId,
     memory: ByteSize,
 ) -> Result<Arc<dyn Engine>, StartError> {
+    let dirty_max = config
+        .checkpoint_dirty
+        .get()
+        .saturating_mul(DIRTY_MAX_TIMES);
     let options = engine::Options {
         group: u32::try_from(group.get()).expect("no group with a larger number may join"),
         memory_bytes_max: memory,
+        dirty_bytes_max: ByteSize::bytes(dirty_max.max(DIRTY_MAX_LEAST.get())),
         history_bytes_max: config.watch_history,
         photo_bytes_max: ByteSize::bytes(config.engine_memory.get() / 2),
         ..engine::Options::default()

@@ -475,7 +475,7 @@ impl Worker {
     fn apply(&mut self, group: &mut Group) -> Result<bool, String> {
         let before = group.applied_bytes();
         let mut busy = false;
-        while let Some(committed) = group.raft.poll_committed() {
+        while let Some(committed) = group.poll_committed() {
             group::apply(group, committed).map_err(|error| {
                 let damaged = &group.host.shared.damaged;
                 damaged.fetch_or(error.is_damage(), Ordering::AcqRel);

@@ -151,6 +151,11 @@ impl Host for SimHost {
             .correction(self.now, self.date_ms, &members.voters, applied)
     }
 
+    /// A simulated state machine is in memory; one that is slow applies late.
+    fn is_saturated(&self) -> bool {
+        false
+    }
+
     fn is_disk_full(&self) -> bool {
         self.is_disk_full
     }

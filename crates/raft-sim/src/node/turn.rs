@@ -79,7 +79,7 @@ impl RaftNode {
     /// Tells whether the core had any.
     fn take_work(&mut self, context: &mut NodeContext<'_>) -> bool {
         let before = self.work.len();
-        while let Some(committed) = self.group.raft.poll_committed() {
+        while let Some(committed) = self.group.poll_committed() {
             self.work.push_back(Work::Apply(committed));
         }
         while let Some(fetch) = self.group.raft.poll_fetch() {

@@ -1,0 +1,44 @@
+//! A state machine that is changed faster than its disk takes it. Nobody waits for that disk in a turn: the node would fall silent.
+//!
+//! A leader proposes nothing until there is room again, so whoever writes is slowed. Any other node leaves committed entries in its
+//! log, and goes on taking and acknowledging new ones.
+
+use core::time::Duration;
+
+use raft::Committed;
+use stdx::Instant;
+
+use super::Group;
+use crate::host::Host;
+
+/// How often the host is asked whether it has room again.
+const LOOK_PERIOD: Duration = Duration::from_millis(5);
+
+/// The state machine has no room for more changes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Saturation {
+    pub(super) since: Instant,
+    pub(super) look_at: Instant,
+}
+
+impl<H: Host> Group<H> {
+    /// Entries to [apply](Self::apply) now.
+    pub fn poll_committed(&mut self) -> Option<Committed> {
+        // What a leader has proposed is little, and somebody waits for it.
+        if self.saturation.is_some() && !self.is_leader() {
+            return None;
+        }
+        self.raft.poll_committed()
+    }
+
+    /// Asks the host whether it has room.
+    pub(super) fn look_for_room(&mut self, now: impl FnOnce() -> Instant) {
+        self.saturation = self.host.is_saturated().then(|| {
+            let now = now();
+            Saturation {
+                since: self.saturation.map_or(now, |it| it.since),
+                look_at: now.after(LOOK_PERIOD),
+            }
+        });
+    }
+}
