@@ -56,6 +56,13 @@ impl Store {
         let mut count = 0;
         for slot in left.iter() {
             let begun = self.emptying.begun.take_if(|rest| rest.slot == slot);
+            if begun.is_none()
+                && let Some(removed) = self.remove_all(slot, count_max - count)?
+            {
+                count += removed;
+                self.emptying.done.insert(slot);
+                continue;
+            }
             let mut rest = begun.unwrap_or_else(|| self.whole(slot));
             count += self.remove_first(&mut rest, count_max - count)?;
             if count == count_max {
@@ -65,6 +72,31 @@ impl Store {
             self.emptying.done.insert(slot);
         }
         Ok(count)
+    }
+
+    /// Removes all records of a slot if they are in memory and fewer than so many: then their order is no matter. How many there were.
+    fn remove_all(&mut self, slot: u16, fewer_than: usize) -> Result<Option<usize>, EngineError> {
+        let entries = self.slots.slot(slot);
+        if !self.complete || !entries.is_small() {
+            return Ok(None);
+        }
+        entries.warm();
+        let (mut keys, mut lengths) = (Vec::new(), Vec::new());
+        for entry in entries.iter().filter(|entry| !entry.is_tombstone()) {
+            keys.extend_from_slice(entry.key());
+            lengths.push(entry.key().len());
+        }
+        if lengths.len() >= fewer_than {
+            return Ok(None);
+        }
+        let mut rest = &keys[..];
+        for length in &lengths {
+            let bytes;
+            (bytes, rest) = rest.split_at(*length);
+            let hash = hash_key(bytes);
+            self.remove(Located { bytes, slot, hash })?;
+        }
+        Ok(Some(lengths.len()))
     }
 
     fn whole(&self, slot: u16) -> Rest {

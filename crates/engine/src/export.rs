@@ -17,6 +17,9 @@ use crate::view::Found;
 /// What it costs to look at a record that isn't sent, in bytes that are.
 const LOOK_BYTES: usize = 16;
 
+/// Room for pieces up to this size is taken at once, with an eighth more for the last record.
+const RESERVED_MAX: usize = 1 << 20;
+
 /// Where an export goes on; by default at its beginning.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Bookmark {
@@ -90,6 +93,9 @@ impl Store {
         bytes_max: usize,
     ) -> Result<Exported, EngineError> {
         let mut exported = Exported::default();
+        exported
+            .records
+            .reserve(bytes_max.min(RESERVED_MAX) / 8 * 9);
         if *from == Bookmark::default() {
             // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
             let fresh = self.fresh.iter();
@@ -136,13 +142,21 @@ impl Export<'_> {
         // What a checkpoint has taken doesn't look changed, and isn't on disk yet.
         let takes_all = store.complete || store.checkpoint != Checkpoint::Idle;
         let is_due = |entry: &&Entry| !entry.is_tombstone() && (takes_all || entry.is_dirty());
-        let keys = table.iter().filter(is_due).map(Entry::key);
-        let keys = keys.map(|key| (order_of(hash_key(key)), Cow::Borrowed(key)));
-        let keys: Vec<_> = keys.filter(|(order, _)| *order >= position.order).collect();
-        let in_vain = table.len() - keys.len();
-        let find = |key: &[u8]| store.find(Located::new(key));
-        let rest = self.exported.fill(keys, self.bytes_max, find)?;
-        self.looked_at(in_vain);
+        let due = || table.iter().filter(is_due);
+        let room = self.bytes_max - self.exported.records.len();
+        let (rest, count) = if position.order == 0 && due().map(Entry::len).sum::<usize>() <= room {
+            // No bookmark is needed among them, so no order.
+            for (key, (meta, value)) in due().filter_map(|it| Some((it.key(), it.value()?))) {
+                self.exported.add(key, meta, value);
+            }
+            (None, due().count())
+        } else {
+            let keys = due().map(|it| (order_of(hash_key(it.key())), Cow::Borrowed(it.key())));
+            let keys: Vec<_> = keys.filter(|(order, _)| *order >= position.order).collect();
+            let (count, find) = (keys.len(), |key: &[u8]| store.find(Located::new(key)));
+            (self.exported.fill(keys, self.bytes_max, find)?, count)
+        };
+        self.looked_at(table.len() - count);
         Ok(match rest.or(end) {
             Some(order) => Some(Position { order, ..position }.into()),
             None if store.complete => position.next_slot().map(Bookmark::from),

@@ -27,6 +27,9 @@ const REST_MAX: usize = 500;
 /// Rounds of changes, after which the slots are frozen however much is left.
 const ROUNDS_MAX: usize = 100;
 
+/// Attempts to have slots opened. Few: the other group's leader may be waiting in the same way for this one to drop something.
+const OPEN_ATTEMPTS: usize = 16;
+
 /// Records dropped in one entry: others wait while that is done.
 pub const DROPPED_MAX: u64 = 1_024;
 
@@ -171,14 +174,28 @@ impl<H: Hands> Way<'_, H> {
 
     /// Sends all records, and what changes meanwhile, until little is left. The slots are served.
     async fn approach(&mut self) -> Result<bool, H::Error> {
-        let slots = self.handover.slots.clone();
-        let opened = self
-            .step(self.handover.to, ShiftStep::Open { slots })
-            .await?;
-        if opened != Reply::Ok || !self.hands.copy(self.handover).await? {
+        if !self.open().await? || !self.hands.copy(self.handover).await? {
             return Ok(false);
         }
         self.draw_near().await
+    }
+
+    /// Has the other group open the slots. If they have just left it, it is still dropping their records.
+    async fn open(&self) -> Result<bool, H::Error> {
+        for _ in 0..OPEN_ATTEMPTS {
+            let slots = self.handover.slots.clone();
+            if self
+                .step(self.handover.to, ShiftStep::Open { slots })
+                .await?
+                == Reply::Ok
+            {
+                return Ok(true);
+            }
+            if !self.hands.wait().await {
+                break;
+            }
+        }
+        Ok(false)
     }
 
     /// Sends what has changed, again and again, until little is left.

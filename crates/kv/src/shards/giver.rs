@@ -72,7 +72,8 @@ impl Leader for Giver<'_> {
     }
 
     async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, ShardError> {
-        let mut replies = ask_patiently(self.0, self.group(), batch_of(id, step)).await?;
+        let batch = batch_of(id, step);
+        let mut replies = ask_patiently(self.0, self.group(), || batch.clone()).await?;
         Ok(replies.pop().ok_or(ExecuteError::Unknown)?)
     }
 
@@ -88,7 +89,10 @@ impl Leader for Giver<'_> {
     }
 
     fn slots_at_once(&self, held: usize) -> usize {
-        let bytes_each = self.0.shared.engine.stats().data_bytes / (held as u64).max(1) + 1;
+        // What has gone before is about to be dropped, and counts among the data until then.
+        let going = self.shifts().into_iter().map(|shift| shift.slots.len());
+        let with_data = held + going.sum::<usize>();
+        let bytes_each = self.0.shared.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
         let slots = (handover_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
         usize::try_from(slots).unwrap_or(usize::MAX)
     }

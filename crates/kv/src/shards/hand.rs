@@ -24,7 +24,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// Pieces on their way at the same time.
 const PIECES_MAX: usize = 8;
 
-/// The pause before slots are frozen of which some keys are held.
+/// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
 
 /// What became of a piece, and how long that took.
@@ -33,7 +33,7 @@ type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
 /// A node that hands over slots of a group that it leads.
 pub(super) struct Hand<'h> {
     handle: &'h Handle,
-    /// Until when it waits for keys that are held.
+    /// Until when it waits for those.
     until: Instant,
     times: Mutex<Times>,
 }
@@ -69,7 +69,7 @@ impl Hands for Hand<'_> {
     type Error = ShardError;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ShardError> {
-        let replies = ask_patiently(self.handle, group, commands).await?;
+        let replies = ask_patiently(self.handle, group, || commands.clone()).await?;
         self.times.lock().answered = Instant::now();
         Ok(replies)
     }
@@ -98,17 +98,16 @@ impl Hands for Hand<'_> {
                 yield_now().await;
                 continue;
             }
-            let step = ShiftStep::Records {
-                round: 0,
-                now_ms,
-                records: &records,
-                gone: Vec::new(),
-            };
-            let batch = batch_of(handover.id, step);
-            let (handle, to) = (handle.clone(), handover.to);
+            let (handle, id, to) = (handle.clone(), handover.id, handover.to);
             sending.spawn(async move {
                 let began = Instant::now();
-                let sent = ask_patiently(&handle, to, batch).await;
+                let step = || ShiftStep::Records {
+                    round: 0,
+                    now_ms,
+                    records: &records,
+                    gone: Vec::new(),
+                };
+                let sent = ask_patiently(&handle, to, || batch_of(id, step())).await;
                 if sent.is_ok() {
                     handle.copied(data_bytes);
                 }
@@ -205,11 +204,11 @@ pub(super) async fn configure(
 pub(super) async fn ask_patiently(
     handle: &Handle,
     group: GroupId,
-    batch: Batch,
+    batch: impl Fn() -> Batch,
 ) -> Result<Vec<Reply>, ExecuteError> {
     let mut patience = Patience::new(handle.shared.config.leader_wait);
     loop {
-        match handle.ask(group, batch.clone()).await {
+        match handle.ask(group, batch()).await {
             // All groups stand still.
             Ok(replies)
                 if replies.contains(&Reply::Error(ReplyError::Held)) && patience.wait().await => {}

@@ -49,7 +49,7 @@ impl Stride {
 pub(super) fn handover_bytes(handle: &Handle) -> u64 {
     match handle.shared.shards.had_company.load(Ordering::Relaxed) {
         true => 8 << 20,
-        false => 32 << 20,
+        false => 64 << 20,
     }
 }
 
