@@ -26,6 +26,8 @@ const KEY_BYTES: u64 = 16;
 /// As much in longer values, here and in Redis Cluster.
 const LONG_KEYS: u64 = 115_000;
 const LONG_BYTES: u64 = 1_000;
+/// So often those go there and back: once takes two seconds.
+const LONG_TRIPS: u32 = 3;
 /// The slots that move, half of them, and the others.
 const MOVING: &str = "0-14335";
 const HALF: &str = "0-7167";
@@ -45,6 +47,8 @@ struct Round {
     moving: Seen,
     /// Percent of the machine's processor time that its host kept back, while nothing moves and while slots do.
     stolen: [f64; 2],
+    /// For how long nobody served slots that moved under load, at most, as the nodes tell it; in milliseconds.
+    frozen: f64,
     /// MB a second: under load, alone, and alone with long values.
     loaded: f64,
     short: f64,
@@ -86,13 +90,14 @@ fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
     found.speeds[0] = cluster.sets(tools, quick)?;
     found.single = cluster.steady(seconds)?;
     cluster.add_empty_group()?;
-    found.short = megabytes / cluster.there_and_back()?;
+    found.short = megabytes / cluster.there_and_back(1)?.seconds;
     let began = Stolen::now()?;
     found.moving = thread::scope(|scope| {
         let load = scope.spawn(|| cluster.steady(4 * seconds));
-        found.loaded = megabytes / cluster.there_and_back()?;
+        let first = cluster.there_and_back(1)?;
+        (found.loaded, found.frozen) = (megabytes / first.seconds, first.frozen);
         while !load.is_finished() {
-            cluster.there_and_back()?;
+            found.frozen = found.frozen.max(cluster.there_and_back(1)?.frozen);
         }
         load.join().expect("the load does not panic")
     })?;
@@ -110,10 +115,18 @@ fn measure(programs: &Programs, tools: &Tools, quick: bool) -> Result<Round> {
     let cluster = Cluster::start(programs)?;
     let megabytes = cluster.fill(LONG_KEYS, LONG_BYTES)?;
     cluster.add_empty_group()?;
-    found.long = megabytes / cluster.there_and_back()?;
+    found.long = megabytes / cluster.there_and_back(LONG_TRIPS)?.seconds;
     drop(cluster);
     found.redis_cluster = move_slots(&programs.directory, LONG_KEYS, LONG_BYTES)?;
     Ok(found)
+}
+
+/// What some moves took.
+struct Moves {
+    /// One of them, on average.
+    seconds: f64,
+    /// See [`Round::frozen`].
+    frozen: f64,
 }
 
 /// Three nodes.
@@ -152,15 +165,22 @@ impl<'p> Cluster<'p> {
         Ok(())
     }
 
-    /// The seconds that one way takes on average.
-    fn there_and_back(&self) -> Result<f64> {
-        let began = Instant::now();
-        self.shard(&["move", MOVING, "2"])?;
-        self.shard(&["move", MOVING, "1"])?;
-        Ok(began.elapsed().as_secs_f64() / 2.0)
+    fn there_and_back(&self, trips: u32) -> Result<Moves> {
+        let (began, mut frozen) = (Instant::now(), 0.0_f64);
+        for group in (0..trips).flat_map(|_| ["2", "1"]) {
+            let told = self.shard(&["move", MOVING, group])?;
+            let waited = told.split_once(" waited ").and_then(|(_, rest)| {
+                let (number, _) = rest.split_once(" ms")?;
+                number.replace(',', "").parse().ok()
+            });
+            frozen = frozen.max(waited.with_context(|| format!("no pause is told in {told:?}"))?);
+        }
+        let seconds = began.elapsed().as_secs_f64() / f64::from(2 * trips);
+        Ok(Moves { seconds, frozen })
     }
 
-    fn shard(&self, words: &[&str]) -> Result<()> {
+    /// What it prints.
+    fn shard(&self, words: &[&str]) -> Result<String> {
         let output = Command::new(&self.programs.kontiki)
             .arg("shard")
             .args(words)
@@ -168,7 +188,7 @@ impl<'p> Cluster<'p> {
             .output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "kontiki shard {words:?}: {error}");
-        Ok(())
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// Writes at steady rates; what the loaders say.

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use engine::EngineStats;
 use parking_lot::{Condvar, Mutex};
+use shard_core::CONTROLLER;
 use stdx::LogIndex;
 use wal::Spares;
 
@@ -332,7 +333,8 @@ impl KeeperThread {
             self.shared.metrics.applied_index.set(index as f64);
         }
         let replicas = self.shared.replicas.all();
-        let led = || replicas.iter().filter(|it| it.published.is_leading());
+        let with_data = || replicas.iter().filter(|it| it.group != CONTROLLER);
+        let led = || with_data().filter(|it| it.published.is_leading());
         let dozing = led().filter(|it| it.published.leadership().dozes);
         metrics::gauge!("kontiki_groups_led").set(led().count() as f64);
         metrics::gauge!("kontiki_groups_dozing").set(dozing.count() as f64);

@@ -21,9 +21,6 @@ use crate::node::{ExecuteError, Handle, describe};
 /// Bytes of records that changed meanwhile, in one entry of the other group.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Pieces on their way at the same time.
-const PIECES_MAX: usize = 8;
-
 /// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
 const HELD_PAUSE: Duration = Duration::from_millis(4);
 
@@ -114,9 +111,9 @@ impl Hands for Hand<'_> {
                 (sent, began.elapsed())
             });
             let mut slowest = None;
-            while let Some(sent) = match sending.len() {
-                PIECES_MAX.. => sending.join_next().await,
-                _ => sending.try_join_next(),
+            while let Some(sent) = match sending.len() >= stride.pieces {
+                true => sending.join_next().await,
+                false => sending.try_join_next(),
             } {
                 let (true, took) = heard(sent)? else {
                     return Ok(false);

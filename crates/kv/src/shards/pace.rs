@@ -29,6 +29,8 @@ const COMPANY_STAYS: Duration = Duration::from_millis(50);
 pub(super) struct Stride {
     /// Bytes of records that are copied.
     pub(super) bytes: usize,
+    /// Such entries on their way at the same time.
+    pub(super) pieces: usize,
     /// Records that are dropped.
     pub(super) dropped: u64,
 }
@@ -37,10 +39,13 @@ impl Stride {
     /// Less than a millisecond of a Raft thread.
     const SHORT: Self = Self {
         bytes: 32 << 10,
+        pieces: 8,
         dropped: 384,
     };
+    /// Pieces of twice the size cost more processor time.
     const LONG: Self = Self {
-        bytes: 512 << 10,
+        bytes: 256 << 10,
+        pieces: 16,
         dropped: 4_096,
     };
 }
@@ -49,7 +54,7 @@ impl Stride {
 pub(super) fn handover_bytes(handle: &Handle) -> u64 {
     match handle.shared.shards.had_company.load(Ordering::Relaxed) {
         true => 8 << 20,
-        false => 64 << 20,
+        false => 32 << 20,
     }
 }
 

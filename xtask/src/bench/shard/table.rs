@@ -73,6 +73,14 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
             |it| &it.quiet,
         ),
         at_most(50.0, beside("the longest of those writes", longest, "ms")),
+        at_most(
+            50.0,
+            row(
+                "the longest that nobody serves a slot, as nodes tell it",
+                median(rounds.iter().map(|it| it.frozen).collect()),
+                "ms",
+            ),
+        ),
         beside(
             "processor time that the machine's host kept back",
             stolen,
