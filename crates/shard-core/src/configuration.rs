@@ -26,7 +26,7 @@ pub struct Group {
     pub nodes: Vec<NodeId>,
     /// Whether it is to have slots. One that left keeps none.
     pub takes_part: bool,
-    /// The nodes that it began with.
+    /// The nodes that it began with; none once one of them has left the cluster.
     pub founders: Vec<NodeId>,
     /// While its nodes change, those that had its replicas before; else none.
     pub before: Vec<NodeId>,
@@ -221,6 +221,12 @@ impl Configuration {
             for nodes in [&mut group.nodes, &mut group.founders, &mut group.before] {
                 nodes.clear();
             }
+            is_changed = true;
+        }
+        // It may come back with an empty disk. Two such founders would elect each other, beside the group as it is by now.
+        let others = next.groups.iter_mut().filter(|(id, _)| **id != HOME);
+        for (_, group) in others.filter(|(_, group)| group.founders.contains(&node)) {
+            group.founders.clear();
             is_changed = true;
         }
         Ok(is_changed.then_some(next))

@@ -195,7 +195,14 @@ fn a_group_comes_to_different_zones_and_to_the_nodes_that_have_least() {
     assert_eq!(placed(&two), [nodes([1, 2]), nodes([1])]);
     assert!(two.without(NodeId::new(3)).is_err(), "it hasn't moved yet");
     let there = two.placed(group(2), &nodes([1, 2])).unwrap();
-    assert_eq!(there.without(NodeId::new(3)), Ok(None));
+    let gone = there.without(NodeId::new(3)).unwrap().unwrap();
+    assert_eq!(gone.without(NodeId::new(3)), Ok(None));
+    // It comes back with an empty disk, and must not take the group for one that is about to begin.
+    let back = gone.place(group(2), nodes(1..=3)).unwrap();
+    assert_eq!(back.groups[&group(2)].first_members(NodeId::new(3)), []);
+    let mut bytes = bytes::BytesMut::new();
+    gone.encode(&mut bytes);
+    assert_eq!(Configuration::decode(&bytes), Ok(gone));
 }
 
 fn set(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
