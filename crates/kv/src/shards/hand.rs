@@ -80,11 +80,10 @@ impl Hands for Hand<'_> {
         let mut next = Some(Bookmark::default());
         while let Some(bookmark) = next {
             let stride = pace.stride();
-            let (exported, now_ms) = {
-                let view = handle.view();
-                let exported = view.export(&slots, &bookmark, stride.bytes);
-                (exported.map_err(|error| failed(&error))?, view.now_ms())
-            };
+            let exported = handle.view().export(&slots, &bookmark, stride.bytes);
+            let exported = exported.map_err(|error| failed(&error))?;
+            // Not the time of the last entry, which may be long ago: keys would live longer by that.
+            let now_ms = handle.now_ms();
             let Exported {
                 records,
                 data_bytes,
@@ -136,7 +135,7 @@ impl Hands for Hand<'_> {
     }
 
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), ShardError> {
-        let view = self.handle.view();
+        let (now_ms, view) = (self.handle.now_ms(), self.handle.view());
         let mut bytes = 0;
         // A value can be as long as an entry: one at a time then.
         let few = keys.iter().take_while(|key| {
@@ -150,7 +149,7 @@ impl Hands for Hand<'_> {
         let (exported, gone) = exported.map_err(|error| failed(&error))?;
         let step = ShiftStep::Records {
             round,
-            now_ms: view.now_ms(),
+            now_ms,
             records: &exported.records,
             gone,
         };

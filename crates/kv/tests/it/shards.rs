@@ -9,8 +9,8 @@ use std::time::Duration;
 use kv::node::Handle;
 use kv::shards::Configuration;
 use kv_core::{
-    Batch, Claimant, Command, Compare, Fence, Fenced, LockCommand, Put, Reply, ReplyError,
-    Transaction, hash_slot,
+    Batch, Claimant, Command, Compare, Deadline, Expiry, Fence, Fenced, LockCommand, Put, Reply,
+    ReplyError, Transaction, hash_slot,
 };
 use stdx::{GroupId, NodeId, Prng};
 use tokio::task::JoinSet;
@@ -278,6 +278,30 @@ async fn commands_on_several_keys_mean_what_they_meant() {
     run(&handle, &pairs(false)).await;
     assert_eq!(run(&handle, &Command::Clear).await, Reply::Ok);
     assert_eq!(count(&handle).await, Reply::Integer(0));
+}
+
+/// The group that has the key has written nothing for a while when it gives it away.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_lives_no_longer_for_having_moved() {
+    const IDLE: Duration = Duration::from_secs(1);
+    let cluster = TestCluster::started(1).await;
+    let handle = cluster.handle(n(1));
+    change(&handle, |it| it.join(group(2), vec![n(1)])).await;
+    let put = Put {
+        expiry: Expiry::Set(Deadline::After(60_000)),
+        ..Put::new(b"key", b"value")
+    };
+    run(&handle, &Command::Put(put)).await;
+    let slot = hash_slot(b"key");
+    assert_eq!(settled(&handle).await.holder(slot), group(2));
+    tokio::time::sleep(IDLE).await;
+    change(&handle, |it| {
+        it.assign(&[slot].into_iter().collect(), group(1))
+    })
+    .await;
+    let expires_ms = handle.view().get(b"key").unwrap().unwrap().meta.expires_ms;
+    let left = expires_ms - handle.now_ms();
+    assert!((50_000..59_500).contains(&left), "{left} ms are left");
 }
 
 /// Group 1 has the locks, and others have keys that are written under them.
