@@ -38,7 +38,7 @@ pub(crate) struct ChaosArgs {
     /// How many nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// With more than one, slots move between the groups all the time; nobody watches, and no member is replaced.
+    /// With more than one, slots move between the groups all the time, and a member is drained before it is replaced.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     groups: u16,
     /// Write nothing under docs/.

@@ -50,7 +50,7 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     let temporary = tempfile::tempdir().unwrap();
     let directory = kept.as_deref().unwrap_or_else(|| temporary.path());
     let machines = Machines::new(directory, count);
-    let weights = breaker::weights(machines.as_ref(), groups);
+    let weights = breaker::weights(machines.as_ref());
     println!("seed {seed}, {seconds} s, {count} nodes, faults: {weights}");
     let mut prng = Prng::from_seed(seed);
     let plan = Plan::draw(&mut prng, &weights, Duration::from_secs(seconds), GAP);
@@ -69,7 +69,7 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     }
     let load = Load::new();
     let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();
-    let beside = tokio::spawn(watch_or_move(
+    let beside = tokio::spawn(watch_and_move(
         Arc::clone(&load),
         doors::grpc(&addresses),
         groups,
@@ -77,7 +77,7 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     ));
     let mut clients = start_clients(&cluster, &load, &mut prng);
 
-    let mut breaker = Breaker::new(cluster);
+    let mut breaker = Breaker::new(cluster, groups);
     let began = Instant::now();
     breaker.run(&plan).await;
     println!("mended after {:.1} s", began.elapsed().as_secs_f64());
@@ -108,23 +108,22 @@ async fn every_answer_can_be_explained_whatever_breaks() {
     }
 }
 
-/// One group is watched; between several, slots move. What came of it, as a sentence.
-async fn watch_or_move(
+/// All keys are watched; between several groups, slots move. What came of it, as sentences.
+async fn watch_and_move(
     load: Arc<Load>,
     client: kv::client::Client,
     groups: u64,
     seed: u64,
 ) -> String {
-    if groups > 1 {
-        let moves = mover::move_slots(load, client, groups, Prng::from_seed(seed)).await;
-        return format!("Slots were given to one of {groups} groups {moves} times.");
+    if groups == 1 {
+        return Watcher::default().run(load, client).await.sentence();
     }
-    let Watcher {
-        changes,
-        begun_anew,
-        ..
-    } = Watcher::default().run(load, client).await;
-    format!("A watch told {changes} changes, and began anew {begun_anew} times.")
+    let (watcher, moves) = tokio::join!(
+        Watcher::default().run_on_groups(Arc::clone(&load), client.clone()),
+        mover::move_slots(load, client, groups, Prng::from_seed(seed))
+    );
+    let watched = watcher.sentence();
+    format!("Slots were given to one of {groups} groups {moves} times. {watched}")
 }
 
 fn setting(name: &str, default: u64) -> u64 {

@@ -5,6 +5,8 @@ use std::fs;
 use std::time::Duration;
 
 use kv::client::{Client, Outcome};
+use kv_proto::shard::v1::change_request::Change;
+use kv_proto::shard::v1::{Drain, Spread};
 use rustix::process::Signal;
 use sim::{Fault, Plan, PlanStep, Weights, Who};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -19,15 +21,15 @@ const REPLACE: &str = "replace";
 const LEAP: u32 = 1_200;
 /// How long it is tried to remove a member before the next fault comes.
 const REMOVAL_MAX: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What can be done to the nodes here, and how often each is.
-pub(crate) fn weights(machines: Option<&Machines>, groups: u64) -> Weights {
+pub(crate) fn weights(machines: Option<&Machines>) -> Weights {
     let weights = Weights::none(&[REPLACE])
         .with("crash", 6)
         .with("crash-all", 1)
         .with("pause", 4)
-        // A node that has other groups can't be removed.
-        .with(REPLACE, (groups == 1).into());
+        .with(REPLACE, 1);
     if machines.is_none() {
         return weights;
     }
@@ -60,6 +62,7 @@ enum End {
 pub(crate) struct Breaker {
     cluster: Cluster,
     admin: Client,
+    groups: u64,
     ends: Vec<(Instant, End)>,
     paused: BTreeSet<usize>,
     /// Removed, but not yet members again.
@@ -70,11 +73,12 @@ pub(crate) struct Breaker {
 }
 
 impl Breaker {
-    pub(crate) fn new(cluster: Cluster) -> Self {
+    pub(crate) fn new(cluster: Cluster, groups: u64) -> Self {
         let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();
         Self {
             cluster,
             admin: doors::grpc(&addresses),
+            groups,
             ends: Vec::new(),
             paused: BTreeSet::new(),
             removed: BTreeSet::new(),
@@ -273,13 +277,39 @@ impl Breaker {
     /// Whether a node is out of the cluster, after this time at the latest.
     async fn remove(&self, at: usize, within: Duration) -> bool {
         let until = Instant::now() + within;
+        let drain = Drain {
+            node: at as u64 + 1,
+            replicas: self.replicas().min(self.nodes() - 1),
+        };
+        let mut is_draining = false;
         while Instant::now() < until {
+            is_draining = is_draining || self.place(Change::Drain(drain)).await;
             let removed = self.admin.remove_member(at as u64 + 1).await;
             if took_effect(removed, "is not a member").is_ok() {
                 return true;
             }
+            // Its groups may be on their way.
+            sleep(RETRY_PAUSE).await;
         }
         false
+    }
+
+    fn nodes(&self) -> u32 {
+        u32::try_from(self.cluster.len()).expect("a few nodes")
+    }
+
+    /// How many each group has when all nodes are there.
+    fn replicas(&self) -> u32 {
+        self.nodes().min(3)
+    }
+
+    /// Chooses other nodes for groups, if there are several; whether that was taken.
+    async fn place(&self, change: Change) -> bool {
+        self.groups == 1
+            || matches!(
+                self.admin.change_shards(change, false).await,
+                Outcome::Committed(_)
+            )
     }
 
     /// Starts a node that was removed with an empty disk.
@@ -307,12 +337,15 @@ impl Breaker {
             match took_effect(step, done) {
                 Ok(()) if is_member => {
                     self.removed.remove(&at);
+                    let replicas = self.replicas();
+                    // Else they go on with fewer.
+                    let _is_taken = self.place(Change::Spread(Spread { replicas })).await;
                     return Ok(());
                 }
                 Ok(()) => is_member = true,
                 Err(error) if Instant::now() > until => return Err(error),
                 // It must have caught up before it votes.
-                Err(_) => sleep(Duration::from_millis(100)).await,
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use kv::client::change::Type;
@@ -9,6 +10,7 @@ use kv::client::{Change, Client, Listing, WatchResponse};
 use tonic::Code;
 
 use super::clients::Load;
+use crate::cluster::PATIENCE;
 
 /// What a watcher knows.
 #[derive(Debug, Default)]
@@ -21,9 +23,9 @@ pub(crate) struct Watcher {
     removed: BTreeMap<Bytes, u64>,
     /// Through this revision some changes are in the list that it began with, and some are not.
     settled: u64,
-    pub(crate) changes: u64,
-    /// How often the history was gone, and the watch began anew with a list.
-    pub(crate) begun_anew: u64,
+    changes: u64,
+    /// How often the history was gone, and the watch began anew.
+    begun_anew: u64,
 }
 
 impl Watcher {
@@ -44,6 +46,54 @@ impl Watcher {
                 return self;
             }
         }
+    }
+
+    /// The same with several groups. No list says where each of them is: after a gap, a key is known from its next change on.
+    pub(crate) async fn run_on_groups(mut self, load: Arc<Load>, client: Client) -> Self {
+        let (mut watch, mut over) = (client.watch("", Some(1)), None);
+        loop {
+            match watch.next().await {
+                Ok(told) => told.changes.iter().for_each(|it| self.follow(it)),
+                Err(failed) if failed.code == Code::OutOfRange => {
+                    self.begun_anew += 1;
+                    self.records.clear();
+                    self.removed.clear();
+                    watch = client.watch("", None);
+                }
+                Err(_) => {}
+            }
+            if load.is_over() {
+                let Some(key) = self.differs_from(&List::read(&client).await) else {
+                    return self;
+                };
+                let since = *over.get_or_insert_with(Instant::now);
+                assert!(since.elapsed() < PATIENCE, "{key:?} at the end");
+            }
+        }
+    }
+
+    fn follow(&mut self, change: &Change) {
+        let key = &change.key;
+        let is_known = self.records.contains_key(key) || self.removed.contains_key(key);
+        if !is_known && self.begun_anew > 0 && change.r#type() == Type::Delete {
+            self.removed.insert(key.clone(), change.version);
+        } else {
+            self.apply(change);
+        }
+        self.changes += 1;
+    }
+
+    /// A key of which it knows something else than the store.
+    fn differs_from(&self, list: &List) -> Option<Bytes> {
+        let listed = list.records.keys().filter(|_| self.begun_anew == 0);
+        let mut keys = self.records.keys().chain(self.removed.keys()).chain(listed);
+        let differs = |key: &&Bytes| self.records.get(*key) != list.records.get(*key);
+        keys.find(differs).cloned()
+    }
+
+    pub(crate) fn sentence(&self) -> String {
+        let (changes, begun_anew) = (self.changes, self.begun_anew);
+        format!("A watch told {changes} changes, and began anew {begun_anew} times.")
     }
 
     fn take(&mut self, told: &WatchResponse) {
