@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{self, Child, ChildStdout, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use kv::client::{Client, Options, StatusResponse};
@@ -43,12 +43,21 @@ pub(crate) fn run(args: &[&str]) -> Output {
 
 /// A range of ports that nobody listens on, and that no other caller gets.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    // Below the ports that the system hands out for outgoing connections; test processes
-    // that run at the same time start in different places.
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let offset = u16::try_from(process::id().wrapping_mul(37) % 11_000).expect("below 11,000");
+    // Below the ports that the system hands out for outgoing connections. Tests that nextest runs at the same time have different
+    // numbers (see its page on environment variables), and ranges apart: a port stays theirs while its node is down.
+    const ALL: u32 = 11_000;
+    const OWN: u32 = 1_000;
+    const ROOM: u32 = 100;
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").ok();
+    let (first, span) = match slot.and_then(|slot| slot.parse::<u32>().ok()) {
+        Some(slot) => (slot * OWN % ALL, OWN - ROOM),
+        None => (0, ALL),
+    };
+    let offset = process::id().wrapping_mul(37) % span;
     loop {
-        let port = 20_000 + (offset + NEXT.fetch_add(count, Ordering::Relaxed)) % 11_000;
+        let nth = (offset + NEXT.fetch_add(count.into(), Ordering::Relaxed)) % span;
+        let port = u16::try_from(20_000 + first + nth).expect("below 32,000");
         if (port..port + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
             return port;
         }

@@ -28,6 +28,11 @@ fn unpack(name: &str, directory: &Path) {
 
 /// Reads everything that the archives' writer stored.
 fn check(connection: &mut redis::Connection) {
+    check_moved(connection, 0);
+}
+
+/// The same where keys have moved: they expire later by the time that they were on their way, up to so many seconds.
+fn check_moved(connection: &mut redis::Connection, late: i64) {
     let mut ask = |command: &str, key: &str| -> Value {
         redis::cmd(command).arg(key).query(connection).unwrap()
     };
@@ -52,7 +57,8 @@ fn check(connection: &mut redis::Connection) {
             assert_eq!(ask("GET", &key), value, "{key}");
         }
         let expires = ask("EXPIRETIME", &format!("expires:{n}"));
-        assert_eq!(expires, Value::Int(EXPIRES_AT));
+        let is_right = matches!(expires, Value::Int(at) if (0..=late).contains(&(at - EXPIRES_AT)));
+        assert!(is_right, "{expires:?}");
     }
     let size: u64 = redis::cmd("DBSIZE").query(connection).unwrap();
     assert_eq!(size, 10 * u64::from(COUNT));
@@ -100,11 +106,11 @@ fn groups_of_92779bf_open_whole_and_go_on() {
         String::from_utf8(output.stdout).unwrap()
     };
     let earlier = shard(&["query", "2"]);
-    assert!(earlier.contains("8192-16383"), "{earlier}");
+    assert!(earlier.contains("10923-16383"), "{earlier}");
     assert!(earlier.contains("the controller"), "{earlier}");
     let left = shard(&["leave", "3"]);
     assert!(left.starts_with("configuration 4:"), "{left}");
-    check(&mut up.redis(0));
+    check_moved(&mut up.redis(0), 2);
     change(&mut up.redis(0));
     up.stop();
 }

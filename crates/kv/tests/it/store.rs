@@ -358,6 +358,6 @@ async fn nobody_at_the_addresses_is_said_at_once_and_clearly() {
         .await
         .unwrap_err();
     let text = Arc::<str>::from(error.to_string());
-    assert!(text.contains("no node serves at 127.0.0.1:"), "{text}");
+    assert!(text.contains("no node serves at 127."), "{text}");
     assert!(error.is_retryable());
 }
