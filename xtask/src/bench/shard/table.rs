@@ -160,7 +160,7 @@ pub(super) fn table(args: &BenchArgs, rounds: &[Round], growth: &Growth) -> Tabl
          {moving} writes a second meanwhile, and the other slots {others}: 16 at a time from 50 connections each, at one node, in\n\
          an open loop, so a write counts from when it was due. *Nothing moves*: the same load for as long, when each of the two groups has\n\
          half of these slots. Redis Cluster gives some slots to an empty node with `redis-cli --cluster reshard`; it syncs every\n\
-         write, too, and has each key once where Kontiki has it three times.\n\n\
+         write, too, and has each key once where Kontiki has it three times. With long values, slots go there and back three times.\n\n\
          Simulated nodes run the real hand-overs and transactions. Each group has three nodes of its own, 200 keys and eight\n\
          clients, and takes 250 requests a second: that shows how the protocol grows, not what machines do. A real cluster has\n\
          32 nodes at most.\n\n\
