@@ -27,6 +27,7 @@ pub(crate) const CONFIG: Config = Config {
 };
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "a test sets each by itself")]
 pub(crate) struct Notebook {
     machine: StateMachine,
     table: MapTable,
