@@ -18,7 +18,7 @@ use std::process::ExitCode;
 // Linked for what it does.
 use allocator as _;
 use anyhow::{Context as _, Result};
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 mod address;
 mod backup;
@@ -47,6 +47,7 @@ mod shard;
 mod span;
 mod status;
 mod txn;
+mod umask;
 mod up;
 mod user;
 mod wal;
@@ -127,7 +128,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let matches = Args::command().get_matches();
+    let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    umask::restrict(&matches);
     match run(args) {
         Ok(code) => code,
         Err(error) if error::is_broken_pipe(&error) => ExitCode::SUCCESS,

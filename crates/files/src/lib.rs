@@ -4,12 +4,18 @@
 //! that wasn't synced. So whoever makes or renames something syncs the directory around it, too.
 
 mod gently;
+mod private;
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 pub use gently::{PIECE_BYTES, let_go, rest};
+pub use private::{make_private_dir, open_private, replace_private};
+
+/// The mode of a directory that only the umask restricts.
+const DEFAULT_DIR_MODE: u32 = 0o777;
 
 /// Makes a directory and all its parents, unless they are there, so that they stay.
 ///
@@ -17,6 +23,11 @@ pub use gently::{PIECE_BYTES, let_go, rest};
 ///
 /// What the operating system says.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
+    make_dir_with_mode(dir, DEFAULT_DIR_MODE)
+}
+
+/// `mode` applies to `dir` itself, not to its parents.
+fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
     let known = dir.ancestors().find(|dir| is_here(dir) || dir.is_dir());
     let known = known.unwrap_or_else(|| Path::new(""));
     // It may have been made a moment ago by somebody who didn't come to this line.
@@ -27,7 +38,12 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
     }
     let mut missing: Vec<_> = dir.ancestors().take_while(|dir| *dir != known).collect();
     while let Some(dir) = missing.pop() {
-        match fs::create_dir(dir) {
+        let mode = if missing.is_empty() {
+            mode
+        } else {
+            DEFAULT_DIR_MODE
+        };
+        match DirBuilder::new().mode(mode).create(dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists && dir.is_dir() => {}
             made => made?,
         }
@@ -44,10 +60,14 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
 /// step that failed.
 pub fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
     let staged = file.with_extension("new");
-    let mut out = File::create(&staged)?;
+    publish(File::create(&staged)?, &staged, file, content)
+}
+
+/// Fills the staging file `out`, syncs it and renames it to `file`.
+fn publish(mut out: File, staged: &Path, file: &Path, content: &[u8]) -> io::Result<()> {
     out.write_all(content)?;
     out.sync_all()?;
-    fs::rename(&staged, file)?;
+    fs::rename(staged, file)?;
     sync_names_around(file)
 }
 

@@ -55,7 +55,7 @@ impl Place {
         region: &str,
         random: u64,
     ) -> Result<Result<Self, PlaceError>, JournalError> {
-        files::make_dir(dir).map_err(JournalError::io("make", dir))?;
+        files::make_private_dir(dir).map_err(JournalError::io("make", dir))?;
         let path = dir.join(NAME);
         let mut place = Self {
             dir: dir.to_owned(),

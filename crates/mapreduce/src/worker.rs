@@ -69,7 +69,7 @@ pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Resul
         .unwrap_or_else(|| local.to_string());
     let id = WorkerId(random());
     let dir = config.dir.join(format!("worker-{:x}", id.0));
-    std::fs::create_dir_all(&dir).context(format!("cannot create {}", dir.display()))?;
+    files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let door = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));

@@ -38,7 +38,7 @@ impl Passes {
             part.copy_from_slice(&crate::random()?.to_le_bytes());
         }
         if let Some(path) = path {
-            files::replace(&path, &secret)?;
+            files::replace_private(&path, &secret)?;
         }
         Ok(Self { secret })
     }

@@ -6,6 +6,7 @@
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -108,7 +109,7 @@ struct Temporary(PathBuf);
 impl Temporary {
     fn new() -> io::Result<Self> {
         let dir = std::env::temp_dir().join(format!("kontiki-mud-{:016x}", crate::random()?));
-        fs::create_dir(&dir)?;
+        fs::DirBuilder::new().mode(0o700).create(&dir)?;
         Ok(Self(dir))
     }
 }
@@ -209,7 +210,7 @@ impl Server {
                 Some(dir) => dir.clone(),
                 None => temporary.insert(Temporary::new()?).0.clone(),
             };
-            files::make_dir(&dir)?;
+            files::make_private_dir(&dir)?;
             let passes = Arc::new(Passes::open(Some(&dir))?);
             options.data_dir = Some(dir);
 

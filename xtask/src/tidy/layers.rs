@@ -193,7 +193,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "files",
-        uses: &[],
+        uses: &["tracing"],
         tests_use: &["tempfile"],
     },
     Layer {
@@ -473,6 +473,7 @@ const LAYERS: &[Layer] = &[
         uses: &[
             "bytes",
             "clap",
+            "files",
             "indicatif",
             "kv",
             "listen",

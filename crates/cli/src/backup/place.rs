@@ -214,11 +214,7 @@ impl Draft {
         name.push(".part");
         let draft = path.with_file_name(name);
         // One that a crash left behind is used again.
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(&draft);
+        let file = files::open_private(&draft);
         let file = file.map_err(|error| {
             let hint = match error.kind() {
                 ErrorKind::NotFound => "make the directory first",

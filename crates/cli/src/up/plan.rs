@@ -252,7 +252,7 @@ fn make(directory: &Path, nodes: u16) -> Result<(Claim, Shape)> {
             "choose a --data-dir that you may write to",
         )
     };
-    files::make_dir(directory).with_context(failed)?;
+    files::make_private_dir(directory).with_context(failed)?;
     let claim = Claim::new(directory)?;
     let path = directory.join(SHAPE_FILE);
     ensure!(

@@ -59,7 +59,7 @@ impl DataDir {
                 source,
             }
         };
-        files::make_dir(path).map_err(failed("create", path))?;
+        files::make_private_dir(path).map_err(failed("create", path))?;
         let lock_file = path.join("LOCK");
         let lock = OpenOptions::new()
             .create(true)

@@ -58,7 +58,7 @@ impl Rooms {
         if matches!(lock, Lock::Held(_)) {
             children::remove(&work);
         }
-        fs::create_dir_all(&work).context(format!("cannot create {}", work.display()))?;
+        files::make_private_dir(&work).context(format!("cannot create {}", work.display()))?;
         Ok(Self {
             state,
             work,
