@@ -55,8 +55,19 @@ impl Catalogue {
     pub fn find(&self, name: &[u8]) -> Option<Option<usize>> {
         let name = str::from_utf8(name).ok()?.to_ascii_lowercase();
         let here = self.commands.iter().position(|it| it.name == name);
-        let elsewhere = || Categories::of_command(&name).is_some();
+        let elsewhere = || Categories::of_command(&name).is_some() || self.is_free_form(&name);
         (here.is_some() || elsewhere()).then_some(here)
+    }
+
+    /// Whether this is a subcommand of a command that has a fixed list of them here but takes any
+    /// first argument in Redis, such as `debug|object`.
+    fn is_free_form(&self, name: &str) -> bool {
+        name.split_once('|').is_some_and(|(container, word)| {
+            !word.is_empty()
+                && !word.contains('|')
+                && self.is_container(container.as_bytes())
+                && !Categories::has_subcommands(container)
+        })
     }
 
     /// The name of a command.

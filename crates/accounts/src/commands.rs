@@ -81,6 +81,11 @@ impl Categories {
         BY_NAME.get(name).copied()
     }
 
+    /// Whether Redis has named subcommands of this command. Those of `debug` are only arguments.
+    pub(crate) fn has_subcommands(name: &str) -> bool {
+        Self::of_command(&format!("{name}|help")).is_some()
+    }
+
     /// Those with these names; others are left out.
     pub fn of_names<'n>(names: impl IntoIterator<Item = &'n str>) -> Self {
         let known = names

@@ -16,3 +16,4 @@ pub mod password;
 pub mod people;
 mod record;
 pub mod rules;
+pub mod throttle;

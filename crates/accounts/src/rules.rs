@@ -109,8 +109,8 @@ struct Selector {
     rules: Vec<Vec<u8>>,
     /// By their place in the catalogue.
     allowed: Vec<bool>,
-    /// Commands that are allowed with one of these behind them only.
-    first_arguments: BTreeMap<usize, Vec<Vec<u8>>>,
+    /// Exceptions to `allowed` by command and first argument (in lower case): `+select|0`.
+    first_arguments: BTreeMap<usize, BTreeMap<Vec<u8>, bool>>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -148,7 +148,7 @@ impl User {
     #[must_use]
     pub fn parse(catalogue: &Catalogue, text: &[u8]) -> Self {
         let mut user = Self::new(catalogue);
-        for rule in merge(words(text)).unwrap_or_default() {
+        for rule in stored_rules(text) {
             // A rule of a later version has no effect: at worst the user may less than there.
             let _known = match rule.split_first() {
                 Some((b'#', hash)) => user.add_password(&String::from_utf8_lossy(hash)),
@@ -267,6 +267,7 @@ impl User {
                 && it.all_channels
                 && it.from_all
                 && it.allowed.iter().all(|&allowed| allowed)
+                && (it.first_arguments.values().flatten()).all(|(_, &allowed)| allowed)
         })
     }
 
@@ -284,6 +285,18 @@ impl User {
             }
         }
         Err(denied)
+    }
+
+    /// Whether a command that lists keys (`SCAN`, `KEYS`) may reveal this name: one selector must
+    /// allow the command and have a pattern that matches the key.
+    #[must_use]
+    pub fn may_list(&self, command: usize, key: &[u8]) -> bool {
+        let asked = Asked {
+            command,
+            first_argument: None,
+            keys: &[(0, key, Access::NONE)],
+        };
+        self.check(&asked).is_ok()
     }
 
     /// Whether it may run a command on all keys that begin with a prefix.
@@ -326,6 +339,8 @@ impl Selector {
             _ => match rule {
                 [b'~' | b'%', ..] => return self.add_keys(rule),
                 [b'&', channel @ ..] => return self.add_channel(channel),
+                // Stored as text, `+select|0 +@all` would come back as two rules.
+                [b'+' | b'-', ..] if has_space(rule) => return Err(RuleError::Syntax),
                 [sign @ (b'+' | b'-'), b'@', category @ ..] => {
                     let found = Categories::of_name(category).ok_or(RuleError::Unknown)?;
                     let allow = *sign == b'+';
@@ -337,9 +352,10 @@ impl Selector {
                 [b'+', command @ ..] => return self.add_command(catalogue, command),
                 [b'-', command @ ..] => {
                     let found = catalogue.find(command).ok_or(RuleError::Unknown)?;
-                    found
-                        .into_iter()
-                        .for_each(|it| self.allow(catalogue, it, false));
+                    match found {
+                        Some(at) => self.allow(catalogue, at, false),
+                        None => self.except(catalogue, command, false),
+                    }
                     self.note(command, false);
                 }
                 _ => return Err(RuleError::Syntax),
@@ -387,6 +403,11 @@ impl Selector {
                 pattern: pattern.to_vec(),
             }),
         }
+        // `%RW~*` is described as `~*`, so it must mean the same.
+        let is_everything = |it: &KeyPattern| it.pattern == b"*" && it.access == Access::BOTH;
+        if self.keys.iter().any(is_everything) {
+            (self.all_keys, self.keys) = (true, Vec::new());
+        }
         Ok(())
     }
 
@@ -404,40 +425,27 @@ impl Selector {
     }
 
     fn add_command(&mut self, catalogue: &Catalogue, command: &[u8]) -> Result<(), RuleError> {
-        // A subcommand that isn't one here, as `command|info`, is a first argument.
-        let is_argument = |container| catalogue.find(container).flatten().is_some();
         match catalogue.find(command) {
-            Some(None) if container_of(command).is_some_and(is_argument) => {}
-            Some(found) => {
-                found
-                    .into_iter()
-                    .for_each(|it| self.allow(catalogue, it, true));
-                self.note(command, true);
-                return Ok(());
-            }
-            None => {}
-        }
-        let bar = command.iter().rposition(|&it| it == b'|');
-        let (command_name, argument) = command.split_at(bar.ok_or(RuleError::Unknown)?);
-        let argument = &argument[1..];
-        let found = catalogue.find(command_name).ok_or(RuleError::Unknown)?;
-        if command_name.contains(&b'|') {
-            return Err(RuleError::FirstArgument);
-        }
-        if argument.is_empty() {
-            return Err(RuleError::Syntax);
-        }
-        if catalogue.is_container(command_name) {
-            return Err(RuleError::Unknown);
-        }
-        if let Some(at) = found {
-            let arguments = self.first_arguments.entry(at).or_default();
-            if !arguments.iter().any(|it| it.eq_ignore_ascii_case(argument)) {
-                arguments.push(argument.to_vec());
+            Some(Some(at)) => self.allow(catalogue, at, true),
+            Some(None) => self.except(catalogue, command, true),
+            None => {
+                check_first_argument(catalogue, command)?;
+                self.except(catalogue, command, true);
             }
         }
         self.note(command, true);
         Ok(())
+    }
+
+    /// Allows or forbids `command|argument`, if that is a command here with a first argument. That
+    /// includes subcommands of Redis that are not in the catalogue, such as `command|info`.
+    fn except(&mut self, catalogue: &Catalogue, rule: &[u8], allow: bool) {
+        if let Some((name, argument)) = split_argument(rule)
+            && let Some(Some(at)) = catalogue.find(name)
+        {
+            let arguments = self.first_arguments.entry(at).or_default();
+            arguments.insert(argument.to_ascii_lowercase(), allow);
+        }
     }
 
     /// Allows or forbids a command, with its subcommands.
@@ -522,14 +530,10 @@ impl Selector {
     }
 
     fn allows(&self, command: usize, first_argument: Option<&[u8]>) -> bool {
-        if self.allowed.get(command).copied().unwrap_or(self.from_all) {
-            return true;
-        }
-        let Some(argument) = first_argument else {
-            return false;
-        };
-        let arguments = self.first_arguments.get(&command);
-        arguments.is_some_and(|known| known.iter().any(|it| it.eq_ignore_ascii_case(argument)))
+        let exceptions = self.first_arguments.get(&command).zip(first_argument);
+        let exception = exceptions.and_then(|(known, it)| known.get(&it.to_ascii_lowercase()));
+        let allowed = exception.or_else(|| self.allowed.get(command));
+        allowed.copied().unwrap_or(self.from_all)
     }
 
     fn covers(&self, prefix: &[u8], access: Access) -> bool {
@@ -587,9 +591,42 @@ pub fn merge(rules: impl IntoIterator<Item = Vec<u8>>) -> Result<Vec<Vec<u8>>, V
     }
 }
 
-fn container_of(command: &[u8]) -> Option<&[u8]> {
-    let bar = command.iter().position(|&it| it == b'|')?;
-    Some(&command[..bar])
+/// Splits the output of [`User::describe`] into rules.
+///
+/// Unlike in [`merge`], a selector does not end at the first word with a closing parenthesis: that
+/// may belong to a pattern, as in `(~tmp(1) +@all)`. No rule starts with `(`, so a selector ends at
+/// the last such word before the next selector.
+fn stored_rules(text: &[u8]) -> Vec<Vec<u8>> {
+    let mut rules = Vec::new();
+    for part in words(text).chunk_by(|_, next| !next.starts_with(b"(")) {
+        if !part[0].starts_with(b"(") {
+            rules.extend_from_slice(part);
+        } else if let Some(last) = part.iter().rposition(|word| word.ends_with(b")")) {
+            rules.push(part[..=last].join(&b' '));
+            rules.extend_from_slice(&part[last + 1..]);
+        }
+    }
+    rules
+}
+
+/// Checks a rule of the form `command|argument` that names no known subcommand.
+fn check_first_argument(catalogue: &Catalogue, rule: &[u8]) -> Result<(), RuleError> {
+    let (name, argument) = split_argument(rule).ok_or(RuleError::Unknown)?;
+    catalogue.find(name).ok_or(RuleError::Unknown)?;
+    if name.contains(&b'|') {
+        Err(RuleError::FirstArgument)
+    } else if argument.is_empty() {
+        Err(RuleError::Syntax)
+    } else if catalogue.is_container(name) {
+        Err(RuleError::Unknown)
+    } else {
+        Ok(())
+    }
+}
+
+fn split_argument(rule: &[u8]) -> Option<(&[u8], &[u8])> {
+    let bar = rule.iter().rposition(|&it| it == b'|')?;
+    Some((&rule[..bar], &rule[bar + 1..]))
 }
 
 /// Whether a text has a character that separates rules.

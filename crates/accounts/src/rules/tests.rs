@@ -285,3 +285,73 @@ fn a_user_has_a_bounded_number_of_passwords() {
     assert_eq!(user.set(&catalogue, b"resetpass"), Ok(()));
     assert!(user.passwords.is_empty());
 }
+
+/// A catalogue in which `debug` has subcommands and `command` has none, as in the server.
+fn mixed_catalogue() -> Catalogue {
+    let names = "get scan select flushall command debug debug|sleep client client|id";
+    let categories = |name| Categories::of_command(name).unwrap_or_default();
+    Catalogue::new(names.split(' ').map(|name| (name, categories(name))))
+}
+
+#[test]
+fn any_accepted_rules_survive_storage_unchanged() {
+    let catalogue = mixed_catalogue();
+    let words: Vec<_> = "~tmp(1) ~) ~(a ~a* %R~* %W~* %RW~* allkeys resetkeys &c) &( &* +@all -@all \
+        +@read -@slow +get -get -flushall +select|0) +select|(X -select +command|info -command|info \
+        +command +debug|object -debug|object +debug|sleep -debug +client|id -client on reset"
+        .split(' ')
+        .collect();
+    let mut prng = stdx::Prng::from_seed(28);
+    let mut below = |bound: usize| prng.index(bound);
+    for _ in 0..3_000 {
+        let (mut user, mut accepted) = (User::new(&catalogue), Vec::new());
+        for _ in 0..6 {
+            let several: Vec<_> = (0..=below(4)).map(|_| words[below(words.len())]).collect();
+            let rule = match below(4) {
+                0 => format!("({})", several.join(" ")),
+                1 => several.join(" "),
+                _ => several[0].to_owned(),
+            };
+            if user.set(&catalogue, rule.as_bytes()).is_ok() {
+                accepted.push(rule);
+            }
+        }
+        let stored = User::parse(&catalogue, &user.describe());
+        assert_eq!(stored, user, "{accepted:?}");
+    }
+}
+
+#[test]
+fn a_parenthesis_in_a_pattern_does_not_end_its_selector() {
+    let catalogue = mixed_catalogue();
+    let text = "on sanitize-payload ~* resetchannels -@all +get \
+        (~tmp(1) resetchannels +@all -flushall)";
+    let user = User::parse(&catalogue, text.as_bytes());
+    assert_eq!(user.to_string(), text);
+    let scan = catalogue.find(b"scan").unwrap().unwrap();
+    assert!(user.may_list(scan, b"tmp(1)") && !user.may_list(scan, b"other"));
+}
+
+#[test]
+fn rules_about_subcommands_outside_the_catalogue_are_accepted_and_enforced() {
+    let catalogue = mixed_catalogue();
+    let mut user = User::anybody(&catalogue);
+    for rule in [
+        "+debug|object",
+        "-debug|jmap",
+        "+client|pause",
+        "-command|docs",
+    ] {
+        assert_eq!(user.set(&catalogue, rule.as_bytes()), Ok(()), "{rule}");
+    }
+    assert!(!user.is_unrestricted());
+    let check = |argument: &str| {
+        user.check(&Asked {
+            command: catalogue.find(b"command").unwrap().unwrap(),
+            first_argument: Some(argument.as_bytes()),
+            keys: &[],
+        })
+    };
+    assert_eq!(check("DOCS"), Err(Denied::Command));
+    assert_eq!(check("count"), Ok(()));
+}
