@@ -46,6 +46,13 @@ pub fn is_here(peer: SocketAddr, local: Option<SocketAddr>) -> bool {
     peer.is_loopback() || local.is_some_and(|local| local.ip().to_canonical() == peer)
 }
 
+/// The host part of `host:port`, without the brackets of an IPv6 address.
+#[must_use]
+pub fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
 /// The addresses behind `host:port`, those of IPv4 first.
 ///
 /// `localhost` is often `::1` before it is `127.0.0.1`, but more is typed and configured with the latter.

@@ -12,13 +12,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::guests::Guest;
-use crate::{Connection, Demand, Guests, Listener, Reach, Speech, Stream, Tls, is_here};
+use crate::{
+    Connection, Demand, Guests, Handshakes, Listener, Reach, Speech, Stream, Tls, is_here,
+};
 
 /// How long somebody may take to begin, where encryption is expected.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Connections of one door that are being greeted.
-const GREETED_MAX: usize = 256;
 
 /// How a TLS connection begins: a record of the handshake.
 const HANDSHAKE: u8 = 0x16;
@@ -125,6 +124,7 @@ impl Entrance {
 pub struct Arrivals {
     listener: Listener,
     entrance: Entrance,
+    handshakes: Handshakes,
     greeting: JoinSet<Option<(Stream, SocketAddr)>>,
 }
 
@@ -135,6 +135,7 @@ impl Arrivals {
         Self {
             listener,
             entrance,
+            handshakes: Handshakes::default(),
             greeting: JoinSet::new(),
         }
     }
@@ -158,16 +159,13 @@ impl Arrivals {
                     return Poll::Ready(arrived);
                 }
             }
-            if self.greeting.len() >= GREETED_MAX {
-                return Poll::Pending;
-            }
             let Connection { stream, peer } = ready!(self.listener.poll_accept(context));
             if self.entrance.tls.is_none() && self.entrance.guests.is_none() {
                 return Poll::Ready((stream.into(), peer));
             }
-            let entrance = self.entrance.clone();
+            let (entrance, handshake) = (self.entrance.clone(), self.handshakes.begin(peer));
             self.greeting.spawn(async move {
-                match entrance.greet(stream, peer).await {
+                match handshake.run(entrance.greet(stream, peer)).await {
                     Ok(stream) => Some((stream, peer)),
                     Err(error) => {
                         tracing::debug!("{peer} was not let in: {error}");

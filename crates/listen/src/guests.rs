@@ -205,8 +205,10 @@ impl Drop for Guest {
     }
 }
 
-/// Who has an address: of IPv6 everybody has 2^64 of them.
-fn client_of(address: IpAddr) -> IpAddr {
+/// The address by which per-client limits identify a client: for IPv6 its `/64` network, because
+/// one host can use all of that.
+#[must_use]
+pub fn client_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => {
             let network = address.to_bits() & (u128::MAX << 64);

@@ -15,6 +15,10 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use thiserror::Error;
 use webpki::{EndEntityCert, KeyUsage};
 
+use crate::nodes::{self, NODES_FILE, NodeNames};
+use crate::x509::Fields;
+use crate::{Identity, host_of};
+
 /// The authorities whose certificates are believed, one or more.
 pub const AUTHORITY_FILE: &str = "ca.crt";
 /// The own certificate, with those between it and the authority behind it.
@@ -73,7 +77,9 @@ impl TlsError {
                 "a directory with ca.crt, tls.crt and tls.key is wanted: `kontiki cert node` makes one"
             }
             Self::OtherKey { .. } => "copy tls.crt and tls.key together",
-            Self::Bad { .. } => "`kontiki cert node` and `cert client` make new ones",
+            Self::Bad { .. } => {
+                "correct the file, or issue a new certificate with `kontiki cert node` or `kontiki cert client`"
+            }
         }
     }
 }
@@ -83,12 +89,27 @@ impl TlsError {
 pub(crate) struct Papers {
     /// Of the files that they were read from.
     pub(crate) mark: u64,
-    pub(crate) roots: Arc<RootCertStore>,
+    roots: Arc<RootCertStore>,
     /// One for each [`Speech`](crate::Speech). `None` if there is no own certificate.
     pub(crate) server: Option<[Arc<ServerConfig>; 3]>,
     pub(crate) client: Arc<ClientConfig>,
     /// When the own certificate ends, in seconds since 1970.
     pub(crate) until: Option<u64>,
+    /// The own certificate and its intermediates; empty if there is none.
+    chain: Vec<CertificateDer<'static>>,
+    /// The content of [`NODES_FILE`].
+    allowed_nodes: NodeNames,
+}
+
+/// What a process uses its own certificate for.
+#[derive(Clone, Debug)]
+pub(crate) enum Role {
+    /// Dialling servers. It needs no certificate of its own.
+    Client,
+    /// Accepting connections.
+    Server,
+    /// Both, as a cluster member that its peers reach at this `host:port`.
+    Node(String),
 }
 
 /// The content of the files.
@@ -96,6 +117,8 @@ pub(crate) struct Files {
     authority: Vec<u8>,
     /// Certificate and key: clients may do without.
     own: Option<(Vec<u8>, Vec<u8>)>,
+    /// Empty if there is no allow-list.
+    nodes: Vec<u8>,
 }
 
 impl Files {
@@ -117,13 +140,23 @@ impl Files {
         } else {
             Some((read(CERTIFICATE_FILE)?, read(KEY_FILE)?))
         };
-        Ok(Self { authority, own })
+        let has_nodes = dir.join(NODES_FILE).exists();
+        let nodes = if has_nodes {
+            read(NODES_FILE)?
+        } else {
+            Vec::new()
+        };
+        Ok(Self {
+            authority,
+            own,
+            nodes,
+        })
     }
 
     /// Tells other files from these.
     pub(crate) fn mark(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (&self.authority, &self.own).hash(&mut hasher);
+        (&self.authority, &self.own, &self.nodes).hash(&mut hasher);
         hasher.finish()
     }
 }
@@ -136,6 +169,10 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 impl Papers {
     pub(crate) fn new(dir: &Path, files: &Files) -> Result<Self, TlsError> {
         let roots = Arc::new(authorities(dir, &files.authority)?);
+        let allowed_nodes = NodeNames::parse(&files.nodes).map_err(|it| TlsError::Bad {
+            path: dir.join(NODES_FILE),
+            trouble: it.into(),
+        })?;
         let provider = provider();
         let bad = |error: &dyn core::fmt::Display| TlsError::Bad {
             path: dir.join(CERTIFICATE_FILE),
@@ -156,14 +193,13 @@ impl Papers {
                 server: None,
                 client: Arc::new(client.with_no_client_auth()),
                 until: None,
+                chain: Vec::new(),
+                allowed_nodes,
             });
         };
         let chain = certificates(&dir.join(CERTIFICATE_FILE), certificate)?;
         let path = dir.join(KEY_FILE);
-        let Ok(key) = PrivateKeyDer::from_pem_slice(key) else {
-            let what = "private key";
-            return Err(TlsError::Nothing { path, what });
-        };
+        let key = private_key(&path, key)?;
         let until = check(dir, &roots, &chain)?;
         let own = |error: rustls::Error| match error {
             rustls::Error::InconsistentKeys(_) => TlsError::OtherKey { path: path.clone() },
@@ -182,7 +218,7 @@ impl Papers {
             .with_safe_default_protocol_versions()
             .map_err(|error| bad(&error))?
             .with_client_cert_verifier(verifier)
-            .with_single_cert(chain, key)
+            .with_single_cert(chain.clone(), key)
             .map_err(own)?;
         let speaking = |protocols: &[&[u8]]| {
             let mut server = server.clone();
@@ -195,8 +231,117 @@ impl Papers {
             server: Some([speaking(&[]), speaking(&[b"http/1.1"]), speaking(&[b"h2"])]),
             client: Arc::new(client),
             until: Some(until),
+            chain,
+            allowed_nodes,
         })
     }
+
+    /// Checks that peers will accept the own certificate in a role.
+    pub(crate) fn check_role(&self, dir: &Path, role: &Role) -> Result<(), TlsError> {
+        let address = match role {
+            Role::Client => return Ok(()),
+            Role::Server => None,
+            Role::Node(address) => Some(address),
+        };
+        let path = dir.join(CERTIFICATE_FILE);
+        let Some(own) = self.own() else {
+            let source = io::ErrorKind::NotFound.into();
+            return Err(TlsError::Read { path, source });
+        };
+        let lacks = |usage| {
+            let verified = verify(&self.roots, &self.chain, UnixTime::now(), usage);
+            matches!(verified, Err(webpki::Error::RequiredEkuNotFoundContext(_)))
+        };
+        let has_names = Fields::parse(&self.chain[0]).is_some_and(|it| it.alt_names().is_some());
+        let trouble = match address {
+            _ if lacks(KeyUsage::server_auth()) => {
+                "is not a server certificate: its extendedKeyUsage must include serverAuth".into()
+            }
+            _ if !has_names => {
+                "names no host: it needs a subjectAltName, such as DNS:db1, because \
+                TLS clients ignore the common name"
+                    .into()
+            }
+            Some(_) if lacks(KeyUsage::client_auth()) => "cannot authenticate this node to its \
+                peers: its extendedKeyUsage must include clientAuth"
+                .into(),
+            Some(address) if !nodes::is_valid_for(&own, host_of(address)) => format!(
+                "is not valid for {}, where the other nodes reach this one: add that host to its \
+                 subjectAltName, or set --advertise to one of its names",
+                host_of(address)
+            )
+            .into(),
+            _ => return Ok(()),
+        };
+        Err(TlsError::Bad { path, trouble })
+    }
+
+    /// The own certificate.
+    pub(crate) fn own(&self) -> Option<EndEntityCert<'_>> {
+        EndEntityCert::try_from(self.chain.first()?).ok()
+    }
+
+    /// Identifies the peer of a completed handshake. `is_member` says whether its certificate
+    /// names a known node; the other ways of being one are listed in [`nodes`].
+    pub(crate) fn identify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        is_member: impl FnOnce(&EndEntityCert<'_>) -> bool,
+    ) -> Option<Identity> {
+        let leaf = chain.first()?;
+        let certificate = EndEntityCert::try_from(leaf).ok()?;
+        let as_server = verify(&self.roots, chain, UnixTime::now(), KeyUsage::server_auth());
+        let is_node = as_server.is_ok_and(|root| {
+            is_member(&certificate)
+                || self.allowed_nodes.cover(&certificate)
+                || (self.chain.first()).is_some_and(|own| nodes::have_same_names(own, leaf))
+                || nodes::is_from_cert_node(&certificate, &root)
+        });
+        if is_node {
+            return Some(Identity::Node);
+        }
+        Identity::client(leaf)
+    }
+}
+
+/// Checks a newly issued certificate against its CA before either is written to `dir`. Both are
+/// PEM texts.
+///
+/// # Errors
+///
+/// Returns the error with which a process would refuse the certificate.
+pub fn check_issued(dir: &Path, authority: &[u8], certificate: &[u8]) -> Result<(), TlsError> {
+    let chain = certificates(&dir.join(CERTIFICATE_FILE), certificate)?;
+    check(dir, &authorities(dir, authority)?, &chain).map(drop)
+}
+
+fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let path = path.to_path_buf();
+    // PKCS #8 has it in the label, the older formats in a `Proc-Type` header.
+    let text = String::from_utf8_lossy(pem);
+    if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
+        let trouble = "is encrypted with a passphrase: decrypt it with \
+            `openssl pkey -in tls.key -out plain.key`, and use that file as tls.key";
+        let trouble = trouble.into();
+        return Err(TlsError::Bad { path, trouble });
+    }
+    let what = "private key in PEM format";
+    PrivateKeyDer::from_pem_slice(pem).map_err(|_| TlsError::Nothing { path, what })
+}
+
+/// Verifies a non-empty chain, and returns the subject of its trust anchor. A certificate without
+/// an extended key usage is valid for every usage (RFC 5280, section 4.2.1.12); intermediate CAs
+/// usually have none.
+fn verify(
+    roots: &RootCertStore,
+    chain: &[CertificateDer<'_>],
+    time: UnixTime,
+    usage: KeyUsage,
+) -> Result<Vec<u8>, webpki::Error> {
+    let algorithms = provider().signature_verification_algorithms.all;
+    let (leaf, roots) = (EndEntityCert::try_from(&chain[0])?, &roots.roots);
+    let path = leaf.verify_for_usage(algorithms, roots, &chain[1..], time, usage, None, None)?;
+    Ok(path.anchor().subject.to_vec())
 }
 
 fn authorities(dir: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
@@ -217,7 +362,7 @@ fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>,
         Ok(found) if !found.is_empty() => Ok(found),
         _ => Err(TlsError::Nothing {
             path: path.to_path_buf(),
-            what: "certificate",
+            what: "certificate in PEM format",
         }),
     }
 }
@@ -232,41 +377,52 @@ fn check(
         path: dir.join(CERTIFICATE_FILE),
         trouble: trouble.into(),
     };
-    let certificate = EndEntityCert::try_from(&chain[0])
-        .map_err(|error| bad(&format!("is no certificate that can be used: {error:?}")))?;
-    let verify_for = |time, usage| {
-        let algorithms = provider().signature_verification_algorithms.all;
-        let (roots, between) = (&roots.roots, &chain[1..]);
-        let path =
-            certificate.verify_for_usage(algorithms, roots, between, time, usage, None, None);
-        path.map(drop)
-    };
-    // Clients' certificates are for clients alone, and some servers' for servers alone.
+    let fields = Fields::parse(&chain[0]);
+    let is_self_signed = fields.is_some_and(|it| it.issuer == it.subject);
+    // A certificate may be restricted to either usage.
     let verify = |time| {
-        let Err(as_client) = verify_for(time, KeyUsage::client_auth()) else {
+        let Err(as_client) = verify(roots, chain, time, KeyUsage::client_auth()) else {
             return Ok(());
         };
-        match verify_for(time, KeyUsage::server_auth()) {
+        match verify(roots, chain, time, KeyUsage::server_auth()) {
             Err(webpki::Error::RequiredEkuNotFoundContext(_)) => Err(as_client),
-            as_server => as_server,
+            as_server => as_server.map(drop),
         }
     };
-    match verify(UnixTime::now()) {
-        Ok(()) => {}
-        Err(webpki::Error::CertExpired { .. }) => return Err(bad("has ended")),
-        Err(webpki::Error::CertNotValidYet { .. }) => {
-            return Err(bad("isn't valid yet; is the clock right?"));
-        }
-        Err(webpki::Error::UnknownIssuer) => {
-            return Err(bad(&format!(
-                "was made by another authority than {AUTHORITY_FILE}"
-            )));
-        }
-        Err(error) => return Err(bad(&format!("can't be used: {error:?}"))),
+    if let Err(error) = verify(UnixTime::now()) {
+        return Err(bad(&explain(&error, is_self_signed)));
     }
     // The error tells when it ends.
     match verify(UnixTime::since_unix_epoch(NEVER)) {
         Err(webpki::Error::CertExpired { not_after, .. }) => Ok(not_after.as_secs()),
         _ => Ok(NEVER.as_secs()),
     }
+}
+
+/// Why the own certificate was rejected, and what to do. The text follows the file's name.
+fn explain(error: &webpki::Error, is_self_signed: bool) -> String {
+    use webpki::Error;
+    let text = match error {
+        Error::CertExpired { .. } => "has expired: renew it",
+        Error::CertNotValidYet { .. } => "is not valid yet: check this machine's clock",
+        Error::UnsupportedCertVersion => {
+            "is an X.509 version 1 certificate: issue it again with extensions, for example \
+             `openssl x509 -req -extfile FILE` with subjectAltName=DNS:db1 in FILE"
+        }
+        Error::CaUsedAsEndEntity | Error::UnknownIssuer if is_self_signed => {
+            "is self-signed: create a CA with `kontiki cert init`, and issue the certificate from it"
+        }
+        Error::CaUsedAsEndEntity => {
+            "starts with a CA certificate: put the host's certificate first, then the intermediates"
+        }
+        Error::UnknownIssuer => {
+            "was issued by another authority than those in ca.crt: put its root CA into ca.crt, and \
+             append any intermediate CAs to tls.crt"
+        }
+        Error::InvalidSignatureForPublicKey => {
+            "was not signed with the key of the CA in ca.crt, although their names match"
+        }
+        error => return format!("cannot be used: {error:?}"),
+    };
+    text.to_owned()
 }

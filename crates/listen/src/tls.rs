@@ -2,20 +2,19 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::RwLock;
-use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::papers::{Files, Papers, TlsError};
-use crate::{Identity, Stream};
+use crate::nodes::{NodeNames, is_valid_for, server_name};
+use crate::papers::{Files, Papers, Role, TlsError};
+use crate::{Stream, host_of};
 
 /// How often the files are looked at. Whoever copies them isn't done at once, so it takes two looks to say that
 /// something is wrong with them.
@@ -59,6 +58,9 @@ struct Shared {
     dir: PathBuf,
     demand: Demand,
     papers: RwLock<Arc<Papers>>,
+    /// What a renewed certificate must be valid for.
+    role: RwLock<Role>,
+    members: RwLock<NodeNames>,
 }
 
 impl Tls {
@@ -73,6 +75,8 @@ impl Tls {
             dir: dir.to_path_buf(),
             demand,
             papers: RwLock::new(Arc::new(papers)),
+            role: RwLock::new(Role::Client),
+            members: RwLock::default(),
         });
         let watched = Arc::downgrade(&shared);
         let watcher = thread::Builder::new().name("certificates".to_owned());
@@ -86,15 +90,51 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open), and when there is none.
+    /// As [`open`](Self::open), and when there is no certificate that clients would accept.
     pub fn open_server(dir: &Path, demand: Demand) -> Result<Self, TlsError> {
         let tls = Self::open(dir, demand)?;
-        if tls.papers().server.is_none() {
-            let path = dir.join(crate::CERTIFICATE_FILE);
-            let source = io::ErrorKind::NotFound.into();
-            return Err(TlsError::Read { path, source });
-        }
+        tls.require(Role::Server)?;
         Ok(tls)
+    }
+
+    /// Requires the own certificate, and every renewal of it, to be usable by a cluster member
+    /// that its peers reach at `address` (`host:port`).
+    ///
+    /// # Errors
+    ///
+    /// When the current certificate is not. The requirement is then not recorded.
+    pub fn require_node(&self, address: &str) -> Result<(), TlsError> {
+        self.require(Role::Node(address.to_owned()))
+    }
+
+    fn require(&self, role: Role) -> Result<(), TlsError> {
+        self.papers().check_role(&self.0.dir, &role)?;
+        *self.0.role.write() = role;
+        Ok(())
+    }
+
+    /// From now on, identifies incoming peers as [`Identity::Node`](crate::Identity::Node) if their
+    /// certificate is valid for the host of one of these addresses (`host:port`).
+    pub fn authorize_members(&self, addresses: impl IntoIterator<Item = impl AsRef<str>>) {
+        let mut members = self.0.members.write();
+        for address in addresses {
+            // No certificate can be valid for a malformed host.
+            if let Some(host) = server_name(host_of(address.as_ref())) {
+                members.insert(host);
+            }
+        }
+    }
+
+    /// A host for clients to dial that passes their certificate check: the first of `preferred`
+    /// that the own certificate is valid for, or else one of its DNS names.
+    #[must_use]
+    pub fn certified_host(&self, preferred: &[&str]) -> Option<String> {
+        let papers = self.papers();
+        let own = papers.own()?;
+        let found = preferred.iter().find(|host| is_valid_for(&own, host));
+        let mut names = own.valid_dns_names();
+        let other = names.find(|name| !name.starts_with('*') && *name != "localhost");
+        found.copied().or(other).map(str::to_owned)
     }
 
     /// Where the certificates are.
@@ -132,17 +172,14 @@ impl Tls {
     ///
     /// As [`connect`](Self::connect).
     pub async fn encrypt(&self, stream: TcpStream, address: &str) -> io::Result<Stream> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let name = match host.parse::<IpAddr>() {
-            Ok(address) => ServerName::from(address),
-            Err(_) => ServerName::try_from(host.to_owned()).map_err(io::Error::other)?,
-        };
+        let invalid = || io::Error::other(format!("{address} has no valid host name"));
+        let name = server_name(host_of(address)).ok_or_else(invalid)?;
         let papers = self.papers();
         let connector = TlsConnector::from(Arc::clone(&papers.client));
         let stream = connector.connect(name, stream).await.map_err(explain)?;
         let chain = stream.get_ref().1.peer_certificates();
-        let identity = chain.and_then(|chain| Identity::of(chain, &papers.roots));
+        // The handshake has verified that this is the host that the caller chose.
+        let identity = chain.and_then(|chain| papers.identify(chain, |_| true));
         Ok(Stream::encrypted(stream.into(), identity))
     }
 
@@ -154,7 +191,8 @@ impl Tls {
         let acceptor = TlsAcceptor::from(Arc::clone(&servers[speech as usize]));
         let stream = acceptor.accept(stream).await.map_err(explain)?;
         let chain = stream.get_ref().1.peer_certificates();
-        let identity = chain.and_then(|chain| Identity::of(chain, &papers.roots));
+        let members = &self.0.members;
+        let identity = chain.and_then(|it| papers.identify(it, |peer| members.read().cover(peer)));
         Ok(Stream::encrypted(stream.into(), identity))
     }
 
@@ -192,7 +230,9 @@ impl Shared {
             if files.mark() == present.mark {
                 return Ok(None);
             }
-            Papers::new(&self.dir, &files).map(Some)
+            let papers = Papers::new(&self.dir, &files)?;
+            papers.check_role(&self.dir, &self.role.read())?;
+            Ok(Some(papers))
         });
         match renewed {
             Ok(None) => (doubts.trouble, doubts.is_told) = (None, false),
@@ -304,3 +344,6 @@ fn explain(error: io::Error) -> io::Error {
     };
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
+
+#[cfg(test)]
+mod tests;
