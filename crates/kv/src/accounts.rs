@@ -7,6 +7,7 @@ mod bounds;
 mod passwords;
 mod people;
 mod proofs;
+mod revocation;
 mod rights;
 pub(crate) mod users;
 
@@ -20,6 +21,9 @@ pub use people::{
 pub(crate) use proofs::Proofs;
 pub(crate) use rights::{AGE_MAX, ANYBODY, Caller, Known, Place, Rights};
 pub(crate) use users::{Scope, UserError};
+
+/// The largest request accepted from an unauthenticated client. Credentials need a fraction of it.
+pub(crate) const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// So many hexadecimal digits that nobody can guess.
 pub(crate) fn random_hex(digits: usize) -> String {

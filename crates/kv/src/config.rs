@@ -4,9 +4,11 @@ use core::ops::Deref;
 use core::sync::atomic::AtomicI64;
 use core::time::Duration;
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use listen::host_of;
 pub use listen::{Allowance, Demand, Reach, Tls, TlsError};
 pub use raft::Zone;
 use stdx::{ByteSize, NodeId};
@@ -30,8 +32,7 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// What one client may take up, all doors together. Default: there is no limit for one alone.
     pub client_allowance: Allowance,
-    /// The address under which the other nodes reach `listen`. Default: `listen` itself, which is
-    /// wrong when it is a wildcard such as `0.0.0.0`.
+    /// The address at which the other nodes reach `listen`. Default: see [`Config::advertised`].
     pub advertise: Option<String>,
     /// What cluster the node belongs to. Default: one of its own.
     pub cluster: Cluster,
@@ -276,6 +277,28 @@ impl Config {
         Ok(Valid(self))
     }
 
+    /// The address that this node tells its peers, given the one that `listen` was bound to.
+    ///
+    /// That is `advertise`, if set. Otherwise a host name is kept wherever there is one, because
+    /// certificates are issued for names: the node's own entry in the peer list is used, unless
+    /// `listen` shows that the node has moved; then `listen` itself.
+    #[must_use]
+    pub fn advertised(&self, bound: SocketAddr) -> String {
+        let is_name = |address: &str| host_of(address).parse::<IpAddr>().is_err();
+        let listed = match &self.cluster {
+            Cluster::Static { peers, .. } => peers.get(&self.node_id),
+            _ => None,
+        };
+        let port = format!(":{}", bound.port());
+        let listed =
+            listed.filter(|it| bound.ip().is_unspecified() || is_name(it) && it.ends_with(&port));
+        match self.advertise.as_ref().or(listed) {
+            Some(address) => address.clone(),
+            None if is_name(&self.listen) => format!("{}{port}", host_of(&self.listen)),
+            None => bound.to_string(),
+        }
+    }
+
     fn check_cluster(&self) -> Result<(), ConfigError> {
         match &self.cluster {
             Cluster::Single | Cluster::Embedded => {}
@@ -385,6 +408,33 @@ mod tests {
     #[test]
     fn the_default_is_legal() {
         Config::default().validate().unwrap();
+    }
+
+    #[test]
+    fn a_node_keeps_its_name_unless_it_has_moved() {
+        for (listed, listen, bound, expected) in [
+            (Some("db1:1"), "0.0.0.0:1", "0.0.0.0:1", "db1:1"),
+            (Some("db1:1"), "10.0.0.1:1", "10.0.0.1:1", "db1:1"),
+            (Some("db1:1"), "db1:1", "10.0.0.1:1", "db1:1"),
+            (Some("10.0.0.1:2"), "[::]:1", "[::]:1", "10.0.0.1:2"),
+            (Some("10.0.0.1:1"), "10.0.0.9:1", "10.0.0.9:1", "10.0.0.9:1"),
+            (Some("db1:1"), "10.0.0.1:11", "10.0.0.1:11", "10.0.0.1:11"),
+            (None, "db4:0", "10.0.0.4:5", "db4:5"),
+            (None, "[::1]:0", "[::1]:5", "[::1]:5"),
+        ] {
+            let cluster = listed.map(|address: &str| Cluster::Static {
+                name: "a".to_owned(),
+                peers: BTreeMap::from([(NodeId::new(1), address.to_owned())]),
+            });
+            let mut config = Config {
+                listen: listen.to_owned(),
+                cluster: cluster.unwrap_or_default(),
+                ..Config::default()
+            };
+            assert_eq!(config.advertised(bound.parse().unwrap()), expected);
+            config.advertise = Some("nat:9".to_owned());
+            assert_eq!(config.advertised(bound.parse().unwrap()), "nat:9");
+        }
     }
 
     #[test]

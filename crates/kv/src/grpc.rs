@@ -43,6 +43,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tonic::transport::Server;
 
+use crate::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
 use crate::node::Handle;
 
 pub use fuzz::fuzz_requests;
@@ -161,9 +162,10 @@ fn serve_all(
             .add_service(accounts)
             .add_service(shards)
             .add_service(classic)
-            .add_service(health)
-            .add_service(reflection)
-            .add_service(older_reflection)
+            // These three need no authentication.
+            .add_service(health.max_decoding_message_size(OPEN_BYTES_MAX))
+            .add_service(reflection.max_decoding_message_size(OPEN_BYTES_MAX))
+            .add_service(older_reflection.max_decoding_message_size(OPEN_BYTES_MAX))
             .serve_with_incoming_shutdown(incoming, shutdown);
         tokio::select! {
             served = server => served.map_err(GrpcError::Serve),

@@ -112,6 +112,9 @@ impl ServiceArgs {
         let users = if self.users.is_empty() {
             None
         } else {
+            if let Some(tls) = &tls {
+                tls.authorize_members(&self.users);
+            }
             let found = Users::open(&self.users, tls.as_ref()).await;
             Some(found.map_err(|source| ServiceError::Users {
                 addresses: self.users.join(","),
@@ -185,7 +188,7 @@ impl ServiceDoor {
 fn refusal(peer: &Peer) -> Status {
     match peer.identity.as_deref() {
         Some(Identity::Client(name)) => Status::permission_denied(format!(
-            "{name} may not use this service: --allow names who may",
+            "{name} may not use this service: add the name to --allow, or a node's host to nodes.allow",
             name = String::from_utf8_lossy(name)
         )),
         _ => Status::unauthenticated(

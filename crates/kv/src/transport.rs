@@ -13,6 +13,7 @@
 //! dropped oldest first, because newer messages supersede older ones.
 
 mod accept;
+mod authorize;
 mod book;
 mod dial;
 pub(crate) mod fetch;

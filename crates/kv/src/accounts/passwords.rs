@@ -1,18 +1,20 @@
-//! Checking passwords, on threads of their own.
+//! Password hashing and verification, on dedicated threads.
 //!
-//! A check takes some 20 ms of a processor, so a password that fitted is remembered (`proofs`).
-//!
-//! Whoever sends wrong passwords waits longer each time, and behind everybody else. Two lanes do that: in the
-//! first are those without a recent failure.
+//! A verification takes about 20 ms of CPU time, so right passwords are cached (`proofs`). Every
+//! attempt, cached or not, passes the rate limiter ([`Throttle`]) first. There are two queues:
+//! senders without a recent failure are served before the others.
 
 use core::time::Duration;
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Instant;
 
 use accounts::password::{self, Digest, Memory, SALT_BYTES};
+use accounts::throttle::{Guess, Tag, Throttle, Verdict};
+use listen::client_of;
 use parking_lot::{Condvar, Mutex};
 use ring::digest::{SHA256, digest};
 use ring::hmac;
@@ -29,19 +31,8 @@ const THREADS_MAX: usize = 8;
 /// Checks that wait, in each lane.
 const WAITING_MAX: usize = 8_192;
 
-/// Who sent a wrong password lately, at most; and how long that counts.
-const FAILURES_MAX: usize = 65_536;
-const FAILURE_LIFE: Duration = Duration::from_secs(60);
-
-/// The pause after a wrong password, which doubles each time.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-
-/// Whoever would have to wait for longer is sent away.
-const TURN_MAX: Duration = Duration::from_secs(10);
-
-/// Wrong passwords that may come at once, over many connections.
-const BURST_MAX: u32 = 8;
+/// An attempt that the rate limiter would delay for longer is refused.
+const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// As many checks wait as may: nothing was looked at.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -59,8 +50,6 @@ pub(crate) struct Attempt<'a> {
     pub(crate) digest: Digest,
 }
 
-type Mark = [u8; 32];
-
 /// All that checks passwords in this process.
 #[derive(Debug)]
 pub(crate) struct Passwords {
@@ -68,7 +57,9 @@ pub(crate) struct Passwords {
     random: SystemRandom,
     lanes: Mutex<[VecDeque<Job>; 2]>,
     bell: Condvar,
-    failures: Mutex<HashMap<Mark, Failures>>,
+    throttle: Mutex<Throttle>,
+    /// The origin of the throttle's time.
+    started: Instant,
     proofs: &'static Proofs,
 }
 
@@ -83,17 +74,7 @@ enum Job {
 struct Check {
     digest: Digest,
     hashes: Vec<Arc<str>>,
-    /// Who sent it, and how often that one had failed then.
-    sender: Option<(Mark, u32)>,
     answer: oneshot::Sender<Option<usize>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Failures {
-    count: u32,
-    last: Instant,
-    /// When it has its next turn.
-    next: Instant,
 }
 
 static SHARED: LazyLock<Arc<Passwords>> = LazyLock::new(Passwords::start);
@@ -118,7 +99,8 @@ impl Passwords {
             random,
             lanes: Mutex::default(),
             bell: Condvar::new(),
-            failures: Mutex::default(),
+            throttle: Mutex::default(),
+            started: Instant::now(),
             proofs: Proofs::shared(),
         });
         let processors = thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -147,43 +129,53 @@ impl Passwords {
         answered.await.map_err(|_| Busy)
     }
 
-    /// Which of the hashes fits a password, if one does. After a wrong one the next is looked at later each time.
+    /// The index of the hash that a password matches, if any. Subject to rate limiting.
     pub(crate) async fn check(
         &self,
         attempt: Attempt<'_>,
         hashes: Vec<Arc<str>>,
     ) -> Result<Option<usize>, Busy> {
-        let digest = attempt.digest;
-        if let Some(known) = self.proofs.find(&digest, &hashes) {
-            return Ok(Some(known));
-        }
-        let sender = self.mark(&[attempt.source.as_bytes(), attempt.name]);
-        let (failures, wait) = self.turn(&sender)?;
-        if !wait.is_zero() {
-            sleep(wait).await;
-        }
-        let lane = usize::from(failures > 0 || hashes.is_empty());
-        let (answer, answered) = oneshot::channel();
-        let check = Check {
-            digest,
-            hashes,
-            sender: Some((sender, failures)),
-            answer,
+        let guess = self.guess(attempt, &hashes);
+        let deadline = self.started.elapsed() + DELAY_MAX;
+        let found = loop {
+            let cached = self.proofs.find(&attempt.digest, &hashes);
+            let now = self.started.elapsed();
+            let verdict = self.throttle.lock().admit(now, guess, cached.is_some());
+            match verdict {
+                Verdict::Accept => break cached,
+                Verdict::Reject(delay) => {
+                    sleep(delay).await;
+                    break None;
+                }
+                Verdict::Wait(delay) if now + delay > deadline => return Err(Busy),
+                Verdict::Wait(delay) => sleep(delay).await,
+                Verdict::Verify { has_failed } => {
+                    let lane = usize::from(has_failed || hashes.is_empty());
+                    let found = self.verify(lane, attempt.digest, hashes).await?;
+                    let now = self.started.elapsed();
+                    self.throttle.lock().settle(now, guess, found.is_some());
+                    break found;
+                }
+            }
         };
-        self.submit(lane, Job::Check(check))?;
-        let found = answered.await.map_err(|_| Busy)?;
-        if found.is_some() {
-            self.failures.lock().remove(&sender);
-        } else {
+        if found.is_none() {
             metrics::counter!("kontiki_wrong_passwords_total").increment(1);
-            self.failed(sender);
         }
         Ok(found)
     }
 
-    /// As [`Self::check`], for somebody who is let in already: nobody waits for a wrong one.
+    /// Like [`Self::check`] without rate limiting, for a caller that is already authenticated.
     pub(crate) async fn find(
         &self,
+        digest: Digest,
+        hashes: Vec<Arc<str>>,
+    ) -> Result<Option<usize>, Busy> {
+        self.verify(0, digest, hashes).await
+    }
+
+    async fn verify(
+        &self,
+        lane: usize,
         digest: Digest,
         hashes: Vec<Arc<str>>,
     ) -> Result<Option<usize>, Busy> {
@@ -191,68 +183,32 @@ impl Passwords {
         let check = Check {
             digest,
             hashes,
-            sender: None,
             answer,
         };
-        self.submit(0, Job::Check(check))?;
+        self.submit(lane, Job::Check(check))?;
         answered.await.map_err(|_| Busy)
     }
 
-    /// How often somebody has failed lately, and when it has its turn: one attempt after the other, however many
-    /// connections it has.
-    fn turn(&self, sender: &Mark) -> Result<(u32, Duration), Busy> {
-        let mut failures = self.failures.lock();
-        let Some(known) = failures.get_mut(sender).filter(|known| known.counts()) else {
-            return Ok((0, Duration::ZERO));
-        };
-        let now = Instant::now();
-        let wait = known.next.saturating_duration_since(now);
-        if wait > TURN_MAX {
-            return Err(Busy);
+    fn guess(&self, attempt: Attempt<'_>, hashes: &[Arc<str>]) -> Guess {
+        let client = attempt.source.parse::<IpAddr>();
+        let client = client.map(|address| client_of(address).to_string());
+        let source = client.as_deref().unwrap_or(attempt.source);
+        // With the hashes, a password that was wrong counts as new once the user's have changed.
+        let hashes = hashes.iter().map(|hash| hash.as_bytes());
+        Guess {
+            sender: self.tag([source.as_bytes(), attempt.name]),
+            password: self.tag(hashes.chain([&attempt.digest[..]])),
         }
-        known.next = known.next.max(now) + known.pause();
-        Ok((known.count, wait))
     }
 
-    /// Notes a wrong password.
-    fn failed(&self, sender: Mark) {
-        let mut failures = self.failures.lock();
-        if failures.len() >= FAILURES_MAX {
-            failures.retain(|_, it| it.counts());
-            if failures.len() >= FAILURES_MAX {
-                failures.clear();
-            }
-        }
-        let now = Instant::now();
-        let known = failures.entry(sender).or_insert(Failures {
-            count: 0,
-            last: now,
-            next: now,
-        });
-        if !known.counts() {
-            known.count = 0;
-        }
-        (known.count, known.last) = (known.count.saturating_add(1), now);
-        known.next = known.next.max(now + known.pause());
-    }
-
-    /// Whether so many of the same sender's passwords were wrong since it sent this one that it has to come again.
-    fn is_flood(&self, sender: Option<(Mark, u32)>) -> bool {
-        sender.is_some_and(|(sender, before)| {
-            let failures = self.failures.lock();
-            let known = failures.get(&sender).filter(|known| known.counts());
-            known.is_some_and(|known| known.count > before.saturating_add(BURST_MAX))
-        })
-    }
-
-    fn mark(&self, parts: &[&[u8]]) -> Mark {
+    fn tag<'p>(&self, parts: impl IntoIterator<Item = &'p [u8]>) -> Tag {
         let mut context = hmac::Context::with_key(&self.key);
         for part in parts {
             context.update(&part.len().to_le_bytes());
             context.update(part);
         }
         let tag = context.sign();
-        tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
+        *tag.as_ref().first_chunk().expect("SHA-256 has 32 bytes")
     }
 
     fn submit(&self, lane: usize, job: Job) -> Result<(), Busy> {
@@ -293,10 +249,6 @@ impl Passwords {
                 Job::Check(check) if check.answer.is_closed() => {}
                 Job::Check(check) => {
                     let Check { digest, hashes, .. } = &check;
-                    if self.proofs.find(digest, hashes).is_none() && self.is_flood(check.sender) {
-                        // Without an answer it is told to come again.
-                        continue;
-                    }
                     let found = self.search(digest, hashes, &mut memory);
                     // Whoever asked may have left.
                     let _left = check.answer.send(found);
@@ -321,18 +273,6 @@ impl Passwords {
         let found = hashes.iter().position(fits)?;
         self.proofs.add(digest, &hashes[found]);
         Some(found)
-    }
-}
-
-impl Failures {
-    fn counts(&self) -> bool {
-        self.last.elapsed() < FAILURE_LIFE
-    }
-
-    /// After the last failure.
-    fn pause(&self) -> Duration {
-        let doubled = 1 << self.count.saturating_sub(1).min(16);
-        PAUSE_MIN.saturating_mul(doubled).min(PAUSE_MAX)
     }
 }
 
@@ -365,22 +305,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_who_sends_wrong_passwords_waits() {
+    async fn only_who_sends_wrong_passwords_waits_even_with_a_cached_one() {
         let passwords = Passwords::start();
-        let sender = |name: &str| passwords.mark(&[name.as_bytes()]);
-        let turn = |name| passwords.turn(&sender(name)).map(|(_, wait)| wait);
-        assert_eq!(turn("a"), Ok(Duration::ZERO));
-        passwords.failed(sender("a"));
-        let first = turn("a").unwrap();
-        assert!(first > Duration::ZERO && first <= PAUSE_MIN, "{first:?}");
-        (0..8).for_each(|_| passwords.failed(sender("a")));
-        // One after the other, however many there are.
-        let turns: Vec<_> = (0..3).map(|_| turn("a")).collect();
-        assert!(
-            turns[1].unwrap() > turns[0].unwrap() + PAUSE_MAX / 2,
-            "{turns:?}"
-        );
-        assert_eq!(turns[2], Err(Busy));
-        assert_eq!(turn("b"), Ok(Duration::ZERO));
+        let hashes = vec![Arc::from(passwords.hash(sha256(b"right")).await.unwrap())];
+        // Charged as if in an hour, so that the backoff outlasts this test on any machine.
+        let guess = passwords.guess(attempt("2001:db8::1", "wrong"), &hashes);
+        let later = Duration::from_secs(3_600);
+        passwords.throttle.lock().admit(later, guess, false);
+        for (source, password, expected) in [
+            ("2001:db8::1", "also wrong", Err(Busy)),
+            ("2001:db8::1", "right", Err(Busy)),
+            ("2001:db8::2", "right", Err(Busy)),
+            ("2001:db8:1::1", "right", Ok(Some(0))),
+        ] {
+            let found = passwords.check(attempt(source, password), hashes.clone());
+            assert_eq!(found.await, expected, "{source} {password}");
+        }
     }
 }

@@ -263,6 +263,13 @@ impl Rights {
         self.latest.load(Ordering::Acquire) == 0 && !self.is_settled.load(Ordering::Acquire)
     }
 
+    /// A filter for the key names that a listing command may show to a user.
+    pub(crate) fn listable(&self, user: Option<&Known>, command: &str) -> impl Fn(&[u8]) -> bool {
+        let is_unrestricted = user.is_some_and(Known::is_unrestricted);
+        let asker = user.zip(self.catalogue.find(command.as_bytes()).flatten());
+        move |key| is_unrestricted || asker.is_some_and(|(it, at)| it.user.may_list(at, key))
+    }
+
     pub(crate) fn users(&self) -> Arc<Users> {
         Arc::clone(&self.users.read())
     }

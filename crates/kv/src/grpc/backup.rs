@@ -19,10 +19,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
+use super::guard::Revocable;
 use super::reason::failed;
 use super::status;
 use crate::node::Handle;
 use crate::node::handle::Shared;
+use crate::resp_server::ADMINISTRATION;
 use crate::shards::supply::{Supply, SupplyError};
 
 /// Backups that a node sends at once: each keeps old data on its disk.
@@ -38,7 +40,7 @@ const PIECES_MAX: usize = 8;
 /// Niceness of a thread that sends a backup: where processors are short, it gets a quarter of what a request gets.
 const NICENESS: i32 = 5;
 
-pub(super) type Pieces = ReceiverStream<Result<pb::BackupResponse, Status>>;
+pub(super) type Pieces = Revocable<ReceiverStream<Result<pb::BackupResponse, Status>>>;
 
 /// The backups of a node.
 #[derive(Debug)]
@@ -112,7 +114,11 @@ impl Backups {
             let text = format!("no thread could be started for the backup: {error}");
             failed(Code::ResourceExhausted, text, "OVERLOADED")
         })?;
-        Ok(ReceiverStream::new(receiver))
+        Ok(Revocable::new(
+            handle,
+            ADMINISTRATION,
+            ReceiverStream::new(receiver),
+        ))
     }
 }
 

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kv_core::Batch;
-use listen::Identity;
 use listen::grpc::Peer;
+use listen::{Boxed, Identity};
+use tokio_stream::Stream;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::{Code, Status};
@@ -136,10 +137,7 @@ pub(crate) async fn let_in(
             "NOT_SIGNED_IN",
         ))
     };
-    if !rights.are_fresh(handle).await {
-        let text = "this node can't make sure that your rights are still the same: try another one";
-        return Err(rejected(failed(Code::Unavailable, text, "BEHIND")));
-    }
+    require_current_users(handle).await.map_err(rejected)?;
     let Some(credentials) = credentials else {
         let caller = rights.newcomer(visitor.place, visitor.identity);
         return match caller.who() {
@@ -273,20 +271,68 @@ pub(super) fn allow(handle: &Handle, command: &'static str) -> Result<(), Status
     })
 }
 
-/// Returns when whoever calls may not read a prefix any more.
+/// Refuses unless this node's view of the users is current. For requests on a long-lived stream.
+pub(super) async fn require_current_users(handle: &Handle) -> Result<(), Status> {
+    if handle.shared.rights.are_fresh(handle).await {
+        return Ok(());
+    }
+    let text = "this node can't make sure that your rights are still the same: try another one";
+    Err(failed(Code::Unavailable, text, "BEHIND"))
+}
+
+/// Returns when the caller may no longer read a prefix.
 pub(super) async fn until_forbidden(handle: &Handle, prefix: &[u8]) -> Status {
+    until_refused(handle, || allow_read(handle, Scope::Prefix(prefix))).await
+}
+
+/// Returns when `check` fails, or this node can no longer tell whether it would.
+async fn until_refused(handle: &Handle, check: impl Fn() -> Result<(), Status>) -> Status {
     let mut users = handle.shared.rights.watch();
     loop {
-        if let Err(status) = allow_read(handle, Scope::Prefix(prefix)) {
+        if let Err(status) = check() {
             return status;
         }
-        let changed = users.changed();
-        // A node that can't know whether the rights are the same serves nobody.
-        if tokio::time::timeout(AGE_MAX, changed).await.is_err()
-            && !handle.shared.rights.are_fresh(handle).await
+        if tokio::time::timeout(AGE_MAX, users.changed())
+            .await
+            .is_err()
+            && let Err(status) = require_current_users(handle).await
         {
-            let text = "this node can't make sure that your rights are still the same";
-            return failed(Code::Unavailable, text, "BEHIND");
+            return status;
         }
+    }
+}
+
+/// A response stream that ends with an error once the caller may no longer run a command.
+pub(super) struct Revocable<S> {
+    /// Dropped at the revocation, with whatever it has buffered.
+    stream: Option<S>,
+    revoked: Boxed<'static, Status>,
+}
+
+impl<S> Revocable<S> {
+    /// Must be called in the task that serves the call.
+    pub(super) fn new(handle: &Handle, command: &'static str, stream: S) -> Self {
+        let handle = handle.clone();
+        let revoked = async move { until_refused(&handle, || allow(&handle, command)).await };
+        Self {
+            stream: Some(stream),
+            revoked: Box::pin(for_caller(revoked)),
+        }
+    }
+}
+
+impl<T, S: Stream<Item = Result<T, Status>> + Unpin> Stream for Revocable<S> {
+    type Item = S::Item;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
+        let this = self.get_mut();
+        let Some(stream) = &mut this.stream else {
+            return Poll::Ready(None);
+        };
+        let Poll::Ready(refusal) = this.revoked.as_mut().poll(context) else {
+            return Pin::new(stream).poll_next(context);
+        };
+        this.stream = None;
+        Poll::Ready(Some(Err(refusal)))
     }
 }

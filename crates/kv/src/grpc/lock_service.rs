@@ -38,9 +38,11 @@ impl pb::lock_server::Lock for LockService {
         let ttl = Duration::from_millis(body.ttl_ms);
         let mut closing = self.closing.clone();
         within(&metadata, async {
-            allow_lock(&self.handle, "kontiki.lock", &body.name)?;
+            let check = || allow_lock(&self.handle, "kontiki.lock", &body.name);
+            check()?;
+            let claim = (&body.name[..], &body.owner[..]);
             let acquired = tokio::select! {
-                acquired = self.handle.acquire_lock(&body.name, &body.owner, ttl, wait) => acquired,
+                acquired = self.handle.acquire_lock_while(claim, ttl, wait, check) => acquired?,
                 _ = closing.wait_for(|closing| *closing) => return Err(failed(
                     Code::Unavailable,
                     "the node is shutting down: ask another one, which keeps the place in the queue",

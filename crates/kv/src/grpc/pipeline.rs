@@ -14,8 +14,10 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream as _;
 use tonic::{Status, Streaming};
 
+use super::guard::require_current_users;
 use super::kv_service::{KvService, OPERATIONS_MAX};
 use super::operations::weight;
+use super::status::rejected;
 
 /// Answers that wait for the client.
 pub(super) const ANSWERS_MAX: usize = 64;
@@ -108,6 +110,9 @@ async fn answer(
     gathered: Gathered,
     answers: &mpsc::Sender<Result<pb::BatchResponse, Status>>,
 ) -> Result<(), mpsc::error::SendError<Result<pb::BatchResponse, Status>>> {
+    if let Err(status) = require_current_users(&service.handle).await {
+        return answers.send(Err(rejected(status))).await;
+    }
     let operations = gathered.operations;
     service.count_pipelined(operations.len());
     let mut results = match service.run(pb::BatchRequest { operations }).await {

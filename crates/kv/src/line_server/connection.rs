@@ -25,7 +25,7 @@ use super::lines::{Line, Lines};
 use super::outlet::{Outlet, stopped};
 use super::request::{Nonsense, Request, parse};
 use super::values;
-use crate::accounts::{Bounds, Caller, Place};
+use crate::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use crate::node::{Handle, ReadError};
 
 /// Why a connection ended.
@@ -114,6 +114,10 @@ impl Connection {
     /// Serves until the client leaves or the door closes.
     pub(super) async fn run(mut self) -> End {
         let end = loop {
+            self.lines.set_limit(match self.caller.who() {
+                Some(_) => limits::LINE_BYTES_MAX,
+                None => UNAUTHENTICATED_REQUEST_BYTES_MAX,
+            });
             if let Some(line) = self.lines.take() {
                 self.count += 1;
                 if self.begin(line).await {
@@ -145,6 +149,10 @@ impl Connection {
         }
         let request = match &line {
             Line::Whole(line) => parse(line).map(|request| (request, line)),
+            Line::TooLong if self.caller.who().is_none() => {
+                self.wait(What::Refused(Failure::NotSignedIn));
+                return true;
+            }
             Line::TooLong => Err(Nonsense::TooLong),
         };
         if let Ok((request, _)) = &request
@@ -220,6 +228,9 @@ impl Connection {
 
     async fn sign_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
         let rights = &self.handle.shared.rights;
+        if !rights.are_fresh(&self.handle).await {
+            return Err(Failure::Blind);
+        }
         let place = self.caller.place();
         let signed_in = rights.sign_in(place, &self.source, name, password).await?;
         self.caller = signed_in.ok_or(Failure::WrongPassword)?;

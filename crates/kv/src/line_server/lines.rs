@@ -34,6 +34,11 @@ impl Lines {
         }
     }
 
+    /// Changes the longest line that is kept.
+    pub(super) const fn set_limit(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     /// Where input is added. It holds no more than one line, and what was added last, once
     /// [`Self::take`] has no more.
     pub(super) const fn input(&mut self) -> &mut BytesMut {

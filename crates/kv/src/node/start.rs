@@ -70,15 +70,15 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         let known = check_identity(&config, &data)?;
         let door = open_door(&config)?;
         let listen_address = door.as_ref().map(Listener::local_addr);
-        let own_address = match (listen_address, &config.advertise) {
-            (Some(_), Some(address)) => Some(address.clone()),
-            (Some(address), None) => Some(address.to_string()),
-            (None, _) => None,
-        };
+        let own_address = listen_address.map(|bound| config.advertised(bound));
         let mut book = Book::load(&data.join("PEERS"))?;
         if let Cluster::Static { peers, .. } = &config.cluster {
             for (peer, address) in peers {
                 book.suggest(*peer, address);
+            }
+            // The book may hold other addresses for them, such as IPs that no certificate names.
+            if let Some(tls) = &config.tls {
+                tls.authorize_members(peers.values());
             }
         }
         let stores = Stores::load(&data.join("STORES"))?;

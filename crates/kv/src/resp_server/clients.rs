@@ -29,7 +29,7 @@ pub(super) struct Client {
     pub(super) peer: SocketAddr,
     pub(super) local: SocketAddr,
     pub(super) since: Instant,
-    /// The name under which the client knows this node, if its certificate was asked for by one.
+    /// On TLS connections: the name that the client sent (SNI), or else one from the certificate.
     pub(super) server_name: OnceLock<Box<str>>,
     pub(super) labels: Mutex<Labels>,
     /// Who it is, as its connection last saw it.
@@ -79,7 +79,10 @@ impl Client {
     /// The host under which the client reaches this node: what its certificate is for, or else the address.
     pub(super) fn host(&self) -> String {
         let name = self.server_name.get();
-        name.map_or_else(|| self.local.ip().to_string(), ToString::to_string)
+        name.map_or_else(
+            || self.local.ip().to_canonical().to_string(),
+            ToString::to_string,
+        )
     }
 
     pub(super) fn is_stopped(&self) -> bool {

@@ -494,6 +494,7 @@ impl Connection {
                     let mut reading = Reading {
                         view: Sight::Whole(view),
                         handle: &self.door.handle,
+                        user: self.pass.user(),
                         hits,
                     };
                     let result = read(&mut reading, &request, &mut encoder);

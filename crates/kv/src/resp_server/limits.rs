@@ -12,6 +12,10 @@ pub(super) const READ_BYTES: usize = 16 << 10;
 /// asked for is asked for more: what arrives together runs together, in one round of the disks.
 pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 
+/// Bytes that one read asks for before authentication. This also bounds the error replies that an
+/// unauthenticated client can leave unread.
+pub(super) const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
+
 /// Room made ahead for a large argument that is arriving. More is made when this is full, so a
 /// client can't make the server reserve what it never sends.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;

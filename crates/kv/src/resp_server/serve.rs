@@ -326,6 +326,10 @@ async fn greet(door: &Door, client: &Client, stream: TcpStream) -> io::Result<St
     .await?;
     if let Some(name) = stream.server_name() {
         client.server_name.get_or_init(|| name.into());
+    } else if stream.is_encrypted() {
+        // Node.js clients send no SNI unless told to, but do check the host they are sent to.
+        let host = door.handle.client_host(client.local.ip());
+        client.server_name.get_or_init(|| host.into());
     }
     if let Some(identity) = stream.identity() {
         let mut caller = client.caller.lock();

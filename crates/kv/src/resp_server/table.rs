@@ -15,6 +15,7 @@ use super::commands;
 use super::error::CommandError;
 use super::looks::Sight;
 use super::session::{Flow, Session};
+use crate::accounts::Known;
 use crate::node::Handle;
 
 /// Properties that clients route and retry by; the names are Redis's.
@@ -33,8 +34,10 @@ impl Flags {
     pub(super) const STALE: Self = Self(1 << 7);
     pub(super) const FAST: Self = Self(1 << 8);
     pub(super) const NO_AUTH: Self = Self(1 << 9);
+    /// The positions of the keys depend on the arguments: clients ask `COMMAND GETKEYS`.
+    pub(super) const MOVABLE_KEYS: Self = Self(1 << 10);
 
-    const NAMES: [(Self, &'static str); 10] = [
+    const NAMES: [(Self, &'static str); 11] = [
         (Self::WRITE, "write"),
         (Self::READONLY, "readonly"),
         (Self::DENYOOM, "denyoom"),
@@ -45,6 +48,7 @@ impl Flags {
         (Self::STALE, "stale"),
         (Self::FAST, "fast"),
         (Self::NO_AUTH, "no_auth"),
+        (Self::MOVABLE_KEYS, "movablekeys"),
     ];
 
     pub(super) const fn with(self, other: Self) -> Self {
@@ -145,6 +149,8 @@ pub(super) struct Hits {
 pub(super) struct Reading<'a, 'v> {
     pub(super) view: Sight<'a, 'v>,
     pub(super) handle: &'a Handle,
+    /// The user whose key patterns filter listings of key names. `None` hides all names.
+    pub(super) user: Option<&'a Known>,
     pub(super) hits: Hits,
 }
 

@@ -3,9 +3,11 @@
 //! Nodes write down where their Redis door is, once there are several groups.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use kv_core::{Batch, Command, SystemChange, SystemRecord};
+use listen::host_of;
 use stdx::{GroupId, NodeId};
 
 use super::ShardError;
@@ -26,10 +28,11 @@ impl Place {
     fn read((name, record): (&Bytes, &SystemRecord)) -> Option<Self> {
         let node = core::str::from_utf8(name.strip_prefix(PREFIX)?).ok()?;
         let address = core::str::from_utf8(&record.value).ok()?;
-        let (host, port) = address.rsplit_once(':')?;
+        let (_, port) = address.rsplit_once(':')?;
         Some(Self {
             node: NodeId::new(node.parse().ok()?),
-            host: host.to_owned(),
+            // Redis clients expect IPv6 addresses without brackets.
+            host: host_of(address).to_owned(),
             port: port.parse().ok()?,
         })
     }
@@ -125,22 +128,26 @@ impl Handle {
         Place::read((&name, home.view().system().get(&name)?))
     }
 
+    /// The host that cluster clients should dial to reach a listener of this node at `local`. With
+    /// TLS, that is one which the certificate is valid for.
+    pub(crate) fn client_host(&self, local: IpAddr) -> String {
+        let advertised = self.transport.address(self.shared.identity.node);
+        let advertised = advertised.as_deref().map(host_of);
+        let ip = local.to_canonical().to_string();
+        // A wildcard listener is reached at the same host as other nodes use.
+        let host = advertised.filter(|_| local.is_unspecified()).unwrap_or(&ip);
+        let tls = self.shared.config.tls.as_ref();
+        let certified = tls.and_then(|tls| tls.certified_host(&[host, advertised.unwrap_or(host)]));
+        certified.unwrap_or_else(|| host.to_owned())
+    }
+
     /// Writes down where this node's Redis door is, unless that is known.
     pub(super) async fn declare_door(&self) -> Result<(), ShardError> {
         let own = self.shared.identity.node;
         let Some(door) = self.shared.resp_door.get() else {
             return Ok(());
         };
-        // Where all addresses are listened on, others reach this node as other nodes do.
-        let host = if door.ip().is_unspecified() {
-            let address = self.transport.address(own);
-            let host = address
-                .as_deref()
-                .and_then(|address| address.rsplit_once(':'));
-            host.map_or_else(|| door.ip().to_string(), |(host, _)| host.to_owned())
-        } else {
-            door.ip().to_string()
-        };
+        let host = self.client_host(door.ip());
         let (name, address) = (name_of(own), format!("{host}:{}", door.port()));
         let known = self.view().system().get(&name).cloned();
         if known.is_some_and(|known| known.value == address.as_bytes()) {

@@ -4,14 +4,15 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use listen::{Connection, Entrance, Identity, Listener, Stream};
+use listen::{Connection, Entrance, Handshakes, Listener, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::node::inbox::Received;
 use crate::node::submission::{Responder, Submission};
+use crate::transport::authorize::{is_authorized, refuse};
 use crate::transport::fetch::answer_fetch;
 use crate::transport::follow::answer_follow;
 use crate::transport::frame::{
@@ -24,9 +25,6 @@ use crate::transport::peers::Transport;
 
 /// How long a new connection may take to say what it is.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Connections that haven't said yet what they are.
-const UNKNOWN_MAX: usize = 256;
 
 /// Where clients of gRPC go: sockets as they are, and those with something around them.
 #[derive(Clone, Debug)]
@@ -52,12 +50,10 @@ pub(crate) async fn serve(
     entrance: Entrance,
     grpc: GrpcQueues,
 ) {
-    let unknown = Arc::new(Semaphore::new(UNKNOWN_MAX));
+    let handshakes = Handshakes::default();
     loop {
-        let Ok(permit) = Arc::clone(&unknown).acquire_owned().await else {
-            return;
-        };
         let Connection { stream, peer, .. } = listener.accept().await;
+        let handshake = handshakes.begin(peer);
         let task_transport = transport.clone();
         let (entrance, grpc) = (entrance.clone(), grpc.clone());
         transport.spawn(async move {
@@ -68,16 +64,11 @@ pub(crate) async fn serve(
                 // HTTP/2 begins with "PRI".
                 Ok::<_, std::io::Error>((stream, first))
             };
-            let greeted = timeout(FIRST_BYTES_TIMEOUT, greeting).await;
-            drop(permit);
+            let greeted = timeout(FIRST_BYTES_TIMEOUT, handshake.run(greeting)).await;
             match greeted {
                 Ok(Ok((stream, Some(first)))) if first == PREFACE[0] => {
-                    // Whoever has a password or a client's certificate is no node yet.
-                    if stream.is_encrypted() && stream.identity() != Some(&Identity::Node) {
-                        tracing::warn!(
-                            "{peer} wants to be a node, and has no certificate for that"
-                        );
-                        return;
+                    if !is_authorized(&stream) {
+                        return refuse(stream, peer).await;
                     }
                     serve_peer(&task_transport, stream).await;
                 }

@@ -111,6 +111,10 @@ async fn ask(
     let answered = timeout(ANSWER_TIMEOUT, exchange).await;
     let (kind, body) =
         answered.map_err(|_| FrameError::Io(std::io::ErrorKind::TimedOut.into()))??;
+    if kind == Kind::Refusal {
+        let reason = String::from_utf8_lossy(&body).into_owned();
+        return Ok(Joined::Refused { reason });
+    }
     if kind != Kind::Answer {
         return Err(FrameError::Malformed { what: "an answer" });
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::{BufMut, Bytes};
 use kv_core::{Batch, ClockReport};
-use listen::{Demand, Tls};
+use listen::{Demand, Tls, host_of};
 use parking_lot::{Mutex, RwLock};
 use raft::{Pulse, Zone};
 use stdx::{GroupId, NodeId};
@@ -21,6 +21,7 @@ use crate::node::error::{AdminError, ExecuteError};
 use crate::node::inbox::Received;
 use crate::node::submission::{Outcome, Submission};
 use crate::node::{Handle, clock};
+use crate::transport::authorize::authorize_book;
 use crate::transport::frame::{
     FrameError, ItemBuilder, Kind, put_clocks, put_proofs, take_clocks, take_proofs, take_u64,
 };
@@ -129,6 +130,7 @@ impl Transport {
             stores,
             owner,
         } = parts;
+        authorize_book(tls.as_ref(), &book, identity.node);
         Self {
             inner: Arc::new(Inner {
                 identity,
@@ -307,6 +309,7 @@ impl Transport {
 
     fn book_changed(&self) {
         let book = self.book();
+        authorize_book(self.tls(), &book, self.inner.identity.node);
         if let Err(error) = book.save(&self.inner.book_file) {
             let file = self.inner.book_file.display();
             tracing::warn!("could not write {file}: {error}; addresses may be old after a restart");
@@ -333,8 +336,8 @@ impl Transport {
     fn is_private(&self, node: NodeId) -> bool {
         let is_encrypted = self.tls().is_some_and(|tls| tls.demand() == Demand::Always);
         let is_here = |address: Arc<str>| {
-            let address = address.parse::<SocketAddr>();
-            address.is_ok_and(|address| address.ip().is_loopback())
+            let parsed = address.parse::<SocketAddr>();
+            parsed.is_ok_and(|it| it.ip().is_loopback()) || host_of(&address) == "localhost"
         };
         is_encrypted || self.address(node).is_some_and(is_here)
     }

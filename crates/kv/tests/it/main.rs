@@ -27,6 +27,7 @@ mod resp_atomic;
 mod resp_clients;
 mod resp_raw;
 mod resp_transcript;
+mod security;
 mod shard_backups;
 mod shard_controller;
 mod shard_parts;

@@ -188,7 +188,12 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let arguments: Vec<&[u8]> = from(request, 2).collect();
+    let words: Vec<&[u8]> = from(request, 2).collect();
+    // The keys of `KONTIKI.ONCE token command ..` are those of the command.
+    let arguments = match &words[..] {
+        [name, _token, command @ ..] if is(name, "kontiki.once") && !command.is_empty() => command,
+        words => words,
+    };
     let commands = &session.door.commands;
     let mut spec = commands
         .find(arguments[0])

@@ -1,8 +1,10 @@
 //! The key space: what exists, its names, taking it away.
 
+use bytes::Bytes;
 use kv_core::{Batch, Command, SLOT_COUNT, glob_match};
 use resp::{Encoder, Request, parse_i64};
 
+use crate::accounts::Known;
 use crate::resp_server::arguments::{from, integer, is, key};
 use crate::resp_server::error::CommandError;
 use crate::resp_server::limits::REPLY_BYTES_MAX;
@@ -54,10 +56,9 @@ fn keys(
 ) -> Result<(), CommandError> {
     let pattern = &request[1];
     let every = pattern == b"*";
-    let found = reading
-        .view
-        .whole()?
-        .keys(KEYS_MAX, &|key| every || glob_match(pattern, key))?;
+    let is_listable = reading.handle.shared.rights.listable(reading.user, "keys");
+    let matches = |key: &[u8]| (every || glob_match(pattern, key)) && is_listable(key);
+    let found = reading.view.whole()?.keys(KEYS_MAX, &matches)?;
     let bytes: usize = found.iter().map(|key| key.len() + 16).sum();
     if bytes > REPLY_BYTES_MAX {
         return Err(CommandError::REPLY_TOO_LARGE);
@@ -128,7 +129,8 @@ fn scan(
     out: &mut Encoder<'_>,
 ) -> Result<(), CommandError> {
     let scan = Scan::parse(&request[1], from(request, 2))?;
-    let matches = |key: &[u8]| scan.matches(key);
+    let is_listable = reading.handle.shared.rights.listable(reading.user, "scan");
+    let matches = |key: &[u8]| scan.matches(key) && is_listable(key);
     let page = reading
         .view
         .whole()?
@@ -140,6 +142,21 @@ fn scan(
         out.bulk(key);
     }
     Ok(())
+}
+
+/// Up to `count` keys of a slot that pass the user's filter.
+fn listable_in_slot(
+    reading: &Reading<'_, '_>,
+    is_listable: impl Fn(&[u8]) -> bool,
+    slot: u16,
+    count: usize,
+) -> Result<Vec<Bytes>, CommandError> {
+    let sees_all = reading.user.is_some_and(Known::is_unrestricted);
+    let candidates = if sees_all { count } else { KEYS_MAX };
+    let mut keys = reading.view.whole()?.keys_in_slot(slot, candidates)?;
+    keys.retain(|key| is_listable(key));
+    keys.truncate(count);
+    Ok(keys)
 }
 
 /// Keys of a slot among which a random one is chosen.
@@ -155,11 +172,16 @@ fn randomkey(
         out.null();
         return Ok(());
     }
+    let is_listable = reading
+        .handle
+        .shared
+        .rights
+        .listable(reading.user, "randomkey");
     // The first slot with keys from a random one on: not uniform, like Redis's.
     let start = random::below(usize::from(SLOT_COUNT));
     for step in 0..usize::from(SLOT_COUNT) {
         let slot = u16::try_from((start + step) % usize::from(SLOT_COUNT)).unwrap_or(0);
-        let keys = view.keys_in_slot(slot, RANDOM_KEYS)?;
+        let keys = listable_in_slot(reading, &is_listable, slot, RANDOM_KEYS)?;
         if !keys.is_empty() {
             out.bulk(&keys[random::below(keys.len())]);
             return Ok(());
@@ -239,10 +261,9 @@ pub(super) fn keys_in_slot(
     let count = parse_i64(&request[3])
         .and_then(|count| usize::try_from(count).ok())
         .ok_or(CommandError::fixed("ERR Invalid number of keys"))?;
-    let keys = reading
-        .view
-        .whole()?
-        .keys_in_slot(slot, count.min(KEYS_MAX))?;
+    let rights = &reading.handle.shared.rights;
+    let is_listable = rights.listable(reading.user, "cluster|getkeysinslot");
+    let keys = listable_in_slot(reading, is_listable, slot, count.min(KEYS_MAX))?;
     out.array(keys.len());
     for key in &keys {
         out.bulk(key);

@@ -33,7 +33,7 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(CONTROL)
         .docs("transactions", "2.2.0", "Forgets what was watched."),
     Spec::control("kontiki.once", -3, Control::Once)
-        .flags(CONTROL)
+        .flags(CONTROL.with(Flags::MOVABLE_KEYS))
         .docs(
             "transactions",
             "7.2.0",

@@ -6,6 +6,7 @@ use kv_core::{Batch, Command as Look, Reply, SLOT_COUNT, hash_slot};
 use resp::{Encoder, parse_i64};
 
 use super::{Connection, check};
+use crate::accounts::Known;
 use crate::node::Handle;
 use crate::resp_server::commands::keys::{Scan, cluster_slot};
 use crate::resp_server::error::CommandError;
@@ -36,7 +37,7 @@ impl Connection {
         // It was admitted a moment ago.
         let Ok(command) = command else { return };
         self.count(command);
-        match answer(&self.door, command.spec.name, &words).await {
+        match answer(&self.door, self.pass.user(), command.spec.name, &words).await {
             Ok(answer) => self.write_answer(&answer),
             Err(error) => self.refuse(error),
         }
@@ -59,21 +60,29 @@ impl Connection {
     }
 }
 
-async fn answer(door: &Door, name: &str, words: &[Vec<u8>]) -> Result<Answer, CommandError> {
+async fn answer(
+    door: &Door,
+    user: Option<&Known>,
+    name: &str,
+    words: &[Vec<u8>],
+) -> Result<Answer, CommandError> {
+    let is_listable = door.handle.shared.rights.listable(user, name);
+    let sees_all = user.is_some_and(Known::is_unrestricted);
     Ok(match name {
         "dbsize" => Answer::Count(count_led(&door.handle).await?),
         "scan" => {
             let scan = Scan::parse(&words[1], words[2..].iter().map(|word| &**word))?;
             let pattern = scan.pattern.unwrap_or_default();
             let (cursor, mut keys) = step(door, scan.cursor, scan.count, pattern).await?;
-            keys.retain(|key| scan.matches(key));
+            keys.retain(|key| scan.matches(key) && is_listable(key));
             Answer::Page(cursor, keys)
         }
         "keys" => {
             let pattern = if words[1] == b"*" { &[][..] } else { &words[1] };
             let (mut cursor, mut found, mut bytes) = (0, Vec::new(), 0);
             loop {
-                let (next, keys) = step(door, cursor, STEP, pattern).await?;
+                let (next, mut keys) = step(door, cursor, STEP, pattern).await?;
+                keys.retain(|key| is_listable(key));
                 bytes += keys.iter().map(|key| key.len() + 16).sum::<usize>();
                 if bytes > REPLY_BYTES_MAX {
                     return Err(CommandError::REPLY_TOO_LARGE);
@@ -91,7 +100,9 @@ async fn answer(door: &Door, name: &str, words: &[Vec<u8>]) -> Result<Answer, Co
             for from in [start, 0] {
                 let mut cursor = from;
                 loop {
-                    let (next, keys) = step(door, cursor, 1, b"").await?;
+                    let count = if sees_all { 1 } else { STEP };
+                    let (next, mut keys) = step(door, cursor, count, b"").await?;
+                    keys.retain(|key| is_listable(key));
                     if !keys.is_empty() {
                         let key = keys[random::below(keys.len())].clone();
                         return Ok(Answer::Key(Some(key)));
@@ -111,7 +122,11 @@ async fn answer(door: &Door, name: &str, words: &[Vec<u8>]) -> Result<Answer, Co
         "cluster|getkeysinslot" => {
             let count = parse_i64(&words[3]).and_then(|count| usize::try_from(count).ok());
             let count = count.ok_or(CommandError::fixed("ERR Invalid number of keys"))?;
-            Answer::Keys(keys_in(&door.handle, cluster_slot(&words[2])?, count).await?)
+            let candidates = if sees_all { count } else { usize::MAX };
+            let mut keys = keys_in(&door.handle, cluster_slot(&words[2])?, candidates).await?;
+            keys.retain(|key| is_listable(key));
+            keys.truncate(count);
+            Answer::Keys(keys)
         }
         name => {
             return Err(CommandError::new(format!(

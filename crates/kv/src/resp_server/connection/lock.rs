@@ -4,9 +4,11 @@ use core::pin::pin;
 use core::time::Duration;
 use std::io;
 
+use accounts::commands::Access;
 use resp::Encoder;
 
 use super::Connection;
+use crate::accounts::{Bounds, Caller, Rights};
 use crate::resp_server::commands::lock::span;
 use crate::resp_server::error::CommandError;
 use crate::resp_server::limits;
@@ -41,7 +43,9 @@ impl Connection {
             ttl,
             wait,
         } = &wanted;
-        let mut taken = pin!(handle.acquire_lock(name, owner, *ttl, *wait));
+        let caller = self.pass.caller();
+        let check = || check_permission(&handle.shared.rights, caller.clone(), name);
+        let mut taken = pin!(handle.acquire_lock_while((name, owner), *ttl, *wait, check));
         let taken = loop {
             let may_read = self.input.len() < limits::READ_AHEAD_BYTES_MAX;
             tokio::select! {
@@ -49,12 +53,16 @@ impl Connection {
                 // What comes meanwhile waits for its turn; the end is noticed.
                 read = self.fill(), if may_read => {
                     if read? == 0 {
+                        if check().is_err() {
+                            // Disconnected for a revocation: the claim is being withdrawn.
+                            break taken.await;
+                        }
                         return Ok(false);
                     }
                 }
             }
         };
-        match taken {
+        match taken.and_then(|taken| taken.map_err(CommandError::of_lock)) {
             Ok(token) => {
                 let mut out = Encoder::new(&mut self.output, self.protocol);
                 match token {
@@ -62,7 +70,7 @@ impl Connection {
                     None => out.null(),
                 }
             }
-            Err(error) => self.refuse(CommandError::of_lock(error)),
+            Err(error) => self.refuse(error),
         }
         Ok(true)
     }
@@ -82,4 +90,17 @@ impl Connection {
             wait: request.get(4).map_or(Ok(Duration::ZERO), span)?,
         })
     }
+}
+
+/// Whether a caller may still take a lock, with the users as they are now.
+fn check_permission(rights: &Rights, mut caller: Caller, name: &[u8]) -> Result<(), CommandError> {
+    if !rights.is_present(&caller) {
+        rights.refresh(&mut caller);
+    }
+    let Some(known) = caller.who() else {
+        return Err(CommandError::fixed("NOAUTH Authentication required."));
+    };
+    let catalogue = &rights.catalogue;
+    let allowed = Bounds { catalogue, known }.allow("kontiki.lock", &[name], Access::BOTH);
+    allowed.map_err(|forbidden| CommandError::new(format!("NOPERM {forbidden}")))
 }

@@ -177,6 +177,7 @@ impl Connection {
                             let reading = Reading {
                                 view: Sight::Whole(view),
                                 handle: &self.door.handle,
+                                user: self.pass.user(),
                                 hits: Hits::default(),
                             };
                             run(command.spec, &request, reading, &mut encoder);
@@ -213,6 +214,7 @@ pub(super) fn answer_read<'r>(
             let reading = Reading {
                 view: Sight::Looks(&looks),
                 handle,
+                user: None,
                 hits: *hits,
             };
             *hits = run(spec, request, reading, out);

@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use accounts::commands::Access;
+use accounts::commands::{Access, Categories};
 use accounts::rules::{Asked, Denied};
 use resp::{Encoder, Request};
 
@@ -14,7 +14,7 @@ use crate::resp_server::commands::{hello, hello_words};
 use crate::resp_server::denials::Reason;
 use crate::resp_server::error::CommandError;
 use crate::resp_server::session::{Door, Session};
-use crate::resp_server::table::{Command, Flags, Handler};
+use crate::resp_server::table::{Command, Flags, Handler, Spec};
 
 /// A client's rights, as far as they were looked at.
 pub(super) struct Pass {
@@ -41,6 +41,16 @@ impl Pass {
             is_proven: false,
             is_blind: false,
         }
+    }
+
+    /// The authenticated user.
+    pub(super) fn user(&self) -> Option<&Known> {
+        self.caller.who().map(|known| &**known)
+    }
+
+    /// A copy of the caller, to check its permissions again during a long wait.
+    pub(super) fn caller(&self) -> Caller {
+        self.caller.clone()
     }
 
     /// Something new has arrived.
@@ -70,7 +80,7 @@ impl Pass {
         let Some(known) = self.caller.who() else {
             return Err(refuse("NOAUTH Authentication required."));
         };
-        if self.is_blind && !matches!(spec.handler, Handler::Local(_)) {
+        if self.is_blind && !runs_without_proof(door, spec) {
             return Err(Denial {
                 error: Self::blindness(door),
                 reason: None,
@@ -87,6 +97,15 @@ impl Pass {
             }
         })
     }
+}
+
+/// Whether a command is served although this node cannot confirm that the user still exists.
+fn runs_without_proof(door: &Door, spec: &Spec) -> bool {
+    let is_in = |name| spec.categories().meet(Categories::of_names([name]));
+    // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
+    let is_harmless = is_in("connection") && !is_in("admin");
+    matches!(spec.handler, Handler::Local(_))
+        && (is_harmless || door.handle.shared.rights.are_unheard_of())
 }
 
 /// Whether a user may run a command.
@@ -207,9 +226,13 @@ impl Connection {
     /// Takes the client for somebody from now on, or for whom it was with other rights.
     fn let_in(&mut self, caller: Option<Caller>) {
         if let Some(caller) = caller {
-            self.pass = Pass::new(caller);
+            // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
+            self.pass = Pass {
+                is_blind: self.pass.is_blind,
+                ..Pass::new(caller)
+            };
         }
-        self.pass.is_free = self.pass.caller.is_unrestricted();
+        self.pass.is_free = self.pass.caller.is_unrestricted() && !self.pass.is_blind;
         *self.client.caller.lock() = self.pass.caller.clone();
     }
 
@@ -248,10 +271,9 @@ impl Connection {
         }
     }
 
-    /// Passwords are compared with what the node knows, so it must know something.
+    /// Passwords are compared with what the node knows, so that must be current.
     fn check_sight(&self) -> Result<(), CommandError> {
-        let is_lost = self.pass.is_blind && self.door.handle.shared.rights.are_unheard_of();
-        if is_lost {
+        if self.pass.is_blind {
             return Err(Pass::blindness(&self.door));
         }
         Ok(())

@@ -13,6 +13,7 @@ use resp::Encoder;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 
 use super::Connection;
+use crate::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
 use crate::resp_server::limits;
 
 impl Connection {
@@ -108,8 +109,10 @@ impl Connection {
                 return Ok(0);
             }
         }
-        let missing = self.decoder.bytes_missing(&self.input);
-        let ahead = missing.clamp(self.read_bytes, limits::READ_AHEAD_BYTES_MAX);
+        let Some(ahead) = self.read_size() else {
+            let error = "NOAUTH Authentication required before a request this large.";
+            return self.hang_up(error).await;
+        };
         self.input.reserve(ahead);
         let room = self.input.capacity() - self.input.len();
         let Self {
@@ -144,11 +147,26 @@ impl Connection {
             .bytes_in
             .add(bytes as u64);
         if let Err(error) = self.hold(self.input.len()) {
-            self.input = BytesMut::new();
-            Encoder::new(&mut self.output, self.protocol).error(&format!("ERR {error}"));
-            self.flush().await?;
-            return Ok(0);
+            return self.hang_up(&format!("ERR {error}")).await;
         }
         Ok(bytes)
+    }
+
+    /// Bytes that the next read asks for; `None` if the pending request needs authentication first.
+    fn read_size(&self) -> Option<usize> {
+        let missing = self.decoder.bytes_missing(&self.input);
+        if self.pass.user().is_some() {
+            return Some(missing.clamp(self.read_bytes, limits::READ_AHEAD_BYTES_MAX));
+        }
+        let is_small = self.input.len() + missing <= UNAUTHENTICATED_REQUEST_BYTES_MAX;
+        is_small.then_some(limits::UNAUTHENTICATED_READ_BYTES)
+    }
+
+    /// Discards the input, sends a last error, and reports the end of input.
+    async fn hang_up(&mut self, error: &str) -> io::Result<usize> {
+        self.input = BytesMut::new();
+        Encoder::new(&mut self.output, self.protocol).error(error);
+        self.flush().await?;
+        Ok(0)
     }
 }

@@ -314,6 +314,7 @@ impl Connection {
                 let reading = Reading {
                     view: Sight::Whole(view),
                     handle: &door.handle,
+                    user: self.pass.user(),
                     hits: Hits::default(),
                 };
                 run(command.spec, request, reading, &mut out);
