@@ -8,6 +8,7 @@ use std::thread;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
+use kv::config::{Cluster, Config, Demand, Reach};
 use kv::http::Recorder;
 use kv::node::Node;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -99,6 +100,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let config = config
         .validate()
         .context("the configuration does not make sense")?;
+    check_security(&config)?;
     allow_many_files();
     // Before the node, which counts from its start.
     let recorder = Recorder::install().context("metrics cannot be collected")?;
@@ -150,6 +152,29 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
             bail!(Hint::new("asked twice to stop: ended at once", "nothing is lost, as after a crash"));
         }
     }
+}
+
+/// Refuses a certificate that the node's peers would reject, and warns if TLS authenticates nobody.
+fn check_security(config: &Config) -> Result<()> {
+    let Some(tls) = &config.tls else {
+        return Ok(());
+    };
+    if config.reach == Reach::Anybody && tls.demand() == Demand::Always {
+        tracing::warn!(
+            "--insecure-listen is set together with --tls-dir: clients on other machines need no \
+             credentials while the user `default` has no password, and can create administrators. \
+             Remove --insecure-listen"
+        );
+    }
+    let has_peers = match &config.cluster {
+        Cluster::Static { peers, .. } => peers.len() > 1,
+        Cluster::Join { .. } => true,
+        Cluster::Single | Cluster::Embedded => false,
+    };
+    if has_peers && let Some(&listen) = listen::resolve(&config.listen)?.first() {
+        tls.require_node(&config.advertised(listen))?;
+    }
+    Ok(())
 }
 
 /// Every group and every client takes open files, of which shells allow 1,024. Any process may raise that to the hard limit

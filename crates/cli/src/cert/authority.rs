@@ -1,17 +1,18 @@
 //! Making certificates.
 
-use std::fs::{self, File, Permissions};
-use std::io::Write as _;
-use std::net::{Ipv4Addr, Ipv6Addr};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
-use listen::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE};
+use listen::{
+    AUTHORITY_FILE, CERTIFICATE_FILE, IssuerFields, KEY_FILE, LOOPBACK_NAMES, NameAttribute,
+    OWN_AUTHORITY_PREFIX,
+};
+use rcgen::string::BmpString;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, date_time_ymd,
 };
 
 use crate::error::Hint;
@@ -28,6 +29,8 @@ pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     /// Its own certificate, which everybody gets.
     certificate: String,
+    /// The certificate has a subject key identifier that issued certificates can refer to.
+    has_key_id: bool,
 }
 
 /// Whom a certificate is for.
@@ -52,7 +55,7 @@ impl Authority {
         );
         let key = KeyPair::generate()?;
         // Two authorities must not have the same name.
-        let name = format!("Kontiki authority {:08x}", rand());
+        let name = format!("{OWN_AUTHORITY_PREFIX}{:08x}", rand());
         let mut params = params(&name, days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -64,6 +67,7 @@ impl Authority {
         Ok(Self {
             issuer,
             certificate,
+            has_key_id: true,
         })
     }
 
@@ -79,15 +83,37 @@ impl Authority {
             })
         };
         let (certificate, key) = (read(AUTHORITY_FILE)?, read(AUTHORITY_KEY_FILE)?);
-        let damaged = || format!("{} holds no authority of ours", dir.display());
-        let key = KeyPair::from_pem(&key).with_context(damaged)?;
-        let name = listen::name_in(certificate.as_bytes()).with_context(damaged)?;
-        let mut params = params(&name, 1)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let path = dir.join(AUTHORITY_FILE);
+        let fields = IssuerFields::of_pem(certificate.as_bytes()).filter(|it| it.is_ca);
+        let fields = fields.with_context(|| {
+            Hint::new(
+                format!("{} does not start with a CA certificate", path.display()),
+                "it must be in PEM format, with basicConstraints CA:TRUE",
+            )
+        })?;
+        let key = KeyPair::from_pem(&key).with_context(|| {
+            Hint::new(
+                format!("cannot use {}", dir.join(AUTHORITY_KEY_FILE).display()),
+                "it must be an unencrypted PKCS #8 key: `openssl pkey -in ca.key -out plain.key` \
+                 converts one",
+            )
+        })?;
+        let mut params = CertificateParams::default();
+        params.distinguished_name = issuer_name(&fields.subject).with_context(|| {
+            Hint::new(
+                format!("cannot reproduce the subject of {}", path.display()),
+                "it repeats an attribute or uses a rare string type: issue the certificate with \
+                 that CA's own tools",
+            )
+        })?;
+        let has_key_id = fields.key_id.is_some();
+        if let Some(id) = fields.key_id {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id);
+        }
         Ok(Self {
             issuer: Issuer::new(params, key),
             certificate,
+            has_key_id,
         })
     }
 
@@ -96,11 +122,7 @@ impl Authority {
         let mut params = match holder {
             Holder::Node(hosts) => {
                 let mut params = params(&hosts[0], days)?;
-                let own = [
-                    "localhost".to_owned(),
-                    Ipv4Addr::LOCALHOST.to_string(),
-                    Ipv6Addr::LOCALHOST.to_string(),
-                ];
+                let own = LOOPBACK_NAMES.map(str::to_owned);
                 let mut names: Vec<String> = hosts.iter().cloned().chain(own).collect();
                 names.sort_unstable();
                 names.dedup();
@@ -124,14 +146,49 @@ impl Authority {
             }
         };
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.use_authority_key_identifier_extension = true;
+        params.use_authority_key_identifier_extension = self.has_key_id;
         let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?;
+        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        // With `--days 0` it has expired as soon as it is issued.
+        if days > 0 {
+            let checked =
+                listen::check_issued(dir, self.certificate.as_bytes(), certificate.as_bytes());
+            checked.map_err(|error| {
+                Hint::new(
+                    format!("nothing was written, because the new {error}"),
+                    "ca.key must be the key of the first certificate in ca.crt",
+                )
+            })?;
+        }
         make_dir(dir)?;
         write(&dir.join(AUTHORITY_FILE), &self.certificate)?;
         write_secret(&dir.join(KEY_FILE), &key.serialize_pem())?;
-        write(&dir.join(CERTIFICATE_FILE), &certificate.pem())
+        write(&dir.join(CERTIFICATE_FILE), &certificate)
     }
+}
+
+/// A CA's subject as the issuer of new certificates. Verifiers compare the two byte for byte, so
+/// order and string types are kept. `None` if `rcgen` cannot express it.
+fn issuer_name(attributes: &[NameAttribute]) -> Option<DistinguishedName> {
+    let mut name = DistinguishedName::new();
+    for attribute in attributes {
+        let text = || str::from_utf8(&attribute.value).ok();
+        // The universal tags of ASN.1 (X.680, section 8.6).
+        let value = match attribute.tag {
+            12 => DnValue::Utf8String(text()?.to_owned()),
+            19 => DnValue::PrintableString(text()?.try_into().ok()?),
+            20 => DnValue::TeletexString(text()?.try_into().ok()?),
+            22 => DnValue::Ia5String(text()?.try_into().ok()?),
+            30 => DnValue::BmpString(BmpString::from_utf16be(attribute.value.clone()).ok()?),
+            _ => return None,
+        };
+        let kind = DnType::from_oid(&attribute.oid);
+        if name.get(&kind).is_some() {
+            return None;
+        }
+        name.push(kind, value);
+    }
+    Some(name)
 }
 
 fn params(name: &str, days: u32) -> Result<CertificateParams> {
@@ -167,25 +224,10 @@ fn write(path: &Path, text: &str) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Writes a file that only its owner may read, from the first moment on.
+/// Writes a file that only its owner can read.
 fn write_secret(path: &Path, text: &str) -> Result<()> {
-    let write = || {
-        let staged = path.with_extension("secret");
-        let mut options = File::options();
-        let mut file = options
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&staged)?;
-        // It may have been there, with other rights.
-        file.set_permissions(Permissions::from_mode(0o600))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&staged, path)?;
-        files::sync_names_around(path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    files::replace_private(path, text.as_bytes())
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// A number that is another one each time; nobody has to be unable to guess it.

@@ -34,12 +34,15 @@ mod mr;
 mod mud;
 #[cfg(feature = "objects")]
 mod objects;
+mod permissions;
+mod pki;
 mod python;
 mod real_files;
 mod real_input;
 mod released;
 mod shards;
 mod shop;
+mod three_machines;
 mod tls;
 mod tls_services;
 mod up;

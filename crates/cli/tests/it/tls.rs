@@ -172,7 +172,7 @@ fn certificates_that_are_no_good_are_refused_at_the_start() {
         &["a", "--days=0", &format!("--out={}", old.display())],
     );
     wait_until("it has ended", || Tls::open(&old, Demand::Always).is_err());
-    assert!(refusal(&old).contains("has ended"));
+    assert!(refusal(&old).contains("has expired"));
     let others = Certificates::new(directory.path(), "others");
     fs::copy(others.authority().join("ca.crt"), node.join("ca.crt")).unwrap();
     assert!(refusal(&node).contains("another authority"));
