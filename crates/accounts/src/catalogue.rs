@@ -1,4 +1,4 @@
-//! The commands that there are, as rules name them.
+//! The server's commands, indexed by the names that ACL rules use.
 
 use crate::commands::{Access, Categories};
 

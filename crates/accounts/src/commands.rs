@@ -1,7 +1,7 @@
-//! Redis's commands, and the categories that its access lists put them in.
+//! Redis's commands and their ACL categories.
 //!
-//! All commands of Redis 7.2 are here, those too that Kontiki doesn't have: rules that were written for Redis name
-//! them, and go on being understood.
+//! All commands of Redis 7.2 are listed, including those that Kontiki lacks, so that rules written
+//! for Redis are accepted.
 
 use core::ops::BitOr;
 use std::collections::BTreeMap;

@@ -1,13 +1,14 @@
-//! Who may do what. No input or output, no clock, no chance: the shells bring connections, time, random
-//! bytes and threads for what takes long.
+//! Authentication and authorization logic. It does no I/O and has no clock or randomness: the
+//! caller supplies connections, time, random bytes and threads.
 //!
 //! There are two kinds of accounts:
 //!
-//! * **Users** of the database. What they may do is said with the rules of Redis's access lists.
-//! * **People** of a service that keeps its state in the database: players, buyers. They have a name, a
-//!   password and roles that mean something to their service, and no right to any command.
+//! * **Users** of the database, whose permissions are Redis ACL [`rules`].
+//! * **People** of a service that keeps its state in the database, such as players or buyers
+//!   ([`people`], [`name`]). They have a name, a password and roles that the service defines, and
+//!   no permission for any command.
 //!
-//! [`rules`] are for the first, [`people`] and [`name`] for the others, [`password`] is for both. A password is never kept, only a hash that takes long to compute.
+//! [`password`] and [`throttle`] serve both. Passwords are stored only as slow hashes.
 
 pub mod catalogue;
 pub mod commands;

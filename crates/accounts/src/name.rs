@@ -1,4 +1,4 @@
-//! Names of people: compared as people read them, shown as they were given.
+//! Account names: normalized for comparison, displayed as entered.
 
 use thiserror::Error;
 use unicode_normalization::UnicodeNormalization as _;

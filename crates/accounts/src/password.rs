@@ -1,7 +1,7 @@
-//! Hashes of passwords, which take long to compute and much memory, so that a stolen one is of little use.
+//! Slow, memory-hard password hashes.
 //!
-//! What is hashed (argon2id) is the password's SHA-256, not the password: then users whose rules came from
-//! Redis, which has just that, can be taken over as they are. A hash is kept as text:
+//! The input of argon2id is the password's SHA-256 rather than the password, so that users can be
+//! imported from Redis, which stores only that digest. A hash is stored as text:
 //!
 //! ```text
 //! $argon2id-sha256$v=19$m=19456,t=2,p=1$salt$hash        the last two in base64 without padding
@@ -31,7 +31,7 @@ const PASSES_MAX: u32 = 16;
 
 /// A text that is no hash of a password.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("this is no hash of a password, or one that costs too much")]
+#[error("invalid password hash, or its cost parameters are too high")]
 pub struct HashError;
 
 /// Memory for hashing, to be used again.

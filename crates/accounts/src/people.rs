@@ -1,4 +1,4 @@
-//! What a service's store keeps of its people, and the tokens that they show.
+//! The stored form of a service's accounts, and their tokens.
 
 use core::fmt::{self, Write as _};
 

@@ -1,4 +1,4 @@
-//! Fields one after the other, each with its length before it: how records of accounts are stored.
+//! Length-prefixed fields: the storage encoding of account records.
 
 /// Writes a record.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
-//! The rules of Redis's access lists: `on ~cache:* +@read -keys`.
+//! Redis ACL rules: `on ~cache:* +@read -keys`.
 //!
-//! A [`User`] is changed rule by rule, as `ACL SETUSER` does, and describes itself with rules that make the same
-//! user again: that text is what is stored.
+//! A [`User`] is changed rule by rule, as `ACL SETUSER` does. It is stored as the text of
+//! [`User::describe`], from which [`User::parse`] restores exactly the same user.
 
 use core::fmt;
 use std::collections::BTreeMap;

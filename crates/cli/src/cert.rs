@@ -1,4 +1,4 @@
-//! `kontiki cert`: a cluster's own authority, and certificates for nodes and clients.
+//! `kontiki cert`: a cluster's own CA, and certificates for nodes and clients.
 
 mod authority;
 
@@ -12,16 +12,17 @@ pub(crate) use authority::{Authority, Holder};
 
 use crate::error::Hint;
 
-/// Makes certificates, for clusters that have no other authority.
+/// Issues certificates, for clusters that have no other certificate authority (CA).
 ///
-/// The authority is made once, on a machine of your choice; its key never has to leave it. Each node and
-/// each client gets a directory, which --tls-dir takes:
+/// Create the CA once, on any machine; its key never has to leave it. Each node and each client
+/// gets a directory for --tls-dir:
 ///
 ///   kontiki cert init
-///   kontiki cert node db1 10.0.0.1        and copy ./db1 to that machine
-///   kontiki cert client alice             who is the user alice then, without a password
+///   kontiki cert node db1 10.0.0.1        then copy ./db1 to that machine
+///   kontiki cert client alice             authenticates the user alice without a password
 ///
-/// To renew one, make it again and copy it over the old one: nodes take it within ten seconds.
+/// To renew a certificate, issue it again and overwrite the old files: nodes reload them within
+/// ten seconds.
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct CertArgs {
@@ -31,38 +32,38 @@ pub(crate) struct CertArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Make an authority, which makes all other certificates.
+    /// Create a certificate authority.
     Init {
         #[command(flatten)]
         common: Common,
-        /// How long it is good for
+        /// Validity period
         #[arg(long, default_value_t = 3_650, value_name = "DAYS")]
         days: u32,
     },
-    /// Make a certificate for a node.
+    /// Issue a certificate for a node.
     Node {
-        /// Names and addresses under which clients and other nodes reach it; its own machine does as localhost
+        /// Host names and IP addresses that clients and other nodes dial; localhost is always added
         #[arg(required = true)]
         hosts: Vec<String>,
         #[command(flatten)]
         common: Common,
-        /// Where to put it [default: a directory with the first name]
+        /// Output directory [default: the first host name]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is good for
+        /// Validity period
         #[arg(long, default_value_t = 365, value_name = "DAYS")]
         days: u32,
     },
-    /// Make a certificate for a user.
+    /// Issue a certificate for a user.
     Client {
         /// The user's name, as `kontiki user list` shows it
         name: String,
         #[command(flatten)]
         common: Common,
-        /// Where to put it [default: a directory with the name]
+        /// Output directory [default: the user name]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is good for
+        /// Validity period
         #[arg(long, default_value_t = 365, value_name = "DAYS")]
         days: u32,
     },
@@ -70,7 +71,7 @@ enum Action {
 
 #[derive(Args, Clone, Debug)]
 struct Common {
-    /// Where the authority is kept
+    /// Directory with the ca.crt and ca.key of the CA
     #[arg(long, default_value = "./kontiki-ca", value_name = "DIR")]
     ca: PathBuf,
 }
@@ -80,8 +81,8 @@ pub(crate) fn run(args: CertArgs) -> Result<ExitCode> {
         Action::Init { common, days } => {
             Authority::make(&common.ca, days)?;
             println!(
-                "{} has a new authority, good for {days} days. Whoever has its ca.key can make \
-                 certificates that your cluster believes: keep it to yourself.",
+                "{} has a new CA, valid for {days} days. Keep its ca.key private: it can issue \
+                 certificates for any node or user.",
                 common.ca.display()
             );
         }
@@ -116,7 +117,7 @@ fn issue(
         // A name is no path.
         None if name.contains(['/', '\0']) || name.starts_with('.') => {
             bail!(Hint::new(
-                format!("{name:?} is no directory"),
+                format!("{name:?} cannot be used as a directory name"),
                 "name one with --out"
             ));
         }
@@ -124,7 +125,7 @@ fn issue(
     };
     Authority::open(&common.ca)?.issue(&out, holder, days)?;
     println!(
-        "{} has a certificate for {name}, good for {days} days: --tls-dir takes it",
+        "{} has a certificate for {name}, valid for {days} days: pass it to --tls-dir",
         out.display()
     );
     Ok(())

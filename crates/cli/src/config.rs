@@ -26,7 +26,7 @@ pub(crate) struct Settings {
     /// This node's id: unique in its cluster, never zero [default: 1]
     #[arg(long, env = "KONTIKI_NODE_ID", value_name = "ID")]
     node_id: Option<u64>,
-    /// Where everything durable lives; made if it isn't there [default: ./kontiki-data]
+    /// Data directory; created if missing [default: ./kontiki-data]
     #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The first members of a new cluster, this node included, the same list on all of them: id
@@ -40,11 +40,10 @@ pub(crate) struct Settings {
     )]
     #[serde(deserialize_with = "texts")]
     peers: Vec<Peer>,
-    /// Become a member of a cluster that runs already: gRPC addresses of some of its nodes
+    /// Join a running cluster: gRPC addresses of some of its nodes
     #[arg(long, env = "KONTIKI_JOIN", value_delimiter = ',', value_name = "ADDR")]
     join: Vec<String>,
-    /// With --join: stay without a vote, as a replica that serves reads; for a zone that no write
-    /// should wait for
+    /// With --join: stay a non-voting read replica, for a zone that writes should not wait for
     #[arg(long, env = "KONTIKI_LEARNER", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     learner: Option<bool>,
     /// The cluster's name, the same on all its first members: nodes of clusters with different
@@ -57,45 +56,50 @@ pub(crate) struct Settings {
     /// Where gRPC clients and the other nodes connect [default: 127.0.0.1:7379]
     #[arg(long, env = "KONTIKI_GRPC_LISTEN", value_name = "ADDR")]
     grpc_listen: Option<String>,
-    /// What reads of Redis clients are until they say READONLY or READWRITE [default: linearizable]
+    /// Read consistency of Redis clients until they send READONLY or READWRITE
+    /// [default: linearizable]
     #[arg(long, env = "KONTIKI_READ_MODE", value_name = "MODE")]
     read_mode: Option<ReadMode>,
-    /// What Redis clients for clusters are told: one node that has everything, or who leads which slots [default: one]
+    /// Topology shown to Redis cluster clients: a single node, or the leader of each slot
+    /// [default: one]
     #[arg(long, env = "KONTIKI_CLUSTER_VIEW", value_name = "VIEW")]
     cluster_view: Option<ClusterView>,
     /// How old bounded reads of Redis clients may be, such as 500ms [default: 1s]
     #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "SPAN")]
     #[serde(deserialize_with = "text")]
     max_staleness: Option<Span>,
-    /// Where clients that send lines connect, as `nc` does [default: nowhere]
+    /// Listen address of the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_LISTEN", value_name = "ADDR")]
     line_listen: Option<String>,
     /// Where metrics and health are served [default: 127.0.0.1:8379]
     #[arg(long, env = "KONTIKI_HTTP_LISTEN", value_name = "ADDR")]
     http_listen: Option<String>,
-    /// The address under which the other nodes reach --grpc-listen, if it is another
+    /// Address at which the other nodes reach this one [default: its entry in --peers, or
+    /// --grpc-listen]
     #[arg(long, env = "KONTIKI_ADVERTISE", value_name = "ADDR")]
     advertise: Option<String>,
-    /// Encrypt at every door and between nodes, with ca.crt, tls.crt and tls.key of this directory, which
-    /// `kontiki cert node` makes. Then other machines may connect, if they say who they are
+    /// Enable TLS on every port and mTLS between nodes, with ca.crt, tls.crt and tls.key from this
+    /// directory (see `kontiki cert node`). Allows listening on any address; remote clients must
+    /// authenticate
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// With --tls-dir: serve those, too, who don't encrypt, while a cluster moves node by node
+    /// With --tls-dir: also accept plaintext connections. Use during a rolling migration to TLS
     #[arg(long, env = "KONTIKI_TLS_OPTIONAL", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     tls_optional: Option<bool>,
-    /// Connections that one client, by its address, may have at once at all doors together [default: no limit]
+    /// Maximum concurrent connections per client address, over all protocols [default: no limit]
     #[arg(long, env = "KONTIKI_CLIENT_CONNECTIONS", value_name = "N")]
     client_connections: Option<u32>,
-    /// What one client may send in a second, such as 10MiB; the rest waits on its side [default: no limit]
+    /// Maximum input per second per client address, such as 10MiB [default: no limit]
     #[arg(long, env = "KONTIKI_CLIENT_RATE", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     client_rate: Option<ByteSize>,
-    /// Memory that one client may take up with requests that aren't whole yet and replies that it doesn't read, such as
-    /// 256MiB [default: no limit]
+    /// Maximum memory per client address for incomplete requests and unread replies, such as 256MiB
+    /// [default: no limit]
     #[arg(long, env = "KONTIKI_CLIENT_MEMORY", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     client_memory: Option<ByteSize>,
-    /// Listen where other machines can connect, although nothing is encrypted and they need no password
+    /// Allow listening on non-loopback addresses without TLS, and treat remote clients as local:
+    /// they need no password while the user `default` has none
     #[arg(long, env = "KONTIKI_INSECURE_LISTEN", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     insecure_listen: Option<bool>,
     /// The zone that this node is in, such as a region or a data centre: whatever may fail as a whole.
@@ -111,14 +115,17 @@ pub(crate) struct Settings {
     /// How the log is kept on disk; a directory keeps the format it was made with [default: binary]
     #[arg(long, env = "KONTIKI_LOG_FORMAT", value_name = "FORMAT")]
     log_format: Option<Format>,
-    /// Tell in plain sentences what this node does, in a file in its data directory: `dump.txt`, say
+    /// Write a human-readable trace of what this node does to this file in its data directory, such
+    /// as `dump.txt`
     #[arg(long, env = "KONTIKI_TRACE_FILE", value_name = "FILE")]
     trace_file: Option<PathBuf>,
-    /// End the node when its disk hasn't answered for so long; others lead long before [default: 60s]
+    /// Exit when a disk operation takes longer than this; leadership moves much earlier
+    /// [default: 60s]
     #[arg(long, env = "KONTIKI_DISK_HANG_TIMEOUT", value_name = "SPAN")]
     #[serde(deserialize_with = "text")]
     disk_hang_timeout: Option<Span>,
-    /// Where slots or groups follow the load: how often nodes tell theirs; the same on every node [default: 10s]
+    /// Interval of the load reports for automatic rebalancing; the same on every node
+    /// [default: 10s]
     #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "SPAN")]
     #[serde(deserialize_with = "text")]
     load_period: Option<Span>,
@@ -130,8 +137,8 @@ pub(crate) struct Settings {
     #[arg(long, env = "KONTIKI_WATCH_HISTORY", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     watch_history: Option<ByteSize>,
-    /// Log after which the storage engine is checkpointed and the log cut: a restart replays no
-    /// more than that [default: 256 MiB]
+    /// Checkpoint the storage engine and compact the log after this much log; bounds what a restart
+    /// replays [default: 256 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_LOG", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     checkpoint_log: Option<ByteSize>,
@@ -139,8 +146,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "KONTIKI_CHECKPOINT_DIRTY", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     checkpoint_dirty: Option<ByteSize>,
-    /// Most log that is kept for nodes that were away, so that they need no snapshot
-    /// [default: 64 MiB]
+    /// Maximum log retained so that lagging nodes need no snapshot [default: 64 MiB]
     #[arg(long, env = "KONTIKI_LOG_KEEP", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     log_keep: Option<ByteSize>,
@@ -429,8 +435,8 @@ fn cluster(peers: Vec<Peer>, join: Vec<String>, name: Option<String>) -> Result<
     for Peer { id, address } in peers {
         if members.insert(id, address).is_some() {
             bail!(Hint::new(
-                format!("node {id} stands twice in the list of peers"),
-                "every id once"
+                format!("node {id} appears twice in the list of peers"),
+                "list each id once"
             ));
         }
     }

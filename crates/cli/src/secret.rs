@@ -1,5 +1,5 @@
-//! Passwords: from the environment, a file or the terminal, and never from the command line, which everybody on the
-//! machine can read.
+//! Reading passwords from the environment, a file or the terminal. Never from the command line,
+//! which every user of the machine can read.
 
 use std::env;
 use std::fs::File;
@@ -39,10 +39,13 @@ pub(crate) fn new_password(file: Option<&PathBuf>, user: &str) -> Result<String>
         Hint::new("the password is empty", "choose another one")
     );
     if file.is_none() && env::var_os(VARIABLE).is_none() {
-        let again = Terminal::open()?.ask("the same again")?;
+        let again = Terminal::open()?.ask("repeat the password")?;
         ensure!(
             again == password,
-            Hint::new("these are two passwords", "nothing was changed; try again")
+            Hint::new(
+                "the passwords do not match",
+                "nothing was changed; try again"
+            )
         );
     }
     Ok(password)
@@ -80,7 +83,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if let Err(error) = tcsetattr(&self.file, OptionalActions::Flush, &self.before) {
-            tracing::warn!("the terminal stays silent ({error}): `stty sane` helps");
+            tracing::warn!("cannot restore terminal echo ({error}): run `stty sane`");
         }
     }
 }

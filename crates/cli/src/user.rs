@@ -1,4 +1,4 @@
-//! `kontiki user`: who may use the cluster, and what they may do.
+//! `kontiki user`: managing users and their permissions.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,10 +22,10 @@ const USUAL: [&str; 6] = [
 /// Whoever comes without a name.
 const ANYBODY: &str = "default";
 
-/// Manages the users of a cluster: the same ones for Redis clients, gRPC, HTTP and lines.
+/// Manages the users of a cluster, which apply to Redis clients, gRPC, HTTP and the line protocol.
 ///
-/// As long as nobody changes the user `default`, whoever is on a node's machine may do everything without a
-/// password. To end that, make yourself an administrator, then switch `default` off:
+/// Until the user `default` is changed, clients on a node's own machine may do everything without
+/// a password. To end that, create an administrator, then disable `default`:
 ///
 ///   kontiki user add alice --admin
 ///   kontiki user allow default off --user alice
@@ -40,13 +40,13 @@ pub(crate) struct UserArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// Add a user. The password is in `KONTIKI_NEW_PASSWORD` or a file, or asked for.
+    /// Add a user. The password comes from `KONTIKI_NEW_PASSWORD`, a file or a prompt.
     Add {
-        /// Its name.
+        /// The user name.
         name: String,
-        /// What it may do; those that begin with a hyphen stand behind `--` [default: read and write all keys]
+        /// ACL rules; put `--` before any that start with a hyphen [default: read and write all keys]
         rules: Vec<String>,
-        /// It may do everything, manage users too
+        /// Grant all permissions, including user management
         #[arg(long, conflicts_with = "rules")]
         admin: bool,
         /// A file whose first line is the new user's password
@@ -55,22 +55,22 @@ enum Action {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List all users and what they may do.
+    /// List all users and their permissions.
     List {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Remove users, and end their connections.
+    /// Remove users and close their connections.
     Remove {
-        /// Their names.
+        /// The user names.
         #[arg(required = true)]
         names: Vec<String>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Give a user another password. What was begun with the old one ends within a second.
+    /// Change a user's password. Sessions that used the old one end within a second.
     Passwd {
-        /// Who. Everybody may change the own one.
+        /// The user name. Every user may change its own password.
         name: String,
         /// A file whose first line is the new password
         #[arg(long, value_name = "FILE")]
@@ -78,9 +78,9 @@ enum Action {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Change what a user may do, rule by rule.
+    /// Apply ACL rules to a user.
     Allow {
-        /// Who.
+        /// The user name.
         name: String,
         /// Such as `+@write`, `~cache:*`, `resetkeys`, `off`
         #[arg(required = true)]
@@ -88,9 +88,9 @@ enum Action {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Take the right to commands away.
+    /// Revoke the permission to run commands.
     Deny {
-        /// Who.
+        /// The user name.
         name: String,
         /// Commands or their categories, such as `keys` or `@write`
         #[arg(required = true)]
@@ -170,7 +170,7 @@ async fn add(
     let is_open = |user: &User| user.name == ANYBODY && user.on && user.needs_no_password;
     if users.iter().any(is_open) {
         eprintln!(
-            "note: whoever is on a node's machine still gets in without a password; \
+            "note: clients on a node's own machine still need no password; \
              `kontiki user allow default off --user NAME` ends that"
         );
     }
@@ -197,7 +197,7 @@ fn describe(user: &User) -> String {
     let how = match (user.on, user.needs_no_password, user.passwords) {
         (false, ..) => "off".to_owned(),
         (true, true, _) => "on, without a password".to_owned(),
-        (true, false, 0) => "on, and nobody can sign in: it has no password".to_owned(),
+        (true, false, 0) => "on, certificate only: it has no password".to_owned(),
         (true, false, 1) => "on".to_owned(),
         (true, false, count) => format!("on, {count} passwords"),
     };

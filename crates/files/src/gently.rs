@@ -1,8 +1,9 @@
-//! Large files, without keeping others waiting who sync on the same disk.
+//! Paced writing and deleting of large files, to protect the sync latency of the log on the same
+//! disk.
 //!
-//! Tens of megabytes that are due at once stop a log for hundreds of milliseconds. Whoever writes them syncs every
-//! [`PIECE_BYTES`], and rests in between. A file that goes is no better: a file system that tells its disk which blocks are
-//! free (`discard`) stops everybody for as long as that takes.
+//! Flushing tens of megabytes at once stalls the log for hundreds of milliseconds, so writers sync
+//! every [`PIECE_BYTES`] and pause in between. Deleting a large file has the same effect on a file
+//! system mounted with `discard`.
 
 use std::fs::File;
 use std::io;

@@ -1,7 +1,7 @@
-//! Directories and small files that survive a power loss, and large ones that keep nobody waiting.
+//! Crash-safe creation of directories and small files, private files, and paced I/O for large ones.
 //!
-//! A name is content of the directory that it stands in, and is lost with the power like any content
-//! that wasn't synced. So whoever makes or renames something syncs the directory around it, too.
+//! A file's name is part of its directory, and is lost in a power failure unless that directory is
+//! synced. Every function here that creates or renames something also syncs its parent.
 
 mod gently;
 mod private;

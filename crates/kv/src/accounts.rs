@@ -1,7 +1,7 @@
-//! Who is there, and what they may do: threads, random bytes and storage for the `accounts` core.
+//! Authentication and authorization: threads, randomness and storage for the `accounts` core.
 //!
-//! [`People`] are the accounts of services. The users of the database are records of the system, which every node has
-//! (`rights`), and are changed with the rules of Redis's `ACL SETUSER` (`users`).
+//! [`People`] are the accounts of services. Database users are system records that every node holds
+//! (`rights`); they are changed with the rules of Redis's `ACL SETUSER` (`users`).
 
 mod bounds;
 mod passwords;

@@ -1,7 +1,8 @@
-//! The door of a service that has no users of its own: its flags, and who may come in.
+//! The listener of a service that has no users of its own: its flags and its access control.
 //!
-//! Whoever comes from another machine shows a certificate. With `--users` a cluster says who that is and whether it may,
-//! by the rules at its own doors, and it is asked again for as long as somebody is there: see [`Users`].
+//! Remote callers present a certificate. With `--users`, a cluster authenticates and authorizes
+//! each caller by its own rules, and is asked again for as long as the caller is active: see
+//! [`Users`].
 
 mod call;
 mod users;
@@ -29,14 +30,14 @@ pub use users::Users;
 /// How a service listens, the same way on every command line.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServiceArgs {
-    /// Listen where other machines can reach it, though nothing is encrypted and nobody says who it is
+    /// Allow listening on non-loopback addresses without TLS or authentication
     #[arg(long)]
     pub insecure_listen: bool,
-    /// Encrypt, with ca.crt, tls.crt and tls.key in this directory: then it may listen anywhere, and whoever comes
-    /// from another machine needs a certificate
+    /// Enable TLS with ca.crt, tls.crt and tls.key from this directory. Allows listening on any
+    /// address; remote callers need a certificate
     #[arg(long, value_name = "DIR")]
     pub tls_dir: Option<PathBuf>,
-    /// With --tls-dir: people who may come from other machines, as nodes may, by the names in their certificates
+    /// With --tls-dir: admit clients with these certificate common names, in addition to nodes
     #[arg(
         long,
         value_name = "NAME,..",
@@ -44,8 +45,8 @@ pub struct ServiceArgs {
         requires = "tls_dir"
     )]
     pub allow: Vec<String>,
-    /// Let in who is a user of this cluster with the right `kontiki.jobs`, by a certificate or a password, and nodes; by
-    /// gRPC addresses of the cluster
+    /// Admit nodes, and users of the cluster at these gRPC addresses who have the permission
+    /// `kontiki.jobs`
     #[arg(
         long,
         value_name = "ADDR,..",
@@ -72,10 +73,10 @@ pub struct ServiceDoor {
 #[derive(Debug, Error)]
 pub enum ServiceError {
     /// The certificates are of no use.
-    #[error("nothing can be encrypted")]
+    #[error("cannot set up TLS")]
     Tls(#[from] TlsError),
     /// The cluster with the users doesn't answer, or doesn't tell.
-    #[error("nobody could be let in: the cluster at {addresses} doesn't say who its users are")]
+    #[error("cannot query the users of the cluster at {addresses}")]
     Users {
         /// Where it was asked.
         addresses: String,

@@ -1,4 +1,4 @@
-//! Who is connected, whatever the door: counted, and listed for `CLIENT LIST`.
+//! The registry of client connections on all frontends, for metrics and `CLIENT LIST`.
 
 use core::pin::Pin;
 use core::task::{Context, Poll};

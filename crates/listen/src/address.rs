@@ -1,4 +1,4 @@
-//! Addresses as they are typed, and which of them may be listened on.
+//! Parsing and resolving addresses, and the policy for which may be listened on.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};

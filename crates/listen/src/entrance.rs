@@ -1,4 +1,4 @@
-//! What happens to whoever connects, before anything is served.
+//! Admission of new connections: TLS detection, handshake and per-client limits.
 
 use core::future::poll_fn;
 use core::task::{Context, Poll, ready};
@@ -81,7 +81,9 @@ impl Entrance {
             return Ok(None);
         };
         let guest = guests.enter(peer);
-        let too_many = || io::Error::other("this client has as many connections as one may");
+        let too_many = || {
+            io::Error::other("this client has reached its connection limit (--client-connections)")
+        };
         guest.map(Some).ok_or_else(too_many)
     }
 
@@ -168,7 +170,7 @@ impl Arrivals {
                 match handshake.run(entrance.greet(stream, peer)).await {
                     Ok(stream) => Some((stream, peer)),
                     Err(error) => {
-                        tracing::debug!("{peer} was not let in: {error}");
+                        tracing::debug!("refused the connection from {peer}: {error}");
                         None
                     }
                 }

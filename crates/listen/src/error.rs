@@ -1,4 +1,4 @@
-//! Why there is no listener, and what helps.
+//! Errors of binding a listener, with hints.
 
 use std::io;
 
@@ -14,7 +14,7 @@ pub enum Error {
         address: Box<str>,
     },
     /// Its host has no address.
-    #[error("nobody knows the host of {address}")]
+    #[error("cannot resolve host {address}")]
     UnknownHost {
         /// What was given.
         address: Box<str>,
@@ -35,13 +35,13 @@ pub enum Error {
         address: Box<str>,
     },
     /// This user may not.
-    #[error("no right to listen on {address}")]
+    #[error("no permission to listen on {address}")]
     Forbidden {
         /// What was given.
         address: Box<str>,
     },
     /// It belongs to another machine.
-    #[error("{address} is no address of this machine")]
+    #[error("{address} is not an address of this machine")]
     NotHere {
         /// What was given.
         address: Box<str>,
@@ -81,9 +81,7 @@ impl Error {
                  add --insecure-listen"
             }
             Self::InUse { .. } => "stop that program, or choose another port",
-            Self::Forbidden { .. } => {
-                "ports below 1024 are for the administrator: choose a higher one"
-            }
+            Self::Forbidden { .. } => "ports below 1024 need root: choose a higher one",
             Self::NotHere { .. } => "`ip address` lists this machine's addresses",
             Self::System { .. } => return None,
         })

@@ -1,4 +1,4 @@
-//! These connections as `tonic` wants them: for servers, and for clients.
+//! Adapters between these connections and `tonic`, for servers and clients.
 
 use core::convert::Infallible;
 use core::error::Error;

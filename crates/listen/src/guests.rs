@@ -1,4 +1,5 @@
-//! What one client may take up, whatever door it uses. Clients are told apart by their addresses.
+//! Per-client quotas for connections, bandwidth and memory, shared by all listeners of a process.
+//! Clients are identified by IP address.
 
 use core::future::Future as _;
 use core::pin::Pin;

@@ -1,9 +1,9 @@
-//! How the product listens, the same way at every door.
+//! TCP listeners, TLS and per-client limits, shared by every server.
 //!
-//! [`bind`] refuses addresses that other machines can reach, unless connections are encrypted or somebody decided
-//! otherwise ([`Reach`]), and no other code of the product binds a TCP port. Errors say what is in the way, and
-//! [`Error::hint`] what to do about it. A [`Listener`] goes on when the process has no file descriptor
-//! left. An [`Entrance`] finds out how whoever connected speaks, with [`Tls`] or without, and who it is.
+//! [`bind`] refuses addresses that other machines can reach, unless TLS is on or the operator has
+//! opted out ([`Reach`]); no other crate binds a TCP port. Errors name the cause, and
+//! [`Error::hint`] the remedy. A [`Listener`] survives running out of file descriptors. An
+//! [`Entrance`] detects [`Tls`] or plaintext on a new connection and identifies the peer.
 //!
 //! ```
 //! # tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

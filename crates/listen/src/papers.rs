@@ -1,4 +1,4 @@
-//! Certificates as they stand in a directory, checked.
+//! Loading and validating the certificates in a directory.
 
 use core::time::Duration;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -74,7 +74,7 @@ impl TlsError {
     pub const fn hint(&self) -> &'static str {
         match self {
             Self::Read { .. } | Self::Nothing { .. } => {
-                "a directory with ca.crt, tls.crt and tls.key is wanted: `kontiki cert node` makes one"
+                "the directory needs ca.crt, tls.crt and tls.key: `kontiki cert node` creates them"
             }
             Self::OtherKey { .. } => "copy tls.crt and tls.key together",
             Self::Bad { .. } => {
@@ -127,7 +127,7 @@ impl Files {
             let path = dir.join(name);
             let read = || {
                 if fs::metadata(&path)?.len() > FILE_BYTES_MAX {
-                    return Err(io::Error::other("it is longer than certificates are"));
+                    return Err(io::Error::other("the file is larger than 1 MiB"));
                 }
                 fs::read(&path)
             };

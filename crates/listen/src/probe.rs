@@ -1,4 +1,4 @@
-//! Who listens at an address: for a client that gets no answer it understands.
+//! Detects which protocol a server speaks, to explain a client's connection error.
 
 use core::time::Duration;
 use std::io;

@@ -1,7 +1,8 @@
-//! Servers whose code is compiled once.
+//! Boxed server futures, to keep compile times down.
 //!
-//! The code of an `async fn` is made wherever somebody awaits it, with all that it awaits itself: for a server of gRPC
-//! that is minutes of compiling in each program and each test. In a box it is made where it is written.
+//! An `async fn` is compiled in every crate that awaits it, with everything that it awaits itself.
+//! For a gRPC server that is minutes per program and per test. A boxed future is compiled once, in
+//! the crate that defines it.
 
 use core::future::Future;
 use core::pin::Pin;

@@ -1,4 +1,4 @@
-//! What is said on a connection, encrypted or not.
+//! A byte stream that is either plaintext or TLS.
 
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};

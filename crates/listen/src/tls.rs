@@ -1,4 +1,4 @@
-//! Encryption, with certificates that may be renewed while the process runs.
+//! TLS connections, with certificates that are reloaded while the process runs.
 
 use core::time::Duration;
 use std::io;
@@ -81,7 +81,7 @@ impl Tls {
         let watched = Arc::downgrade(&shared);
         let watcher = thread::Builder::new().name("certificates".to_owned());
         if let Err(error) = watcher.spawn(move || watch(&watched)) {
-            tracing::error!("certificates that are renewed won't be noticed: {error}");
+            tracing::error!("renewed certificates will not be reloaded: {error}");
         }
         Ok(Self(shared))
     }
@@ -242,7 +242,7 @@ impl Shared {
             }
             Ok(Some(papers)) => {
                 let left = papers.until.map(days_left);
-                let good = left.map_or_else(String::new, |days| format!(", good for {days} days"));
+                let good = left.map_or_else(String::new, |days| format!(", valid for {days} days"));
                 tracing::info!("new certificates in {dir}{good}: they are used from now on");
                 *self.papers.write() = Arc::new(papers);
                 *doubts = Doubts::default();
@@ -268,14 +268,14 @@ impl Doubts {
         let dir = dir.display();
         match left / 3_600 {
             _ if left == 0 => tracing::error!(
-                "the certificate in {dir} has ended: nobody believes it any more; renew it there"
+                "the certificate in {dir} has expired, and peers reject it: renew it"
             ),
             hours @ 0..48 => {
-                tracing::warn!("the certificate in {dir} ends in {hours} hours: renew it there");
+                tracing::warn!("the certificate in {dir} expires in {hours} hours: renew it");
             }
             hours => {
                 let days = hours / 24;
-                tracing::warn!("the certificate in {dir} ends in {days} days: renew it there");
+                tracing::warn!("the certificate in {dir} expires in {days} days: renew it");
             }
         }
     }
@@ -320,15 +320,15 @@ fn explain(error: io::Error) -> io::Error {
         }
         rustls::Error::InvalidCertificate(why) => match why {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-                "its certificate has ended and has to be renewed".to_owned()
+                "its certificate has expired and must be renewed".to_owned()
             }
             CertificateError::UnknownIssuer => {
-                "its certificate was made by another authority than ours in ca.crt".to_owned()
+                "its certificate was issued by another authority than those in ca.crt".to_owned()
             }
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 format!("its certificate is for another host: {why}")
             }
-            _ => format!("its certificate can't be believed: {why}"),
+            _ => format!("its certificate is invalid: {why}"),
         },
         rustls::Error::AlertReceived(alert) => match alert {
             AlertDescription::UnknownCA
@@ -336,7 +336,7 @@ fn explain(error: io::Error) -> io::Error {
             | AlertDescription::CertificateExpired
             | AlertDescription::CertificateUnknown
             | AlertDescription::DecryptError => {
-                format!("it doesn't believe our certificate ({alert:?})")
+                format!("it rejected our certificate ({alert:?})")
             }
             _ => format!("it refused ({alert:?})"),
         },

@@ -1,4 +1,4 @@
-//! Making certificates.
+//! Issuing certificates.
 
 use std::fs;
 use std::path::Path;
@@ -50,7 +50,7 @@ impl Authority {
             !path.exists() && !key_path.exists(),
             Hint::new(
                 format!("{} has an authority already", dir.display()),
-                "its certificates would be worth nothing with another one; choose another --ca"
+                "replacing it would invalidate its certificates; choose another --ca"
             )
         );
         let key = KeyPair::generate()?;
@@ -78,7 +78,7 @@ impl Authority {
             fs::read_to_string(&path).with_context(|| {
                 Hint::new(
                     format!("{} can't be read", path.display()),
-                    "`kontiki cert init` makes an authority; --ca says where it is",
+                    "create a CA with `kontiki cert init`, or name its directory with --ca",
                 )
             })
         };
@@ -128,7 +128,7 @@ impl Authority {
                 names.dedup();
                 let named = CertificateParams::new(names).with_context(|| {
                     Hint::new(
-                        format!("{hosts:?} are no names or addresses of hosts"),
+                        format!("{hosts:?} are not valid host names or IP addresses"),
                         "write them as clients do, without a port",
                     )
                 })?;
@@ -195,8 +195,8 @@ fn params(name: &str, days: u32) -> Result<CertificateParams> {
     ensure!(
         !name.is_empty() && name.len() <= 64,
         Hint::new(
-            format!("{name:?} can't stand in a certificate"),
-            "names there have 1 to 64 bytes"
+            format!("{name:?} is not a valid common name"),
+            "a common name has 1 to 64 bytes"
         )
     );
     let mut params = CertificateParams::default();

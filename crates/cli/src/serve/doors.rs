@@ -1,4 +1,4 @@
-//! The doors of a node: opened together, closed together.
+//! The frontends of a node, started and stopped together.
 
 use std::net::SocketAddr;
 use std::time::Duration;

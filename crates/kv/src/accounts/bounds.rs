@@ -1,7 +1,8 @@
-//! Whether a user may have the state machine do something: for doors that have no commands of Redis.
+//! Permission checks for state machine commands, for frontends other than RESP.
 //!
-//! Each command of the log needs the right to the command of Redis that does the same, with the same keys. So a new
-//! door needs nothing of its own, and a new command is for those who may everything until it is named here.
+//! Each log command requires permission for the equivalent Redis command on the same keys. A new
+//! frontend therefore needs no checks of its own, and a new command is limited to unrestricted
+//! users until it is listed here.
 
 use accounts::catalogue::Catalogue;
 use accounts::commands::Access;

@@ -36,7 +36,7 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// As many checks wait as may: nothing was looked at.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("too many passwords are being checked: try again in a moment")]
+#[error("too many password attempts: try again in a moment")]
 pub struct Busy;
 
 /// Somebody who says to be somebody.

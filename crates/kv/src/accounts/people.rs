@@ -1,4 +1,4 @@
-//! The people of a service.
+//! The accounts of a service, kept in its store.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,9 +1,9 @@
-//! Passwords that fitted, remembered so that nobody waits twice for the same check.
+//! A cache of verified passwords.
 //!
-//! A check takes some 20 ms of a processor. When a leader dies a thousand clients come back to the other nodes at once,
-//! so the nodes tell each other. What is remembered and told is a digest of the password, keyed with its hash: without
-//! the hash, whose salt nobody can guess, it says nothing. It is in memory alone, and forgotten when the user has that
-//! password no more.
+//! A verification takes about 20 ms of CPU time. After a failover a thousand clients reconnect at
+//! once, so nodes share their caches. An entry is an HMAC of the password keyed with its salted
+//! hash, and is useless without that hash. Entries are kept in memory only, and dropped when the
+//! password is removed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

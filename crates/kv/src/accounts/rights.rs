@@ -1,8 +1,8 @@
-//! Who may do what at this node, as the applied log says.
+//! This node's view of the users, derived from the applied log.
 //!
-//! Users are records of the system. When an entry changes them, [`Rights::applied`] makes a new view, and counts it.
-//! A connection remembers the count that its own rights are of: as long as that is the present one, which one load
-//! tells, nothing has changed for it.
+//! Users are system records. When an entry changes them, [`Rights::applied`] builds a new view and
+//! increments a generation counter. Each connection remembers the generation of its permissions, so
+//! one atomic load shows whether they are still current.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! Changing users: with the rules of `ACL SETUSER`, from any door.
+//! Creating, changing and removing users with the rules of `ACL SETUSER`, for every frontend.
 
 use std::sync::Arc;
 
@@ -42,13 +42,13 @@ pub(crate) enum UserError {
     Anybody,
     #[error("nobody would be left who may change users")]
     NoAdministrator,
-    #[error("there is a user with this name")]
+    #[error("a user with this name already exists")]
     Exists,
     #[error("there is no user with this name")]
     Missing,
     #[error("the cluster has no room for more users")]
     Full,
-    #[error("others change users again and again: try later")]
+    #[error("too many concurrent changes to users: try again")]
     Contended,
     #[error(transparent)]
     Busy(#[from] Busy),

@@ -1,8 +1,8 @@
-//! Who calls, and whether it may.
+//! Authentication and authorization of gRPC calls.
 //!
-//! Every call passes [`Guard`], which finds out who calls and remembers it for the task that serves the call. Where a
-//! service asks the node for something, it asks here first. As long as there are no users, and the caller is on this
-//! machine, that is one load.
+//! Every call passes [`Guard`], which identifies the caller and stores it in a task-local. Services
+//! call the checks here before they use the node. With no users and a local caller, a check is one
+//! atomic load.
 
 use core::future::Future;
 use core::pin::Pin;

@@ -1,4 +1,4 @@
-//! Messages that aren't whole yet count as memory that their client takes up, where there is a limit for it.
+//! Charges partially received messages to their client's memory quota.
 
 use core::pin::Pin;
 use core::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! A call that ends when whoever makes it isn't let in any more.
+//! A gRPC call that ends when its caller's access is revoked.
 
 use core::future::Future;
 use core::pin::Pin;

@@ -1,4 +1,4 @@
-//! Who uses a service, asked of the cluster that has the users.
+//! Authentication of a service's callers against the users of a cluster.
 
 use core::error::Error;
 use core::time::Duration;
@@ -148,6 +148,6 @@ impl Users {
 
 /// What somebody hears whom the cluster can't tell anything about.
 fn unknown(why: &dyn core::fmt::Display) -> Status {
-    let text = format!("the cluster with the users can't say whether you may come in: {why}");
+    let text = format!("cannot check your permissions with the cluster: {why}");
     Status::unavailable(text)
 }
