@@ -288,6 +288,11 @@ impl Table for Records {
         })
     }
 
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
+        let answers = self.by_key.iter().filter(|it| it.1.0.kind == Kind::Answer);
+        Ok(answers.map(|((_, key), _)| key.clone()).collect())
+    }
+
     fn put(
         &mut self,
         (slot, key): Self::Key<'_>,

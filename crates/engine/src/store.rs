@@ -478,6 +478,25 @@ impl Table for Store {
         )
     }
 
+    fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, EngineError> {
+        let mut count = 0;
+        for (first, last) in slots.ranges() {
+            self.for_each(first..last + 1, &mut |_| {
+                count += 1;
+                true
+            })?;
+        }
+        Ok(count)
+    }
+
+    /// Every answer has a deadline, so none has to be looked for on disk.
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
+        let settled = self.deadlines.iter().map(|(_, key)| &**key);
+        let keys = settled.chain(self.fresh.iter().map(|(key, ..)| key));
+        let answers = keys.filter(|key| kv_core::once::may_be_answer(key));
+        Ok(answers.map(Box::from).collect())
+    }
+
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
         self.load(key)?;
         self.fresh.remove(key.bytes);

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::{
-    ClusterTime, Command, HeldLock, Kind, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError,
-    SLOT_COUNT, Seen, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, glob_match,
+    ClusterTime, Command, HeldLock, Kind, ListPage, ListQuery, Meta, Reply, ReplyError, SLOT_COUNT,
+    SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match, view,
 };
 use stdx::LogIndex;
 
@@ -263,32 +263,22 @@ impl ReadView<'_> {
     ///
     /// When the storage can't be read.
     pub fn answer(&self, command: &Command<'_>) -> Result<Option<Reply>, EngineError> {
-        let looks_at_all = matches!(command, Command::List(_) | Command::Count);
-        let refusal = self.machine().refusal(command);
-        if let Some(refusal) = refusal.filter(|_| !looks_at_all) {
-            return Ok(Some(Reply::Error(refusal)));
-        }
         let time = self.time();
         Ok(Some(match command {
-            Command::Get { key } => {
-                let found = self.get(key)?;
-                Reply::Value(found.map(|found| Bytes::copy_from_slice(&found.value)))
-            }
-            Command::Look { key, with_value } => {
-                let found = self.get(key)?;
-                let record = found.map(|found| {
-                    let value: &[u8] = if *with_value { &found.value } else { &[] };
-                    (found.meta, Bytes::copy_from_slice(value))
-                });
-                Reply::Seen(Box::new(Seen { time, record }))
+            Command::Scan { .. } if self.sealed_restore().is_some() => {
+                Reply::Error(ReplyError::Elsewhere)
             }
             // They look at all slots, and nobody would show those that are being handed over.
             Command::List(_) | Command::Count if self.machine().is_handing_over() => {
                 Reply::Error(ReplyError::Elsewhere)
             }
-            Command::List(query) => Reply::Listing(Box::new(self.list_served(query)?)),
+            Command::List(query) => {
+                let page = ListPage::excluding(query, &self.migrating(), |it| self.list(it))?;
+                Reply::Listing(Box::new(ListPage { time, ..page }))
+            }
             Command::Count => {
-                Reply::Integer(i64::try_from(self.count_served()?).unwrap_or(i64::MAX))
+                let count = self.count_outside(&self.migrating())?;
+                Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
             }
             Command::Scan {
                 cursor,
@@ -300,7 +290,7 @@ impl ReadView<'_> {
                 match self.scan_served(*cursor, count, &matches)? {
                     Some(ScanPage { cursor, keys }) => {
                         let page = ListPage {
-                            items: keys.into_iter().map(named).collect(),
+                            items: keys.into_iter().map(view::key_only).collect(),
                             time,
                             more: cursor != 0,
                         };
@@ -312,7 +302,7 @@ impl ReadView<'_> {
                     None => Reply::Error(ReplyError::Elsewhere),
                 }
             }
-            _ => return Ok(None),
+            _ => return view::answer(self, command),
         }))
     }
 
@@ -320,36 +310,11 @@ impl ReadView<'_> {
         self.slots().is_none_or(|slots| slots.contains(slot))
     }
 
-    /// A listing of the keys whose slots the group serves.
-    fn list_served(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
-        if self.machine().shifts().is_empty() {
-            return self.list(query);
-        }
-        let mut after = query.after.map(Bytes::copy_from_slice);
-        loop {
-            let after_last = ListQuery {
-                after: after.as_deref(),
-                ..*query
-            };
-            let mut page = self.list(&after_last)?;
-            let last = page.items.last().map(|item| item.key.clone());
-            page.items
-                .retain(|item| self.is_served(kv_core::hash_slot(&item.key)));
-            if !page.items.is_empty() || !page.more {
-                return Ok(page);
-            }
-            after = last;
-        }
-    }
-
-    fn count_served(&self) -> Result<u64, EngineError> {
-        let mut count = self.len();
-        for shift in self.shifts() {
-            for slot in shift.slots.iter() {
-                count -= self.count_in_slot(slot)?;
-            }
-        }
-        Ok(count)
+    /// The slots that have records here and are not served.
+    fn migrating(&self) -> SlotSet {
+        let mut slots = SlotSet::default();
+        self.shifts().iter().for_each(|it| slots.add(&it.slots));
+        slots
     }
 
     /// As [`Self::scan`], up to the first slot that the group doesn't serve; `None` if that is where it begins.
@@ -439,16 +404,38 @@ impl ReadView<'_> {
     }
 }
 
-/// A key in a listing of keys alone.
-fn named(key: Bytes) -> ListItem {
-    ListItem {
-        key,
-        meta: Meta {
-            kind: Kind::String,
-            version: 0,
-            expires_ms: 0,
-        },
-        value: Bytes::new(),
+/// The most keys that a pattern returns from one group.
+const MATCHING_MAX: usize = 1 << 24;
+
+impl View for ReadView<'_> {
+    type Error = EngineError;
+
+    fn machine(&self) -> &StateMachine {
+        self.machine()
+    }
+
+    fn applied(&self) -> u64 {
+        self.applied().get()
+    }
+
+    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {
+        Ok(self.get(key)?.map(|found| {
+            let value: &[u8] = if with_value { &found.value } else { &[] };
+            (found.meta, Bytes::copy_from_slice(value))
+        }))
+    }
+
+    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
+        self.list(query)
+    }
+
+    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, EngineError> {
+        let mut counts = excluded.iter().map(|slot| self.count_in_slot(slot));
+        counts.try_fold(self.len(), |left, count| Ok(left - count?))
+    }
+
+    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, EngineError> {
+        self.keys(MATCHING_MAX, filter)
     }
 }
 

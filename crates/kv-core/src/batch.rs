@@ -156,6 +156,12 @@ impl Batch {
         self.each().all(|(command, _)| command.is_read())
     }
 
+    /// Whether a view can answer all commands. See [`Command::is_read_only`].
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.each().all(|(command, _)| command.is_read_only())
+    }
+
     /// Adds all commands of another batch.
     pub fn append(&mut self, other: &Self) {
         self.bytes.put_slice(&other.bytes);

@@ -333,6 +333,14 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.answers()
     }
 
+    fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, Self::Error> {
+        self.table.count_slots(slots)
+    }
+
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        self.table.answer_keys()
+    }
+
     fn put(&mut self, key: Self::Key<'_>, meta: Meta, value: &[u8]) -> Result<(), Self::Error> {
         self.table.put(key, meta, value)?;
         self.changes.touch(T::slot(key), T::bytes(key));

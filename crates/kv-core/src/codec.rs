@@ -18,6 +18,7 @@ mod command;
 mod composite;
 mod lock;
 mod once;
+mod read;
 mod reply;
 mod restore;
 mod shards;

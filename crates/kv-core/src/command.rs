@@ -15,6 +15,7 @@ use crate::restore::Restore;
 use crate::shards::{Part, PartStep, Shift, ShiftStep};
 use crate::system::{SHARDS, SystemChange};
 use crate::transaction::Transaction;
+use crate::view::ShardRead;
 
 /// One operation, applied at one position of the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -165,6 +166,13 @@ pub enum Command<'a> {
     Tick,
     /// Goes on with filling an empty cluster. Reply: see [`crate::RestoreStep`].
     Restore(Restore<'a>),
+    /// All keys that match a pattern; answered only from a view. Reply: `Listing`, keys only.
+    Keys {
+        /// See [`crate::glob_match`].
+        pattern: &'a [u8],
+    },
+    /// Reads a consistent snapshot; answered only from a view. Reply: see [`ShardRead`].
+    Read(Box<ShardRead<'a>>),
 }
 
 impl<'a> Command<'a> {
@@ -194,6 +202,8 @@ impl<'a> Command<'a> {
             Self::List(_)
             | Self::Count
             | Self::Scan { .. }
+            | Self::Keys { .. }
+            | Self::Read(_)
             | Self::Lock(_)
             | Self::Clear
             | Self::System(_)
@@ -235,8 +245,31 @@ impl<'a> Command<'a> {
                 | Self::List(_)
                 | Self::Count
                 | Self::Scan { .. }
+                | Self::Keys { .. }
+                | Self::Read(_)
                 | Self::Tick
         )
+    }
+
+    /// Whether a view can answer the command: it is a read, or a transaction of reads.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        match self {
+            Self::Transaction(transaction) => transaction.commands().all(Self::is_read),
+            other => other.is_read(),
+        }
+    }
+
+    /// Whether the command, or a command inside it, reads or deletes keys that it does not name.
+    #[must_use]
+    pub fn is_keyspace_wide(&self) -> bool {
+        match self {
+            Self::List(_) | Self::Count | Self::Keys { .. } | Self::Read(_) | Self::Clear => true,
+            Self::Transaction(transaction) => transaction.commands().any(Self::is_keyspace_wide),
+            Self::Once(once) => once.command.is_keyspace_wide(),
+            Self::Fenced(fenced) => fenced.command.is_keyspace_wide(),
+            _ => false,
+        }
     }
 
     /// Whether the command takes no room for data: it looks, removes, holds what is held, ends what was begun, or has
@@ -255,7 +288,7 @@ impl<'a> Command<'a> {
                 ShiftStep::Open { .. } | ShiftStep::Records { .. }
             ),
             Self::Part(part) => match &part.step {
-                PartStep::Hold { part, .. } => part
+                PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => part
                     .then
                     .iter()
                     .chain(&part.otherwise)
@@ -280,6 +313,8 @@ impl<'a> Command<'a> {
             | Self::List(_)
             | Self::Count
             | Self::Scan { .. }
+            | Self::Keys { .. }
+            | Self::Read(_)
             | Self::Lock(_)
             | Self::System(_)
             | Self::Tick => Changes::Keys(Vec::new()),

@@ -57,6 +57,7 @@ pub mod timekeeper;
 mod transaction;
 pub mod value;
 mod versions;
+pub mod view;
 
 pub use batch::{Batch, begin_payload, decode_replies, encode_replies};
 pub use changes::{Change, Recorded, Recording, Touched};
@@ -85,3 +86,4 @@ pub use time::{ClusterTime, Stamp};
 pub use timekeeper::{ClockReport, Timekeeper};
 pub use transaction::{Compare, Operand, Relation, Transaction};
 pub use value::{Kind, Meta};
+pub use view::{ShardRead, View};

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::limits::LIST_BYTES_AIM;
+use crate::limits::{LIST_BYTES_AIM, LIST_ITEMS_MAX};
+use crate::slot::hash_slot;
+use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::value::Meta;
 
@@ -29,6 +31,14 @@ impl<'a> ListQuery<'a> {
             limit,
             keys_only: false,
         }
+    }
+
+    /// The only slot that matching keys can be in, if the prefix contains a whole hash tag.
+    #[must_use]
+    pub fn slot(&self) -> Option<u16> {
+        let open = self.prefix.iter().position(|&byte| byte == b'{')?;
+        let close = self.prefix[open..].iter().position(|&byte| byte == b'}')?;
+        (close > 1).then(|| hash_slot(self.prefix))
     }
 
     /// Whether a key belongs to the listing, on this page or a later one.
@@ -76,6 +86,45 @@ impl ListPage {
             });
         }
         page
+    }
+
+    /// The page of `query` without the keys of some slots, from as many pages as that takes.
+    ///
+    /// # Errors
+    ///
+    /// The first error of `fetch`.
+    pub fn excluding<E>(
+        query: &ListQuery<'_>,
+        excluded: &SlotSet,
+        mut fetch: impl FnMut(&ListQuery<'_>) -> Result<Self, E>,
+    ) -> Result<Self, E> {
+        if excluded.is_empty() {
+            return fetch(query);
+        }
+        let mut items = Vec::new();
+        let mut after = query.after.map(Bytes::copy_from_slice);
+        loop {
+            // Each fetch scans the table, so few large pages are cheaper than many small ones.
+            let page = fetch(&ListQuery {
+                after: after.as_deref(),
+                limit: query.limit.max(LIST_ITEMS_MAX),
+                ..*query
+            })?;
+            after = page.items.last().map(|item| item.key.clone());
+            let wanted = |item: &ListItem| !excluded.contains(hash_slot(&item.key));
+            items.extend(page.items.into_iter().filter(wanted));
+            let whole = Self::of_items(query, &items);
+            if whole.more || !page.more {
+                return Ok(whole);
+            }
+        }
+    }
+
+    /// The page of `query` from items in key order.
+    #[must_use]
+    pub fn of_items(query: &ListQuery<'_>, items: &[ListItem]) -> Self {
+        let records = items.iter().map(|it| (&*it.key, it.meta, &*it.value));
+        Self::new(query, records)
     }
 }
 

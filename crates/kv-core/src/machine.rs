@@ -64,6 +64,8 @@ const STATE_RESTORING: u8 = 4;
 const STATE_WITH_SLOTS: u8 = 5;
 /// The same, with a halt and its part of a restore behind them, while there is one of the two.
 const STATE_AMID_OTHERS: u8 = 6;
+/// Version 6 followed by the slot locks, while a transaction holds any.
+const STATE_WITH_SLOT_LOCKS: u8 = 7;
 
 /// The state machine's own state. All else is in the table.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -94,13 +96,17 @@ impl StateMachine {
     /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are versions
     /// u8, versions; from version 2 on the records of the system, from 3 on the locks, in version 4
     /// the restore that is under way, in version 5 what the group knows of its slots, in version 6 that and what
-    /// all groups do together at the moment.
+    /// all groups do together at the moment, in version 7 also the slot locks.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
         let shards = self.shards.as_ref();
-        let is_amid_others = shards.is_some_and(|shards| self.is_restoring() || shards.is_halted());
-        buf.put_u8(if is_amid_others {
+        let locking = shards.filter(|shards| shards.has_slot_locks());
+        let is_amid_others = locking.is_some()
+            || shards.is_some_and(|shards| self.is_restoring() || shards.is_halted());
+        buf.put_u8(if locking.is_some() {
+            STATE_WITH_SLOT_LOCKS
+        } else if is_amid_others {
             STATE_AMID_OTHERS
         } else if self.is_restoring() {
             STATE_RESTORING
@@ -138,6 +144,9 @@ impl StateMachine {
                 restoring.encode_seal(buf);
             }
         }
+        if let Some(shards) = locking {
+            shards.encode_slot_locks(buf);
+        }
     }
 
     /// Reads what [`Self::encode`] wrote, all of it.
@@ -147,7 +156,7 @@ impl StateMachine {
     /// When the bytes are not exactly that.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let version = take_u8(&mut input, "the state")?;
-        if !matches!(version, STATE_VERSION..=STATE_AMID_OTHERS) {
+        if !matches!(version, STATE_VERSION..=STATE_WITH_SLOT_LOCKS) {
             let (what, value) = ("version of the state", u64::from(version));
             return Err(DecodeError::Unknown { what, value });
         }
@@ -169,13 +178,16 @@ impl StateMachine {
             restoring = Some(Box::new(Restoring::decode(&mut input)?));
         } else if version >= STATE_WITH_SLOTS {
             let mut known = Shards::decode(&mut input)?;
-            if version == STATE_AMID_OTHERS {
+            if version >= STATE_AMID_OTHERS {
                 known.decode_halt(&mut input)?;
                 if take_u8(&mut input, "a flag")? != 0 {
                     let mut begun = Restoring::decode(&mut input)?;
                     begun.decode_seal(&mut input)?;
                     restoring = Some(Box::new(begun));
                 }
+            }
+            if version == STATE_WITH_SLOT_LOCKS {
+                known.decode_slot_locks(&mut input)?;
             }
             shards = Some(Arc::new(known));
         }

@@ -91,6 +91,11 @@ impl Table for MapTable {
         })
     }
 
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Infallible> {
+        let answers = self.0.iter().filter(|(_, it)| it.0.kind == Kind::Answer);
+        Ok(answers.map(|(key, _)| key[..].into()).collect())
+    }
+
     fn put(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> Result<(), Infallible> {
         self.0.insert(key.to_vec(), (meta, value.to_vec()));
         Ok(())

@@ -145,10 +145,8 @@ pub enum ReplyError {
     /// A command on keys of several groups holds the key for a moment.
     #[error("a transaction holds the key: try again")]
     Held,
-    /// A transaction in several groups can't do this: it looks at all keys, depends on a lock, or moves a value.
-    #[error(
-        "this can't be done together with keys of other groups: give them a common hash tag, as in {{tag}}key"
-    )]
+    /// The command needs slot locks, which some node of the cluster does not support yet.
+    #[error("this command cannot span shards until every node is upgraded")]
     AcrossGroups,
     /// The group that has the key could not be asked: nothing was changed.
     #[error("the key's group has no leader at the moment: nothing was changed")]

@@ -1,33 +1,36 @@
-//! Groups that have some of the slots: how slots move between them, and commands on keys of several.
+//! The log commands of a sharded cluster: slot migration, two-phase commit and the write barrier.
 //!
-//! **Slots.** A group serves the slots that it has; a command on any other gets
-//! [`crate::ReplyError::Elsewhere`] and changes nothing. A *shift* takes slots from one group to another, in steps that
-//! each group applies through its log. Steps may be repeated; one that comes too late changes nothing.
+//! **Slot migration.** A group serves only its own slots; a command on any other slot gets
+//! [`crate::ReplyError::Elsewhere`] and changes nothing. A migration ([`Shift`]) moves slots
+//! between two groups in steps that each group applies through its log. Steps are idempotent, and
+//! a step that arrives late changes nothing.
 //!
 //! ```text
-//!              Open             Seal              Take
-//! to    nobody's ---> coming ---------> sealed --------> served
-//!                       | Records         |
-//!                       +------ Drop -----+----> nobody's
+//!                  Open             Seal              Take
+//! target   unowned ---> coming ---------> sealed --------> served
+//!                         | Records         |
+//!                         +------ Drop -----+----> unowned
 //!
-//!              Freeze           Drop
-//! from  served ---> frozen ------------> nobody's
-//!          ^----------+  Thaw
+//!                 Freeze           Drop
+//! source   served ---> frozen ------------> unowned
+//!             ^----------+  Thaw
 //! ```
 //!
-//! At most one group serves a slot, because whoever drives a shift keeps this order: what is sealed holds all that
-//! was written before the freeze; the cluster's configuration then says once and for ever to whom the slots belong;
-//! only then one side takes them and the other drops them. `docs/sharding.md` has the argument.
+//! At most one group serves a slot, because the driver keeps this order: the configuration marks
+//! the migration as passing; the source freezes the slots; the target applies the last records,
+//! `Seal` and `Take` in one entry; the configuration names the new owner; the source drops its
+//! records. After a failure the target's log decides, by whether `Take` or `Drop` came first.
 //!
-//! **Several groups.** A command whose keys are in several groups is run in parts, one in each of them. `Hold` looks
-//! whether a part can run, and holds its keys: whoever else wants them gets [`crate::ReplyError::Held`]. A slot remembers
-//! the decision (`Decide`), which is made once. `Finish` then runs the part or forgets it.
+//! **Two-phase commit.** A cross-shard transaction has one [`Part`] per group. `Hold` or `Prepare`
+//! locks the part's keys; other commands on them get [`crate::ReplyError::Held`]. One slot records
+//! the decision (`Decide`), exactly once. `Finish` then commits or aborts the part.
 //!
-//! **A halt** is a moment at which all groups stand still, for a backup of all of them. Each is first kept from beginning
-//! parts, until it has none (`Settle`); then none of them writes (`Stand`), until all have been asked to go on
-//! (`Resume`). Who says then that it stood still until now did so at a moment at which all others did.
+//! **Write barrier.** A backup needs an instant at which no group writes. Each group first stops
+//! admitting transactions until it has none (`Settle`), then stops writing (`Stand`) until
+//! `Resume`. If every group reports that its barrier lasted until then, the barriers overlapped.
 
 use crate::once::RequestName;
+use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
 
@@ -158,6 +161,26 @@ pub enum PartStep<'a> {
     },
     /// The halt is over. Reply: `Ok` if the group stood still until now, else `Nil`.
     Resume,
+    /// As `Hold`, for a part that may contain commands without keys. It also locks `slots`, and
+    /// its keyspace-wide commands cover exactly those. While other transactions have key locks
+    /// there, the reply is `Held` and the slot lock stays queued: repeat the step, or `Finish`.
+    Prepare {
+        /// The slot that records the decision.
+        decider: u16,
+        /// The slots to lock; may be empty.
+        slots: SlotSet,
+        /// The transaction's idempotency key, whose saved reply survives a `Clear`; may be empty.
+        request: &'a [u8],
+        /// The part.
+        part: Box<Transaction<'a>>,
+    },
+}
+
+/// The slot in which a part's reply is saved, given the slots that it locks.
+#[must_use]
+pub fn reply_slot(part: &Transaction<'_>, slots: Option<&SlotSet>) -> u16 {
+    let locked = || slots?.iter().next();
+    part.first_key().map(hash_slot).or_else(locked).unwrap_or(0)
 }
 
 /// What becomes of a command in several parts.

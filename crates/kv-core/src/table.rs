@@ -8,6 +8,7 @@
 use crate::changes::Change;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
+use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::value::Meta;
 
@@ -67,6 +68,32 @@ pub trait Table {
 
     /// The number of answers ([`crate::value::Kind::Answer`]), and their bytes.
     fn answers(&self) -> (u64, u64);
+
+    /// The number of keys in some slots, answers not counted.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, Self::Error> {
+        let all = ListQuery {
+            keys_only: true,
+            ..ListQuery::new(b"", None, usize::MAX)
+        };
+        let items = self.list(&all)?.items.into_iter();
+        Ok(items
+            .filter(|it| slots.contains(hash_slot(&it.key)))
+            .count() as u64)
+    }
+
+    /// The keys of all answers, and perhaps other keys. A table that returns none loses the
+    /// decisions of cross-shard transactions when a sharded keyspace is cleared.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Self::Error> {
+        Ok(Vec::new())
+    }
 
     /// Writes a record.
     ///

@@ -7,6 +7,7 @@
 use std::cmp::Ordering;
 
 use crate::command::{Changes, Command};
+use crate::value::Meta;
 
 /// What a transaction compares, and what it does then.
 ///
@@ -42,7 +43,18 @@ impl<'a> Transaction<'a> {
         Changes::Keys(keys)
     }
 
-    fn commands(&self) -> impl Iterator<Item = &Command<'a>> {
+    /// The list that runs, given whether all compares hold.
+    #[must_use]
+    pub fn branch(&self, succeeded: bool) -> &[Command<'a>] {
+        if succeeded {
+            &self.then
+        } else {
+            &self.otherwise
+        }
+    }
+
+    /// The commands of both lists.
+    pub fn commands(&self) -> impl Iterator<Item = &Command<'a>> {
         self.then.iter().chain(&self.otherwise)
     }
 }
@@ -95,6 +107,27 @@ impl Relation {
 }
 
 impl<'a> Compare<'a> {
+    /// Whether the comparison holds for the key's record.
+    #[must_use]
+    pub fn holds(&self, record: Option<(Meta, &[u8])>) -> bool {
+        let ordering = match (self.with, record) {
+            (Operand::Version(version), _) => record.map_or(0, |it| it.0.version).cmp(&version),
+            (Operand::Value(value), Some((_, found))) => found.cmp(value),
+            (Operand::Value(_), None) => return false,
+        };
+        self.relation.holds(ordering)
+    }
+
+    /// Always holds. Placed first, it makes `key` the transaction's [`Transaction::first_key`].
+    #[must_use]
+    pub const fn anchor(key: &'a [u8]) -> Self {
+        Self {
+            key,
+            relation: Relation::NotEqual,
+            with: Operand::Version(u64::MAX),
+        }
+    }
+
     /// Holds if the key exists.
     #[must_use]
     pub const fn exists(key: &'a [u8]) -> Self {

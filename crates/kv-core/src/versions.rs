@@ -43,6 +43,12 @@ impl Versions {
         self.first(slot) - 1
     }
 
+    /// The sum of all slots' floors: it rises whenever one of them does.
+    pub(crate) fn floors(&self) -> u64 {
+        let above = self.removed.iter().map(|it| it.saturating_sub(self.base));
+        above.fold(self.base.wrapping_mul(SLOT_COUNT.into()), u64::wrapping_add)
+    }
+
     /// Notes a version that a key has now.
     #[inline]
     pub(crate) fn reached(&mut self, version: u64) {

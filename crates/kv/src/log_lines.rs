@@ -197,7 +197,7 @@ fn operation(command: &Command<'_>) -> String {
         Command::Get { .. } | Command::Look { .. } => ("GET", None),
         Command::List(query) => return format!("LIST {}", word(query.prefix)),
         Command::Count => ("DBSIZE", None),
-        Command::Scan { .. } => ("SCAN", None),
+        Command::Scan { .. } | Command::Keys { .. } | Command::Read(_) => ("SCAN", None),
         Command::Shift(shift) => return describe_shift(shift).to_uppercase(),
         Command::Part(part) => return describe_part(part).to_uppercase(),
         Command::Put(put) => ("SET", Some(put.value)),

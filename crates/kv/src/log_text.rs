@@ -95,7 +95,7 @@ impl LogText {
             Command::Look { .. } => ("look", None),
             Command::List(query) => ("list", Some(query.prefix)),
             Command::Count => ("count", None),
-            Command::Scan { .. } => ("scan", None),
+            Command::Scan { .. } | Command::Keys { .. } | Command::Read(_) => ("scan", None),
             Command::Shift(shift) => return text.push_str(&describe_shift(shift)),
             Command::Part(part) => return text.push_str(&describe_part(part)),
             Command::Put(put) => ("put", Some(put.value)),
@@ -232,6 +232,10 @@ pub(crate) fn describe_part(part: &Part<'_>) -> String {
         PartStep::Hold { part, .. } => {
             let commands = part.then.len() + part.otherwise.len();
             format!("holds the keys of {commands} commands")
+        }
+        PartStep::Prepare { slots, part, .. } => {
+            let commands = part.commands().count();
+            format!("locks {} slots for {commands} commands", slots.len())
         }
         PartStep::Answer { .. } => "is answered".to_owned(),
         PartStep::Decide { decision, .. } | PartStep::Claim { decision, .. } => {

@@ -4,6 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::lock::{put_fence, put_lock, take_fenced, take_lock};
 use super::once::{put_name, take_once};
+use super::read::{put_read, take_read};
 use super::restore::{put_restore, take_restore};
 use super::shards::{put_part, put_shift, take_part, take_shift};
 use super::transaction::{put_query, put_transaction, take_query, take_transaction};
@@ -33,11 +34,11 @@ const MULTI_PUT: u8 = 13;
 const RENAME: u8 = 14;
 const CLEAR: u8 = 15;
 const TICK: u8 = 16;
-const GET: u8 = 17;
+pub(super) const GET: u8 = 17;
 pub(crate) const TRANSACTION: u8 = 18;
-const LOOK: u8 = 19;
-const LIST: u8 = 20;
-const COUNT: u8 = 21;
+pub(super) const LOOK: u8 = 19;
+pub(super) const LIST: u8 = 20;
+pub(super) const COUNT: u8 = 21;
 pub(crate) const ONCE: u8 = 22;
 pub(super) const ACQUIRE: u8 = 23;
 pub(super) const RENEW: u8 = 24;
@@ -47,6 +48,8 @@ pub(crate) const SYSTEM: u8 = 30;
 pub(super) const SHIFT: u8 = 31;
 pub(super) const PART: u8 = 32;
 const SCAN: u8 = 33;
+pub(super) const KEYS: u8 = 34;
+pub(super) const READ: u8 = 35;
 pub(crate) const RESTORE: u8 = 40;
 
 /// Encodes an unconditional put without expiry straight into a buffer: what most
@@ -121,6 +124,8 @@ impl<'a> Command<'a> {
             }
             Self::Shift(shift) => put_shift(buf, shift),
             Self::Part(part) => put_part(buf, part),
+            Self::Read(read) => put_read(buf, read),
+            Self::Keys { pattern } => put_keyed(buf, KEYS, pattern),
             Self::Clear => buf.put_u8(CLEAR),
             Self::Tick => buf.put_u8(TICK),
             Self::Restore(restore) => {
@@ -184,24 +189,7 @@ impl<'a> Command<'a> {
                 put_string(buf, target);
                 put_bool(buf, *only_if_absent);
             }
-            Self::Put(_)
-            | Self::Append { .. }
-            | Self::SetRange { .. }
-            | Self::Increment { .. }
-            | Self::IncrementFloat { .. }
-            | Self::MultiPut { .. }
-            | Self::Transaction(_)
-            | Self::List(_)
-            | Self::Count
-            | Self::Once(_)
-            | Self::Lock(_)
-            | Self::Fenced(_)
-            | Self::Shift(_)
-            | Self::Part(_)
-            | Self::Clear
-            | Self::System(_)
-            | Self::Tick
-            | Self::Restore(_) => unreachable!("encode() takes these itself"),
+            _ => unreachable!("encode() takes these itself"),
         }
     }
 
@@ -270,6 +258,7 @@ impl<'a> Command<'a> {
             SYSTEM => Self::System(Box::new(take_change(input)?)),
             SHIFT => Self::Shift(Box::new(take_shift(input)?)),
             PART => Self::Part(Box::new(take_part(input)?)),
+            READ => Self::Read(Box::new(take_read(input)?)),
             CLEAR => Self::Clear,
             TICK => Self::Tick,
             RESTORE => Self::Restore(take_restore(input)?),
@@ -282,6 +271,9 @@ impl<'a> Command<'a> {
         Ok(match opcode {
             GET => Self::Get {
                 key: take_key(input)?,
+            },
+            KEYS => Self::Keys {
+                pattern: take_value(input)?,
             },
             LOOK => Self::Look {
                 key: take_key(input)?,

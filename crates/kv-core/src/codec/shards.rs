@@ -8,7 +8,7 @@ use super::restore::check_records;
 use super::transaction::{put_transaction, take_transaction};
 use super::{DecodeError, put_number, put_string, take_key, take_number, take_string, take_u8};
 use crate::command::Command;
-use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
 use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep};
@@ -108,6 +108,18 @@ pub(super) fn put_part(buf: &mut BytesMut, part: &Part<'_>) {
             buf.put_u16_le(*decider);
             put_transaction(buf, part);
         }
+        PartStep::Prepare {
+            decider,
+            slots,
+            request,
+            part,
+        } => {
+            buf.put_u8(10);
+            buf.put_u16_le(*decider);
+            slots.encode(buf);
+            put_string(buf, request);
+            put_transaction(buf, part);
+        }
         PartStep::Decide { slot, decision } => {
             buf.put_u8(2);
             buf.put_u16_le(*slot);
@@ -204,6 +216,12 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
             slot: take_slot(input)?,
             name: take_request(input)?,
             answer: take_answer(input)?,
+        },
+        10 => PartStep::Prepare {
+            decider: take_slot(input)?,
+            slots: SlotSet::decode(input)?,
+            request: take_string(input, "an idempotency key", REQUEST_NAME_BYTES_MAX)?,
+            part: Box::new(take_transaction(input)?),
         },
         value => return Err(unknown("step of a part", value)),
     };

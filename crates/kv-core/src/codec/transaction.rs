@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::command::{
-    FENCED, ONCE, PART, RESTORE, SHIFT, SYSTEM, TRANSACTION, put_bool, take_bool, take_count,
+    FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION, put_bool, take_bool, take_count,
 };
 use super::{DecodeError, put_number, put_string, take_key, take_number, take_u8, take_value};
 use crate::command::Command;
@@ -90,8 +90,9 @@ fn take_commands<'a>(input: &mut &'a [u8]) -> Result<Vec<Command<'a>>, DecodeErr
     (0..count)
         .map(|_| {
             // One level only: bytes from outside must not choose how deep this goes.
-            if let Some(&opcode @ (TRANSACTION | ONCE | FENCED | RESTORE | SYSTEM | SHIFT | PART)) =
-                input.first()
+            if let Some(
+                &opcode @ (TRANSACTION | ONCE | FENCED | RESTORE | SYSTEM | SHIFT | PART | READ),
+            ) = input.first()
             {
                 return Err(unknown("opcode in a transaction", opcode));
             }

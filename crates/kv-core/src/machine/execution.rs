@@ -86,7 +86,9 @@ impl<T: Table> Execution<'_, T> {
                 Ok(Reply::Ok)
             }
             // Only a view can tell.
-            Command::Scan { .. } => Ok(Reply::Nil),
+            Command::Scan { .. } | Command::Keys { .. } => Ok(Reply::Nil),
+            // Forwarded to a node that has not heard of the sharding yet: the sender retries.
+            Command::Read(_) => Ok(Reply::Error(ReplyError::Elsewhere)),
             // The state machine does these itself; in here they can't be decoded.
             Command::System(_) | Command::Shift(_) | Command::Part(_) | Command::Restore(_) => {
                 Ok(Reply::Nil)

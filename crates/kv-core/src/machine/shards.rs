@@ -2,6 +2,7 @@
 
 mod halt;
 mod parts;
+mod slot_lock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use self::halt::Halt;
+use self::slot_lock::SlotLock;
 use super::StateMachine;
 use crate::changes::Change;
 use crate::codec::{
@@ -25,6 +27,7 @@ use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::value::Meta;
+use crate::versions::Versions;
 
 /// Records dropped at once when everything in some slots is cleared.
 const CLEAR_CHUNK: usize = 4_096;
@@ -40,8 +43,10 @@ pub(super) struct Shards {
     pub(super) underway: BTreeMap<u64, Passage>,
     /// Parts that aren't finished, by the command's name.
     parts: BTreeMap<Box<[u8]>, Held>,
-    /// Their keys.
+    /// Their key locks. A key in a slot that its own part has locked needs none.
     keys: BTreeSet<Box<[u8]>>,
+    /// Their slot locks, by transaction id. No two overlap.
+    slot_locks: BTreeMap<Box<[u8]>, SlotLock>,
     /// Their bytes.
     bytes: usize,
     /// The latest halt, if it wasn't ended.
@@ -81,6 +86,12 @@ struct Held {
     part: Box<[u8]>,
 }
 
+impl Held {
+    fn transaction(&self) -> Transaction<'_> {
+        take_transaction(&mut &*self.part).expect("it was decoded when it was kept")
+    }
+}
+
 impl Shards {
     fn new(here: SlotSet) -> Self {
         Self {
@@ -89,6 +100,7 @@ impl Shards {
             underway: BTreeMap::new(),
             parts: BTreeMap::new(),
             keys: BTreeSet::new(),
+            slot_locks: BTreeMap::new(),
             bytes: 0,
             halt: None,
         }
@@ -101,6 +113,9 @@ impl Shards {
 
     /// Why a command can't run here, if it can't.
     fn refusal(&self, command: &Command<'_>) -> Option<ReplyError> {
+        if self.has_slot_locks() && command.is_keyspace_wide() {
+            return Some(ReplyError::Held);
+        }
         if matches!(command, Command::List(_) | Command::Count) {
             // They would see what comes and goes.
             return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
@@ -113,9 +128,10 @@ impl Shards {
     }
 
     fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
-        if !self.here.contains(hash_slot(key)) {
+        let slot = hash_slot(key);
+        if !self.here.contains(slot) {
             Some(ReplyError::Elsewhere)
-        } else if self.keys.contains(key) {
+        } else if self.keys.contains(key) || self.is_locked(slot) {
             Some(ReplyError::Held)
         } else {
             None
@@ -157,7 +173,7 @@ impl Shards {
         if !slots.is_subset(&self.here) || !self.is_due(id, slots) {
             return Reply::Nil;
         }
-        if self.keys.iter().any(|key| slots.contains(hash_slot(key))) {
+        if self.has_key_lock(slots, b"") || self.is_any_locked(slots) {
             return Reply::Integer(0);
         }
         self.here.remove(slots);
@@ -247,28 +263,42 @@ impl Shards {
                 part: part.into(),
             };
             let decoded = take_transaction(&mut &*part)?;
-            shards.keep(id, held, &decoded);
+            shards.keep(id, held, &decoded, None);
         }
         Ok(shards)
     }
 
-    fn keep(&mut self, id: &[u8], held: Held, part: &Transaction<'_>) {
-        for_each_key(part, |key| {
+    fn keep(&mut self, id: &[u8], held: Held, part: &Transaction<'_>, lock: Option<SlotLock>) {
+        for_each_unlocked_key(part, lock.as_ref(), |key| {
             self.keys.insert(key.into());
         });
         self.bytes += id.len() + held.part.len();
         self.parts.insert(id.into(), held);
+        self.slot_locks.extend(lock.map(|lock| (id.into(), lock)));
     }
 
-    fn let_go(&mut self, id: &[u8]) -> Option<Held> {
+    fn let_go(&mut self, id: &[u8]) -> Option<(Held, Option<SlotLock>)> {
         let held = self.parts.remove(id)?;
+        let lock = self.slot_locks.remove(id);
         self.bytes -= id.len() + held.part.len();
-        let part = take_transaction(&mut &*held.part).expect("it was decoded when it was kept");
-        for_each_key(&part, |key| {
+        for_each_unlocked_key(&held.transaction(), lock.as_ref(), |key| {
             self.keys.remove(key);
         });
-        Some(held)
+        Some((held, lock))
     }
+}
+
+/// Visits the keys of a part that its slot lock does not cover.
+fn for_each_unlocked_key<'a>(
+    part: &Transaction<'a>,
+    lock: Option<&SlotLock>,
+    mut see: impl FnMut(&'a [u8]),
+) {
+    for_each_key(part, |key| {
+        if lock.is_none_or(|lock| !lock.slots.contains(hash_slot(key))) {
+            see(key);
+        }
+    });
 }
 
 fn for_each_key<'a>(part: &Transaction<'a>, mut see: impl FnMut(&'a [u8])) {
@@ -347,6 +377,16 @@ impl StateMachine {
         floors.filter(|(_, version)| *version > 0).collect()
     }
 
+    /// The highest version with which a key of a slot may have been removed.
+    pub(crate) fn version_floor(&self, slot: u16) -> u64 {
+        self.versions.as_ref().map_or(0, |it| it.floor(slot))
+    }
+
+    /// A number that changes whenever the version floor of any slot does.
+    pub(crate) fn version_floors(&self) -> u64 {
+        self.versions.as_ref().map_or(0, Versions::floors)
+    }
+
     pub(super) fn shards_mut(&mut self) -> &mut Shards {
         let shards = self
             .shards
@@ -379,7 +419,7 @@ impl StateMachine {
         let Some(shards) = &self.shards else {
             return Ok(None);
         };
-        if !shards.keys.is_empty() {
+        if !shards.keys.is_empty() || shards.has_slot_locks() {
             return Ok(Some(Reply::Error(ReplyError::Held)));
         }
         if shards.underway.is_empty() {

@@ -9,7 +9,7 @@ use crate::listing::{ListPage, ListQuery};
 use crate::planted::planted;
 use crate::reply::{Reply, ReplyError, Seen, TransactionReply};
 use crate::table::Table;
-use crate::transaction::{Compare, Operand, Transaction};
+use crate::transaction::{Compare, Transaction};
 
 impl<T: Table> Execution<'_, T> {
     pub(super) fn look(&mut self, key: &[u8], with_value: bool) -> Result<Reply, T::Error> {
@@ -37,11 +37,7 @@ impl<T: Table> Execution<'_, T> {
 
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {
         let succeeded = self.all_hold(&transaction.compares)?;
-        let commands = if succeeded {
-            &transaction.then
-        } else {
-            &transaction.otherwise
-        };
+        let commands = transaction.branch(succeeded);
         let mut replies = Vec::with_capacity(if self.wanted { commands.len() } else { 0 });
         let mut bytes_left = ANSWER_BYTES_MAX;
         for command in commands {
@@ -88,15 +84,6 @@ impl<T: Table> Execution<'_, T> {
     fn holds(&mut self, compare: &Compare<'_>) -> Result<bool, T::Error> {
         let key = self.table.key(compare.key);
         let record = self.table.get(key)?;
-        let ordering = match compare.with {
-            Operand::Version(version) => {
-                record.map_or(0, |record| record.meta.version).cmp(&version)
-            }
-            Operand::Value(value) => match record {
-                Some(record) => record.value.cmp(value),
-                None => return Ok(false),
-            },
-        };
-        Ok(compare.relation.holds(ordering))
+        Ok(compare.holds(record.map(|record| (record.meta, record.value))))
     }
 }

@@ -1,16 +1,17 @@
-//! A group's part in a command on keys of several: holding keys, remembering what is decided, doing it.
+//! A participant in two-phase commit: prepares a part, records decisions, commits or aborts.
 
 use bytes::BytesMut;
 
-use super::{Held, for_each_key};
-use crate::codec::{put_transaction, take_transaction};
+use super::slot_lock::{Scoped, SlotLock};
+use super::{Held, Shards, for_each_unlocked_key};
+use crate::codec::put_transaction;
+use crate::command::Command;
 use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::machine::execution::Execution;
 use crate::once::{AnswerKey, RequestName, answer_key};
 use crate::reply::{Reply, ReplyError, TransactionReply};
-use crate::shards::{Decision, Part, PartStep};
-use crate::slot::hash_slot;
+use crate::shards::{Decision, Part, PartStep, reply_slot};
 use crate::table::Table;
 use crate::transaction::Transaction;
 
@@ -25,7 +26,19 @@ impl StateMachine {
     ) -> Result<Reply, T::Error> {
         let id = part.id;
         match &part.step {
-            PartStep::Hold { decider, part } => self.hold(table, id, *decider, part),
+            PartStep::Hold { decider, part } => self.hold(table, id, *decider, part, None),
+            PartStep::Prepare {
+                decider,
+                slots,
+                request,
+                part,
+            } => {
+                let lock = (!slots.is_empty()).then(|| SlotLock {
+                    slots: slots.clone(),
+                    request: (*request).into(),
+                });
+                self.hold(table, id, *decider, part, lock)
+            }
             PartStep::Decide { slot, .. }
             | PartStep::Claim { slot, .. }
             | PartStep::Answer { slot, .. }
@@ -71,8 +84,9 @@ impl StateMachine {
         id: &[u8],
         decider: u16,
         part: &Transaction<'_>,
+        lock: Option<SlotLock>,
     ) -> Result<Reply, T::Error> {
-        let slot = part.first_key().map_or(0, hash_slot);
+        let slot = reply_slot(part, lock.as_ref().map(|it| &it.slots));
         let now_ms = self.time.now_ms();
         let shards = self.shards_mut();
         let is_held = shards.parts.contains_key(id);
@@ -80,11 +94,7 @@ impl StateMachine {
             return Ok(Reply::Error(ReplyError::Held));
         }
         if !is_held {
-            let mut refusal = None;
-            for_each_key(part, |key| {
-                refusal = refusal.or_else(|| shards.refusal_of(key));
-            });
-            if let Some(refusal) = refusal {
+            if let Some(refusal) = shards.refusal_of_part(part, lock.as_ref()) {
                 return Ok(Reply::Error(refusal));
             }
             if self
@@ -107,7 +117,12 @@ impl StateMachine {
                 since_ms,
                 part: encoded[..].into(),
             };
-            shards.keep(id, held, part);
+            shards.keep(id, held, part, lock);
+        }
+        let shards = self.shards_mut();
+        let lock = shards.slot_locks.get(id);
+        if lock.is_some_and(|lock| shards.has_key_lock(&lock.slots, b"")) {
+            return Ok(Reply::Error(ReplyError::Held));
         }
         let holds = self.execution(table).all_hold(&part.compares)?;
         Ok(Reply::Integer(i64::from(holds)))
@@ -128,11 +143,11 @@ impl StateMachine {
             let known = self.execution(table).known(&finished_key(slot, id), 0)?;
             return Ok(known.unwrap_or(Reply::Nil));
         }
-        let held = self.shards_mut().let_go(id).expect("it was just seen");
+        let (held, lock) = self.shards_mut().let_go(id).expect("it was just seen");
         if decision == Decision::Forget {
             return Ok(Reply::Nil);
         }
-        let part = take_transaction(&mut &*held.part).expect("it was written by `hold`");
+        let part = held.transaction();
         let commands = match decision {
             Decision::Then => part.then,
             _ => part.otherwise,
@@ -142,7 +157,10 @@ impl StateMachine {
             ..Transaction::default()
         };
         // Every replica keeps the answer.
-        let mut reply = self.execution(table).transaction(&run)?;
+        let mut reply = match &lock {
+            Some(lock) => self.run_scoped(table, &run, lock)?,
+            None => self.execution(table).transaction(&run)?,
+        };
         if let Reply::Transaction(done) = &mut reply {
             let replies = core::mem::take(&mut done.replies);
             let succeeded = decision == Decision::Then;
@@ -154,6 +172,33 @@ impl StateMachine {
         Ok(reply)
     }
 
+    /// Runs a transaction whose keyspace-wide commands cover the locked slots.
+    fn run_scoped<T: Table>(
+        &mut self,
+        table: &mut T,
+        transaction: &Transaction<'_>,
+        lock: &SlotLock,
+    ) -> Result<Reply, T::Error> {
+        let foreign = self.foreign_slots(&lock.slots);
+        let counts = !foreign.is_empty() && transaction.then.contains(&Command::Count);
+        let foreign_keys = if counts {
+            table.count_slots(&foreign)?
+        } else {
+            0
+        };
+        if let Some(versions) = &mut self.versions {
+            // `Clear` raises all floors to the peak, and migrated slots bring higher ones.
+            versions.reached(versions.highest());
+        }
+        let mut scoped = Scoped {
+            table,
+            lock,
+            foreign,
+            foreign_keys,
+        };
+        self.execution(&mut scoped).transaction(transaction)
+    }
+
     fn execution<'t, T: Table>(&'t mut self, table: &'t mut T) -> Execution<'t, T> {
         Execution {
             table,
@@ -162,6 +207,25 @@ impl StateMachine {
             locks: &mut self.locks,
             wanted: true,
         }
+    }
+}
+
+impl Shards {
+    /// Why a part cannot take its locks now.
+    fn refusal_of_part(
+        &self,
+        part: &Transaction<'_>,
+        lock: Option<&SlotLock>,
+    ) -> Option<ReplyError> {
+        let mut refusal = match lock {
+            Some(lock) if !lock.slots.is_subset(&self.here) => Some(ReplyError::Elsewhere),
+            Some(lock) if self.is_any_locked(&lock.slots) => Some(ReplyError::Held),
+            _ => None,
+        };
+        for_each_unlocked_key(part, lock, |key| {
+            refusal = refusal.or_else(|| self.refusal_of(key));
+        });
+        refusal
     }
 }
 
@@ -227,10 +291,18 @@ impl<T: Table> Execution<'_, T> {
     }
 }
 
+const DECIDED: &[u8] = b"\0decided ";
+const FINISHED: &[u8] = b"\0part ";
+
 fn decision_key(slot: u16, id: &[u8]) -> AnswerKey {
-    answer_key(slot, &[b"\0decided ", id].concat())
+    answer_key(slot, &[DECIDED, id].concat())
 }
 
 fn finished_key(slot: u16, id: &[u8]) -> AnswerKey {
-    answer_key(slot, &[b"\0part ", id].concat())
+    answer_key(slot, &[FINISHED, id].concat())
+}
+
+/// Whether an answer with this name is a decision or the reply of a finished part.
+pub(super) fn is_protocol_record(name: &[u8]) -> bool {
+    name.starts_with(DECIDED) || name.starts_with(FINISHED)
 }

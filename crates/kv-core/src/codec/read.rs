@@ -1,0 +1,47 @@
+//! A group's share of a cross-shard read, as bytes: opcode, holder, slots, the validated index
+//! plus one or 0, and the reads.
+
+use bytes::{BufMut, BytesMut};
+
+use super::command::{COUNT, GET, KEYS, LIST, LOOK, READ, take_count};
+use super::{DecodeError, put_number, put_string, take_number, take_string};
+use crate::command::Command;
+use crate::limits::{BATCH_COMMANDS_MAX, PART_NAME_BYTES_MAX};
+use crate::slot_set::SlotSet;
+use crate::view::ShardRead;
+
+pub(super) fn put_read(buf: &mut BytesMut, read: &ShardRead<'_>) {
+    buf.put_u8(READ);
+    put_string(buf, read.holder);
+    read.slots.encode(buf);
+    put_number(buf, read.validates.map_or(0, |it| it.saturating_add(1)));
+    put_number(buf, read.reads.len() as u64);
+    read.reads.iter().for_each(|command| command.encode(buf));
+}
+
+pub(super) fn take_read<'a>(input: &mut &'a [u8]) -> Result<ShardRead<'a>, DecodeError> {
+    let holder = take_string(input, "a transaction id", PART_NAME_BYTES_MAX)?;
+    let slots = SlotSet::decode(input)?;
+    let validates = take_number(input, "an index")?.checked_sub(1);
+    let count = take_count(input, "reads")?;
+    if count > BATCH_COMMANDS_MAX {
+        return Err(DecodeError::TooLong {
+            what: "a cross-shard read",
+            length: count as u64,
+            length_max: BATCH_COMMANDS_MAX,
+        });
+    }
+    let reads = (0..count).map(|_| match input.first() {
+        Some(&(GET | LOOK | LIST | COUNT | KEYS)) | None => Command::decode(input),
+        Some(&opcode) => Err(DecodeError::Unknown {
+            what: "opcode in a cross-shard read",
+            value: u64::from(opcode),
+        }),
+    });
+    Ok(ShardRead {
+        holder,
+        slots,
+        reads: reads.collect::<Result<_, _>>()?,
+        validates,
+    })
+}

@@ -1,0 +1,268 @@
+//! Read-only commands, answered from a replica's applied state without a log entry.
+//!
+//! A read that spans groups is a double collect. The coordinator reads every group
+//! ([`ShardRead`]), receives a *stamp* with each result, and then asks every group whether its
+//! stamp still holds. If all do, the results were all current at one instant between the two
+//! rounds. Keys that a cross-shard transaction has prepared are refused in both rounds, so no
+//! result shows half of a transaction.
+//!
+//! | read | its stamp covers |
+//! | --- | --- |
+//! | an existing key | its version, which never repeats |
+//! | a missing key | its slot's version floor, which rises if the key is created and deleted |
+//! | a listing | the keys and versions of the page, and all version floors |
+//! | a count or a pattern | the applied index |
+//! | anything, under the reader's own locks | when those locks were taken |
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::command::Command;
+use crate::glob::glob_match;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::listing::{ListItem, ListPage, ListQuery};
+use crate::machine::StateMachine;
+use crate::reply::{Reply, ReplyError, Seen, TransactionReply};
+use crate::slot::hash_slot;
+use crate::slot_set::SlotSet;
+use crate::transaction::{Operand, Transaction};
+use crate::value::{Kind, Meta};
+
+/// One group's share of a read that spans groups.
+///
+/// Reply: a `Transaction` of `Version` (the applied index), `Value` (the stamp) and one reply per
+/// read. A validation is answered with `Ok` if nothing was applied since, else with the `Value` of
+/// the current stamp.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ShardRead<'a> {
+    /// The transaction whose locks the reader holds; empty for an optimistic read.
+    pub holder: &'a [u8],
+    /// The slots that keyspace-wide reads cover. The group must serve all of them.
+    pub slots: SlotSet,
+    /// `Get`, `Look`, `List`, `Count` or `Keys`.
+    pub reads: Vec<Command<'a>>,
+    /// Makes this a validation of a read at that applied index.
+    pub validates: Option<u64>,
+}
+
+/// A replica's applied state, which does not change while the view is borrowed.
+///
+/// Every method but [`Self::machine`] and [`Self::applied`] fails when storage cannot be read, and
+/// ignores records that are not user keys.
+#[expect(clippy::missing_errors_doc, reason = "stated once for the trait")]
+pub trait View {
+    /// Why storage could not be read.
+    type Error;
+
+    /// The state machine's own state.
+    fn machine(&self) -> &StateMachine;
+
+    /// The index of the last applied entry.
+    fn applied(&self) -> u64;
+
+    /// The record of a key. The value is empty unless `with_value` is set.
+    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Self::Error>;
+
+    /// The first page of a listing.
+    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
+
+    /// The number of keys outside the slots `excluded`.
+    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Self::Error>;
+
+    /// The keys that pass a filter, in any order.
+    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Self::Error>;
+}
+
+/// Answers a command for which [`Command::is_read_only`] holds, except `Scan`; `None` for others.
+///
+/// # Errors
+///
+/// When storage cannot be read.
+pub fn answer<V: View>(view: &V, command: &Command<'_>) -> Result<Option<Reply>, V::Error> {
+    if let Command::Read(read) = command {
+        return shard_read(view, read).map(Some);
+    }
+    if !command.is_read_only() || matches!(command, Command::Scan { .. }) {
+        return Ok(None);
+    }
+    if let Some(refusal) = view.machine().refusal(command) {
+        return Ok(Some(Reply::Error(refusal)));
+    }
+    let served = command.is_keyspace_wide().then(|| view.machine().slots());
+    let foreign = served.flatten().map(|it| view.machine().foreign_slots(it));
+    match command {
+        Command::Transaction(it) => transaction(view, it, foreign.as_ref()).map(Some),
+        _ => read(view, command, foreign.as_ref()).map(Some),
+    }
+}
+
+fn transaction<V: View>(
+    view: &V,
+    transaction: &Transaction<'_>,
+    foreign: Option<&SlotSet>,
+) -> Result<Reply, V::Error> {
+    let mut succeeded = true;
+    for compare in &transaction.compares {
+        let record = view.record(compare.key, matches!(compare.with, Operand::Value(_)))?;
+        succeeded &= compare.holds(record.as_ref().map(|(meta, value)| (*meta, &**value)));
+    }
+    let replies = read_all(view, transaction.branch(succeeded), foreign)?;
+    Ok(Reply::Transaction(Box::new(TransactionReply {
+        succeeded,
+        replies,
+    })))
+}
+
+/// Runs reads until their replies exceed [`ANSWER_BYTES_MAX`]; the rest get an error.
+fn read_all<V: View>(
+    view: &V,
+    reads: &[Command<'_>],
+    foreign: Option<&SlotSet>,
+) -> Result<Vec<Reply>, V::Error> {
+    let too_large = Reply::Error(ReplyError::AnswerTooLarge);
+    let mut replies = Vec::with_capacity(reads.len());
+    let mut bytes = 0;
+    for command in reads {
+        let reply = match command {
+            // The frontend bounds the size of this reply itself.
+            Command::Keys { .. } | Command::Count => read(view, command, foreign)?,
+            _ if bytes > ANSWER_BYTES_MAX => too_large.clone(),
+            _ => {
+                let reply = read(view, command, foreign)?;
+                bytes += reply.payload_bytes();
+                if bytes > ANSWER_BYTES_MAX {
+                    too_large.clone()
+                } else {
+                    reply
+                }
+            }
+        };
+        replies.push(reply);
+    }
+    Ok(replies)
+}
+
+/// Runs one read, ignoring the records of `foreign` slots.
+fn read<V: View>(
+    view: &V,
+    command: &Command<'_>,
+    foreign: Option<&SlotSet>,
+) -> Result<Reply, V::Error> {
+    let time = view.machine().time();
+    let none = SlotSet::default;
+    Ok(match command {
+        Command::Get { key } => Reply::Value(view.record(key, true)?.map(|(_, value)| value)),
+        Command::Look { key, with_value } => {
+            let record = view.record(key, *with_value)?;
+            Reply::Seen(Box::new(Seen { time, record }))
+        }
+        Command::List(query) => {
+            let foreign = foreign.cloned().unwrap_or_else(none);
+            let page = ListPage::excluding(query, &foreign, |query| view.page(query))?;
+            Reply::Listing(Box::new(ListPage { time, ..page }))
+        }
+        Command::Count => {
+            let count = view.count_outside(&foreign.cloned().unwrap_or_else(none))?;
+            Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+        }
+        Command::Keys { pattern } => {
+            let foreign = foreign.filter(|it| !it.is_empty());
+            let keys = view.matching(&|key| {
+                (*pattern == b"*" || glob_match(pattern, key))
+                    && foreign.is_none_or(|it| !it.contains(hash_slot(key)))
+            })?;
+            Reply::Listing(Box::new(ListPage {
+                items: keys.into_iter().map(key_only).collect(),
+                more: false,
+                time,
+            }))
+        }
+        _ => Reply::Ok,
+    })
+}
+
+/// A listing item that has only a key.
+#[must_use]
+pub const fn key_only(key: Bytes) -> ListItem {
+    let meta = Meta {
+        kind: Kind::String,
+        version: 0,
+        expires_ms: 0,
+    };
+    let value = Bytes::new();
+    ListItem { key, meta, value }
+}
+
+fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error> {
+    let machine = view.machine();
+    let locked_since = match machine.admit_read(read) {
+        Ok(locked_since) => locked_since,
+        Err(refusal) => return Ok(Reply::Error(refusal)),
+    };
+    if read.validates == Some(view.applied()) {
+        return Ok(Reply::Ok);
+    }
+    let foreign = machine.foreign_slots(&read.slots);
+    let results = match read.validates {
+        None => read_all(view, &read.reads, Some(&foreign))?,
+        Some(_) => Vec::new(),
+    };
+    let mut stamp = Xxh3::new();
+    if let Some(since_ms) = locked_since {
+        stamp.update(&since_ms.to_le_bytes());
+    } else {
+        for (at, command) in read.reads.iter().enumerate() {
+            add_to_stamp(view, command, (results.get(at), &foreign), &mut stamp)?;
+        }
+    }
+    let stamp = Bytes::copy_from_slice(&stamp.digest128().to_le_bytes());
+    let stamp = Reply::Value(Some(stamp));
+    if read.validates.is_some() {
+        return Ok(stamp);
+    }
+    let mut replies = vec![Reply::Version(view.applied()), stamp];
+    replies.extend(results);
+    Ok(Reply::Transaction(Box::new(TransactionReply {
+        succeeded: true,
+        replies,
+    })))
+}
+
+fn add_to_stamp<V: View>(
+    view: &V,
+    command: &Command<'_>,
+    (result, foreign): (Option<&Reply>, &SlotSet),
+    stamp: &mut Xxh3,
+) -> Result<(), V::Error> {
+    let machine = view.machine();
+    let numbers = match (command, command.first_key()) {
+        (_, Some(key)) => match view.record(key, false)? {
+            Some((meta, _)) => [1, meta.version],
+            None => [0, machine.version_floor(hash_slot(key))],
+        },
+        (Command::List(query), _) => {
+            let fetched;
+            let page = if let Some(Reply::Listing(page)) = result {
+                page
+            } else {
+                fetched = ListPage::excluding(query, foreign, |query| view.page(query))?;
+                &fetched
+            };
+            for item in &page.items {
+                stamp.update(&(item.key.len() as u64).to_le_bytes());
+                stamp.update(&item.key);
+                stamp.update(&item.meta.version.to_le_bytes());
+            }
+            let floors = match query.slot() {
+                Some(slot) => machine.version_floor(slot),
+                None => machine.version_floors(),
+            };
+            [u64::from(page.more), floors]
+        }
+        _ => [0, view.applied()],
+    };
+    for number in numbers {
+        stamp.update(&number.to_le_bytes());
+    }
+    Ok(())
+}
