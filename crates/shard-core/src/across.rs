@@ -1,26 +1,45 @@
-//! Commands on keys of several groups: all of it, at one moment for every reader, or nothing.
+//! Cross-shard commands: atomic and isolated, by two-phase commit.
 //!
-//! Two phases. First every group holds the keys of its part, one after another in the order of their numbers, so that no
-//! two commands wait for each other. Then one slot, that of the first key, remembers what becomes of it; and what it
-//! remembers is done. Whoever finds keys that are held for long asks that slot, too ([`end_part`]), so it doesn't matter who
-//! fails when.
+//! The coordinator prepares the groups in the order of their numbers, which rules out deadlock.
+//! The slot of the first key then records the decision, and all groups commit or abort
+//! concurrently. A group that has held locks for too long asks that slot itself ([`end_part`]), so
+//! the coordinator may fail at any point.
 //!
-//! A request with a name has its answer in the same slot, as it has when its keys are in one group. The step that decides for an
-//! attempt also looks for that answer and writes it. So the request runs once, however its keys have moved between two attempts.
+//! An idempotent request saves its reply in the deciding slot, as it does when its keys are in one
+//! group. The step that records the decision also checks and writes that reply, so the request
+//! runs once however its keys move between attempts.
+//!
+//! Read-only commands skip all of this: see [`snapshot`].
 
 mod attempt;
+mod locks;
+mod rewrite;
 mod shares;
+mod snapshot;
 
 use core::time::Duration;
+use std::sync::Arc;
 
+use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
 use kv_core::{
-    Batch, Command, Compare, Deadline, Expiry, Fence, Put, Reply, ReplyError, RequestName, Seen,
-    Transaction, TransactionReply, hash_slot,
+    Batch, Command, Compare, Fence, Fenced, Put, Reply, ReplyError, RequestName, Seen, Transaction,
+    TransactionReply, hash_slot,
 };
 use stdx::GroupId;
 
 use self::attempt::Attempt;
+use self::locks::Trouble;
+use self::rewrite::{Rewrite, needs_rewrite, remaining};
+pub use self::shares::merge;
+use crate::configuration::HOME;
+use crate::known::Known;
+
+/// Nothing ran, and another attempt may succeed.
+const RETRY: Reply = Reply::Error(ReplyError::Held);
+
+/// Some node does not support the command across groups yet.
+const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
 
 /// Keys that are held for so long are let go of, one way or the other.
 pub const HELD_MAX: Duration = Duration::from_secs(2);
@@ -59,6 +78,16 @@ pub trait Coordinator: Sync {
 
     /// Bytes that nobody else ever has.
     fn unique(&self) -> [u8; 16];
+
+    /// The latest configuration that this node has seen. Keyspace-wide commands need it.
+    fn known(&self) -> Option<Arc<Known>> {
+        None
+    }
+
+    /// Whether every node supports [`PartStep::Prepare`] and [`Command::Read`].
+    fn supports_slot_locks(&self) -> bool {
+        false
+    }
 }
 
 /// A command as a transaction.
@@ -67,11 +96,11 @@ struct Request<'a> {
     /// The lock that must be held for it. Only the home group knows who holds it.
     fence: Option<Fence<'a>>,
     transaction: Transaction<'a>,
-    shape: Shape,
+    shape: Shape<'a>,
 }
 
 /// How the command's reply follows from the transaction's.
-enum Shape {
+enum Shape<'a> {
     Same,
     /// Whether its compares held, as a number.
     Succeeded,
@@ -79,15 +108,18 @@ enum Shape {
     Only,
     /// The transaction was made from what was read before, and runs only if that is still so.
     Foreseen(Reply),
+    /// The same for a transaction with several commands.
+    Rewritten(&'a Rewrite<'a>),
 }
 
-impl Shape {
+impl Shape<'_> {
     fn reply(&self, mut done: TransactionReply) -> Reply {
         match self {
             Self::Same => Reply::Transaction(Box::new(done)),
             Self::Succeeded => Reply::Integer(done.succeeded.into()),
             Self::Only => done.replies.pop().unwrap_or(Reply::Nil),
             Self::Foreseen(reply) => reply.clone(),
+            Self::Rewritten(rewrite) => rewrite.reply(done.replies),
         }
     }
 }
@@ -115,7 +147,7 @@ pub async fn run_across<C: Coordinator>(
     let (name, command) = match command {
         // What only looks may be done as often as one likes.
         Command::Once(once) => (
-            (!once.command.is_read()).then_some(once.name),
+            (!once.command.is_read_only()).then_some(once.name),
             &once.command,
         ),
         command => (None, command),
@@ -124,8 +156,25 @@ pub async fn run_across<C: Coordinator>(
         Command::Fenced(fenced) => (Some(fenced.fence), &fenced.command),
         command => (None, command),
     };
-    let seen;
+    if command.is_read_only() && coordinator.supports_slot_locks() {
+        return read(coordinator, command, fence, attempt)
+            .await
+            .or_else(|it| it);
+    }
+    let (seen, rewrite);
     let (transaction, shape) = match command {
+        Command::Transaction(transaction) if transaction.commands().any(needs_rewrite) => {
+            rewrite = Rewrite::of(coordinator, transaction).await;
+            let Some(rewrite) = &rewrite else {
+                return Ok(RETRY);
+            };
+            (rewrite.transaction(), Shape::Rewritten(rewrite))
+        }
+        Command::Clear => (
+            only_if(Vec::new(), vec![Command::Clear]),
+            Shape::Foreseen(Reply::Ok),
+        ),
+        Command::Read(_) | Command::Keys { .. } => return Ok(UNSUPPORTED),
         Command::Transaction(transaction) => ((**transaction).clone(), Shape::Same),
         Command::MultiPut {
             pairs,
@@ -147,7 +196,7 @@ pub async fn run_across<C: Coordinator>(
                 look(coordinator, target, false).await,
             ];
             let [Some(Reply::Seen(old)), Some(Reply::Seen(new))] = &seen else {
-                return Ok(Reply::Error(ReplyError::Held));
+                return Ok(RETRY);
             };
             let (transaction, reply) = rename((source, old), (target, new), *only_if_absent);
             (transaction, Shape::Foreseen(reply))
@@ -160,12 +209,68 @@ pub async fn run_across<C: Coordinator>(
         transaction,
         shape,
     };
-    let layout = shares::lay_out(&request.transaction, |slot| {
-        coordinator.holder(slot, attempt)
-    });
-    match Attempt::new(coordinator, &request, coordinator.unique(), layout) {
+    commit(coordinator, &request, attempt).await
+}
+
+async fn commit<C: Coordinator>(
+    coordinator: &C,
+    request: &Request<'_>,
+    attempt: usize,
+) -> Result<Reply, C::Error> {
+    let transaction = &request.transaction;
+    if transaction.then.len() > BATCH_COMMANDS_MAX {
+        return Ok(Reply::Error(ReplyError::TooLarge));
+    }
+    let is_keyed = transaction.commands().all(|it| it.first_key().is_some());
+    if !is_keyed && !coordinator.supports_slot_locks() {
+        return Ok(UNSUPPORTED);
+    }
+    let scope = shares::scope_of(transaction);
+    let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt) else {
+        return Ok(RETRY);
+    };
+    match Attempt::new(coordinator, request, coordinator.unique(), placement) {
         Some(attempt) => attempt.run().await,
-        None => Ok(Reply::Error(ReplyError::AcrossGroups)),
+        None => Ok(UNSUPPORTED),
+    }
+}
+
+/// Answers a read-only command from one snapshot.
+async fn read<C: Coordinator>(
+    coordinator: &C,
+    command: &Command<'_>,
+    fence: Option<Fence<'_>>,
+    attempt: usize,
+) -> Result<Reply, Trouble<C>> {
+    let (transaction, within, shape) = match command {
+        Command::Transaction(transaction) => ((**transaction).clone(), None, Shape::Same),
+        Command::Read(read) => {
+            let reads = only_if(Vec::new(), read.reads.clone());
+            (reads, Some(&read.slots), Shape::Same)
+        }
+        _ => (
+            only_if(Vec::new(), vec![command.clone()]),
+            None,
+            Shape::Only,
+        ),
+    };
+    let done = snapshot::read(coordinator, &transaction, within, attempt).await?;
+    // Tokens are never reused: a lock that is held now was also held during the read.
+    if let Some(fence) = fence {
+        check_fence(coordinator, fence).await?;
+    }
+    Ok(shape.reply(done))
+}
+
+/// Asks the home group whether a lock is held with a fencing token.
+async fn check_fence<C: Coordinator>(coordinator: &C, fence: Fence<'_>) -> Result<(), Trouble<C>> {
+    let mut batch = Batch::new();
+    let command = Command::Transaction(Box::default());
+    batch.push(&Command::Fenced(Box::new(Fenced { fence, command })));
+    match ask_until(coordinator, |_| HOME, &batch, |it| !is_moving(it)).await {
+        Some((Reply::Transaction(_), _)) => Ok(()),
+        Some((refusal, _)) => Err(Ok(refusal)),
+        None => Err(Ok(Reply::Error(ReplyError::NotReached))),
     }
 }
 
@@ -247,13 +352,8 @@ fn rename<'a>(
         None => (Vec::new(), Reply::Error(ReplyError::NoSuchKey)),
         Some(_) if only_if_absent && new.record.is_some() => (Vec::new(), Reply::Integer(0)),
         Some((meta, value)) => {
-            let left_ms = meta.expires_ms.saturating_sub(old.time.now_ms()).max(1);
-            let expiry = match meta.expires_ms {
-                0 => Expiry::Clear,
-                _ => Expiry::Set(Deadline::After(i64::try_from(left_ms).unwrap_or(i64::MAX))),
-            };
             let put = Put {
-                expiry,
+                expiry: remaining(*meta, old.time.now_ms()),
                 ..Put::new(target, value)
             };
             let then = vec![Command::Delete { keys: vec![source] }, Command::Put(put)];

@@ -8,7 +8,8 @@
 //! ([`Configuration::spread_nodes`]); a new node gets its part by itself ([`Configuration::fill`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
 //! load ([`Configuration::resize`]).
 //!
-//! A command on keys of several groups runs in all of them or in none: see [`run_across`].
+//! [`route`] runs a client's batch wherever its keys are; [`run_across`] runs a cross-shard command
+//! atomically.
 //!
 //! Everything about configurations is a function of its arguments: two nodes that do the same to the same one get the same.
 //! Whoever keeps a configuration writes it only over the one that it was made from, so of two administrators at once
@@ -21,15 +22,17 @@ mod configuration;
 mod error;
 mod flow;
 mod hand_over;
+mod join;
 mod known;
 mod lead;
 mod load;
 mod places;
 mod progress;
 mod records;
+mod router;
 mod sizing;
 
-pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, run_across};
+pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, run_across};
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
 pub use hand_over::{DROPPED_MAX, Hands, Outcome, hand_over};
@@ -38,4 +41,5 @@ pub use lead::{Configurer, Leader, configure, lead};
 pub use load::Loads;
 pub use places::Homes;
 pub use progress::{Journey, Progress};
+pub use router::{Order, Router, route, safe_to_retry};
 pub use sizing::{Sizing, Trend};

@@ -54,7 +54,7 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
         if is_impatient {
             // A server that the client has given up on is still at it.
             let (router, batch) = (Router::anywhere(&world), batch.clone());
-            let errand = async move { drop(router.run(&batch, 0).await) };
+            let errand = async move { drop(router.run(&batch).await) };
             lock(&world).errands.push(Box::pin(errand));
         }
         let reply = insist(&world, &batch).await;

@@ -1,14 +1,19 @@
-//! A server that runs commands wherever their keys are: what `kv::shards::router` does.
+//! A server that routes commands with [`shard_core::route`], as a node does.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kv_core::{Batch, Command, Reply, hash_slot};
-use shard_core::{Coordinator, ask_slot, is_moving, run_across};
+use kv_core::shards::PartStep;
+use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
+use shard_core::{Coordinator, Known, Order, ask_slot, is_moving, merge, route};
 use stdx::{GroupId, Instant};
 
 use crate::group::{Reach, Server};
-use crate::{Lost, Planted, Shared, lock, request};
+use crate::{Lost, Network, Planted, Shared, lock, queue, request, rest, turn};
+
+/// Long enough for a whole transaction to run in between.
+const DELAY_MAX: Duration = Duration::from_millis(120);
 
 /// A server, until it fails.
 #[derive(Clone)]
@@ -33,24 +38,45 @@ impl Router {
         Self::new(world, server)
     }
 
-    /// One attempt at the first command of a batch. `None`: it may or may not have run.
-    pub(crate) async fn run(&self, batch: &Batch, attempt: usize) -> Option<Reply> {
+    /// Runs a batch of one command. `None`: it may or may not have run.
+    pub(crate) async fn run(&self, batch: &Batch) -> Option<Reply> {
         let (command, _) = batch.each().next()?;
         let mut groups = BTreeSet::new();
         command.for_each_key(&mut |key| {
-            groups.insert(self.holder(hash_slot(key), attempt));
+            groups.insert(self.holder(hash_slot(key), 0));
         });
-        let is_unnamed = lock(&self.world).settings.planted == Some(Planted::NameDropped);
-        let reply = match (groups.pop_first()?, &command) {
-            (group, _) if groups.is_empty() => self.ask(group, batch.clone()).await.ok()?.pop(),
-            (_, Command::Once(once)) if is_unnamed => {
-                run_across(self, &once.command, attempt).await.ok()
-            }
-            _ => run_across(self, &command, attempt).await.ok(),
-        };
-        let reply = reply.filter(|reply| !is_moving(reply))?;
-        lock(&self.world).summary.across += u64::from(!groups.is_empty());
-        Some(reply)
+        let is_across = groups.len() > 1 || command.is_keyspace_wide();
+        let mut batch = batch.clone();
+        if let Command::Once(once) = &command
+            && is_across
+            && self.is_planted(Planted::NameDropped)
+        {
+            batch.clear();
+            batch.push(&once.command);
+        }
+        let reply = route(self, &batch, Order::PerKey).await.ok()?.pop()?;
+        let has_failed = is_moving(&reply) || reply == Reply::Error(ReplyError::NotReached);
+        lock(&self.world).summary.across += u64::from(is_across && !has_failed);
+        (!has_failed).then_some(reply)
+    }
+
+    /// Requests that a coordinator sends to several groups at once do not arrive at once.
+    fn delay(&self, commands: &Batch) -> Duration {
+        let is_concurrent = commands.each().any(|(command, _)| match command {
+            Command::Part(part) => matches!(part.step, PartStep::Finish { .. }),
+            other => matches!(other, Command::Read(_)),
+        });
+        let mut world = lock(&self.world);
+        if is_concurrent && world.settings.network == Network::Unreliable && world.prng.chance(1, 5)
+        {
+            world.prng.duration(Duration::ZERO..DELAY_MAX)
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn is_planted(&self, planted: Planted) -> bool {
+        lock(&self.world).settings.planted == Some(planted)
     }
 
     fn is_alive(&self) -> bool {
@@ -74,7 +100,19 @@ impl Coordinator for Router {
     }
 
     async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
-        let replies = request(&self.world, self.server, group, &commands).await;
+        let is_validation = |it| matches!(it, Command::Read(read) if read.validates.is_some());
+        if self.is_planted(Planted::ReadUnvalidated)
+            && commands.each().any(|(command, _)| is_validation(command))
+        {
+            return Ok(vec![Reply::Ok]);
+        }
+        rest(&self.world, self.delay(&commands)).await;
+        let replies = if commands.is_read_only() {
+            queue(&self.world, group).await;
+            lock(&self.world).read(self.server, group, &commands)
+        } else {
+            request(&self.world, self.server, group, &commands).await
+        };
         replies.filter(|_| self.is_alive()).ok_or(Lost)
     }
 
@@ -99,14 +137,49 @@ impl Coordinator for Router {
         lock(&self.world).prng.fill(&mut id);
         id
     }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        Some(Arc::clone(lock(&self.world).heard(self.server)))
+    }
+
+    fn supports_slot_locks(&self) -> bool {
+        true
+    }
+}
+
+impl shard_core::Router for Router {
+    fn slot_of_cursor(&self, _: u64) -> u16 {
+        0
+    }
+
+    fn observe(&self, _: &Command<'_>) {}
+
+    async fn scatter(&self, command: &Command<'_>) -> Result<Reply, Lost> {
+        let known = self.known().ok_or(Lost)?;
+        let (mut batch, mut pieces) = (Batch::new(), Vec::new());
+        batch.push(command);
+        for group in known.configuration.held_by_each().into_keys() {
+            pieces.extend(self.ask(group, batch.clone()).await?);
+        }
+        Ok(merge(command, pieces))
+    }
 }
 
 /// Has any server run a command, and another one, until one answers.
 pub(crate) async fn insist(world: &Shared, batch: &Batch) -> Reply {
-    for attempt in 0_usize.. {
-        if let Some(reply) = Router::anywhere(world).run(batch, attempt).await {
+    loop {
+        turn().await;
+        let router = Router::anywhere(world);
+        let reply = match batch.each().next() {
+            Some((command @ (Command::Count | Command::List(_)), _))
+                if router.is_planted(Planted::KeyspaceScattered) =>
+            {
+                shard_core::Router::scatter(&router, &command).await.ok()
+            }
+            _ => router.run(batch).await,
+        };
+        if let Some(reply) = reply.filter(|it| !is_moving(it)) {
             return reply;
         }
     }
-    unreachable!("the loop has no end")
 }

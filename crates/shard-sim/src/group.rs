@@ -1,9 +1,13 @@
 //! A group: a log that is perfect, and replicas that aren't.
 
+use core::convert::Infallible;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kv_core::{MapTable, Planted, Recorded, Recording, Reply, StateMachine};
+use kv_core::{
+    Kind, ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
+    StateMachine, View, hash_slot,
+};
 use stdx::{GroupId, Instant};
 
 /// Replicas of a group.
@@ -80,6 +84,16 @@ impl Replica {
         replies
     }
 
+    /// The records that users see, in key order.
+    fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
+        let records = self
+            .table
+            .0
+            .iter()
+            .filter(|(_, it)| it.0.kind != Kind::Answer);
+        records.map(|(key, (meta, value))| (&key[..], *meta, &value[..]))
+    }
+
     fn snapshot(&self) -> Snapshot {
         let mut machine = BytesMut::new();
         self.machine.encode(&mut machine);
@@ -98,6 +112,42 @@ impl Replica {
         self.applied = snapshot.applied;
         let is_quiet = self.machine.shifts().is_empty();
         self.changes.begin(self.machine.slots(), is_quiet);
+    }
+}
+
+impl View for Replica {
+    type Error = Infallible;
+
+    fn machine(&self) -> &StateMachine {
+        &self.machine
+    }
+
+    fn applied(&self) -> u64 {
+        self.applied as u64
+    }
+
+    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Infallible> {
+        Ok(self.table.0.get(key).map(|(meta, value)| {
+            let value = if with_value { &value[..] } else { &[] };
+            (*meta, Bytes::copy_from_slice(value))
+        }))
+    }
+
+    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {
+        Ok(ListPage::new(query, self.records()))
+    }
+
+    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Infallible> {
+        let keys = self.matching(&|key| !excluded.contains(hash_slot(key)))?;
+        Ok(keys.len() as u64)
+    }
+
+    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Infallible> {
+        let keys = self
+            .records()
+            .map(|(key, ..)| key)
+            .filter(|key| filter(key));
+        Ok(keys.map(Bytes::copy_from_slice).collect())
     }
 }
 

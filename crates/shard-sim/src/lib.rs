@@ -1,15 +1,22 @@
-//! Hand-overs of slots, and transactions in several groups, in a simulated world.
+//! Slot migration, request routing and cross-shard transactions under simulated faults.
 //!
-//! Groups have three replicas each, of `kv_core`'s state machine, and the first one keeps the configurations. Their logs are
-//! perfect, which is what `raft-sim` is about; everything else is not. Leaders are replaced while they hand slots over,
-//! and some go on without knowing it, with a replica that lags. Servers are cut off from others, or start again with what was
-//! on their disks. Requests are lost, repeated, or arrive much later. Administrators change their minds. Clients
-//! count under names that the groups know again, so that each answer says whether a write was lost or took effect twice.
+//! Each group has three replicas of `kv_core`'s state machine; group 0 stores the configurations.
+//! Their logs are perfect (`raft-sim` covers those), and nothing else is. Leaders are replaced in
+//! the middle of a migration, and some continue on a lagging replica. Servers are partitioned, or
+//! restart from their disks. Requests are lost, duplicated or delayed. Administrators keep changing
+//! the configuration.
 //!
-//! What leaders do is `shard_core::hand_over`, and what servers do for clients `run_across`: the same as in real nodes. A task of the world is a future that is polled when it is its
-//! turn, and the seed says whose turn it is. Every turn takes a part of the world's time, so that each task has one about every 5 ms.
+//! Leaders run `shard_core::hand_over` and servers run `shard_core::route`, as real nodes do. A
+//! task is a future; the seed decides which one is polled next, about every 5 ms each.
 //!
-//! [`run`] does all of this at once, and [`run_bank`] with clients who move money. A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
+//! | entry point | its clients |
+//! | --- | --- |
+//! | [`run`] | count with idempotency keys, so each reply shows a lost or doubled write |
+//! | [`run_bank`] | move money between groups, and audit the total |
+//! | [`run_pipelines`] | send pipelines, and compare the replies with a sequential model |
+//! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
+//!
+//! A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
 
 mod abandoned;
 mod bank;
@@ -18,7 +25,9 @@ mod checks;
 mod clients;
 mod coordinator;
 mod group;
+mod keyspace;
 mod leader;
+mod pipelines;
 mod scale;
 mod settings;
 mod story;
@@ -66,6 +75,12 @@ pub enum Planted {
     DecisionUnasked,
     /// Nobody lets go of them.
     KeysHeldForEver,
+    /// The first command of a pipeline races with the others.
+    PipelineReordered,
+    /// Listings and counts read each group separately.
+    KeyspaceScattered,
+    /// A cross-shard read skips its second round.
+    ReadUnvalidated,
 }
 
 /// What happened in a run.
@@ -104,7 +119,7 @@ fn lock(world: &Shared) -> MutexGuard<'_, World> {
 }
 
 /// Nothing is known about what was asked.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 struct Lost;
 
 /// Ends when it is the task's turn again.
@@ -177,4 +192,44 @@ pub fn run_bank(seed: u64, planted: Option<Planted>) -> Result<Summary, String> 
     let mut story = Story::new(seed, settings);
     story.run(BANKING)?;
     story.end()
+}
+
+/// The same with pipelining clients that contend for keys.
+///
+/// # Errors
+///
+/// The first reply that differs from the sequential model, or another violated invariant.
+pub fn run_pipelines(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
+    let mut story = without_counters(seed, planted);
+    for client in 0..3 {
+        story.add_client(|world| pipelines::pipeline(world, client));
+    }
+    story.run(BANKING)?;
+    story.end()
+}
+
+/// The same with clients that run keyspace-wide commands.
+///
+/// # Errors
+///
+/// The first count or listing that shows half of a transaction, or another violated invariant.
+pub fn run_keyspace(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
+    let mut story = without_counters(seed, planted);
+    story.add_client(keyspace::refill);
+    story.add_client(keyspace::inspect);
+    for _ in 0..3 {
+        story.add_client(keyspace::rename);
+    }
+    story.run(BANKING)?;
+    story.end()
+}
+
+fn without_counters(seed: u64, planted: Option<Planted>) -> Story {
+    let settings = Settings {
+        counters: 0,
+        ..Settings::wild(planted)
+    };
+    let story = Story::new(seed, settings);
+    story.hasten();
+    story
 }

@@ -8,7 +8,7 @@
 
 use std::process::ExitCode;
 
-use shard_sim::{REPLICAS, Scale, Summary, run, run_bank};
+use shard_sim::{REPLICAS, Scale, Summary, run, run_bank, run_keyspace, run_pipelines};
 
 /// After so many runs that failed it ends.
 const FAILURES_MAX: u32 = 20;
@@ -41,8 +41,12 @@ fn main() -> Result<ExitCode, String> {
     }
     let (mut sum, mut failures) = (Summary::default(), 0);
     for seed in first..first.saturating_add(seeds) {
-        match run(seed, None).and_then(|first| Ok([first, run_bank(seed, None)?])) {
-            Ok(both) => both.into_iter().for_each(|summary| sum += summary),
+        let runs = [run, run_bank, run_pipelines, run_keyspace].into_iter();
+        match runs
+            .map(|run| run(seed, None))
+            .collect::<Result<Vec<_>, _>>()
+        {
+            Ok(all) => all.into_iter().for_each(|summary| sum += summary),
             Err(violation) => {
                 println!("seed {seed}: {violation}\nreplay: cargo xtask sim shards --seed {seed}");
                 failures += 1;

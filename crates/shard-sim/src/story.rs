@@ -87,6 +87,11 @@ impl Story {
         story
     }
 
+    /// Has leaders abort prepared transactions early. See [`World::haste`].
+    pub(crate) fn hasten(&self) {
+        self.world().is_hasty = true;
+    }
+
     pub(crate) fn add_client<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         client: impl FnOnce(Shared) -> F,

@@ -53,6 +53,8 @@ pub(crate) struct World {
     pub(crate) ending: BTreeSet<(Server, Box<[u8]>)>,
     /// Nothing fails any more, and nobody begins anything.
     pub(crate) is_calm: bool,
+    /// See [`Self::haste`].
+    pub(crate) is_hasty: bool,
     /// What each key should be that somebody counts under.
     pub(crate) sums: BTreeMap<String, i64>,
     /// Writes that [`crate::Story::write`] began.
@@ -85,6 +87,7 @@ impl World {
             errands: Vec::new(),
             ending: BTreeSet::new(),
             is_calm: false,
+            is_hasty: false,
             sums: BTreeMap::new(),
             written: 0,
             history: History::new(),
@@ -295,6 +298,24 @@ impl World {
         (!self.is_lost()).then_some(replies)
     }
 
+    /// Has a server read from the applied state of a group's leader, without a log entry.
+    pub(crate) fn read(
+        &mut self,
+        server: Server,
+        group: GroupId,
+        batch: &Batch,
+    ) -> Option<Vec<Reply>> {
+        self.groups[&group].leader()?;
+        if !self.reaches(server, group) || self.is_lost() {
+            return None;
+        }
+        let replies = batch.each().map(|(command, _)| {
+            let Ok(reply) = kv_core::view::answer(self.groups[&group].led(), &command);
+            reply
+        });
+        replies.collect()
+    }
+
     /// A group's time. Those of two have nothing to do with each other.
     pub(crate) const fn clock_ms(&self, id: GroupId) -> u64 {
         self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get()
@@ -303,8 +324,12 @@ impl World {
     /// How much sooner than a node a leader looks for keys that are held, and lets go of them: where transactions are to go wrong,
     /// while those who hold them are still at it.
     pub(crate) const fn haste(&self) -> u32 {
-        if self.settings.tellers > 0 && !self.is_calm {
+        if self.is_calm {
+            1
+        } else if self.settings.tellers > 0 {
             40
+        } else if self.is_hasty {
+            10
         } else {
             1
         }

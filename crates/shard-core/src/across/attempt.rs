@@ -1,6 +1,7 @@
-//! One attempt at a command in several groups: hold, decide, finish.
+//! One attempt at a two-phase commit: prepare, decide, commit.
 //!
-//! Between the decision and the end, a request with a name has an answer that says where its replies are, for whoever repeats it:
+//! Between the decision and the end, an idempotent request has a provisional saved reply that
+//! tells a retry where to collect the real one:
 //!
 //! ```text
 //! the reply `AnswerNotKept` | decision u8 | the attempt, 16 bytes | slot u16, group u64 ..
@@ -9,20 +10,18 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::limits::ANSWER_KEPT_BYTES_MAX;
 use kv_core::shards::{Decision, Part, PartStep};
-use kv_core::{Batch, Command, Fence, Fenced, Reply, ReplyError, hash_slot};
+use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
 
-use super::shares::{Layout, Share, Shares, put_together, share_out};
-use super::{Coordinator, KEPT_MS, Request, Shape, ask_until, batch_of, decision_of, is_moving};
-use crate::configuration::HOME;
-
-/// Nothing ran, and another attempt may succeed.
-const IN_VAIN: Reply = Reply::Error(ReplyError::Held);
+use super::locks::{Locks, Trouble};
+use super::shares::{Layout, Placement, Share, Shares, put_together, share_out};
+use super::{
+    Coordinator, KEPT_MS, RETRY, Request, Shape, ask_slot, ask_until, batch_of, check_fence,
+    decision_of, is_moving,
+};
+use crate::join::join_all;
 
 const NOT_KEPT: Reply = Reply::Error(ReplyError::AnswerNotKept);
-
-/// What keeps an attempt from running, as its caller is told.
-type Trouble<C> = Result<Reply, <C as Coordinator>::Error>;
 
 pub(super) struct Attempt<'a, C> {
     coordinator: &'a C,
@@ -40,89 +39,83 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         coordinator: &'a C,
         request: &'a Request<'a>,
         id: [u8; 16],
-        layout: Layout,
+        placement: Placement,
     ) -> Option<Self> {
         Some(Self {
             coordinator,
             request,
             id,
-            shares: share_out(&request.transaction, &layout)?,
-            layout,
+            shares: share_out(&request.transaction, &placement)?,
+            layout: placement.layout,
             decider: request.transaction.first_key().map_or(0, hash_slot),
         })
     }
 
     pub(super) async fn run(&self) -> Result<Reply, C::Error> {
-        let prepared = self.prepare().await;
-        let wanted = *prepared.as_ref().unwrap_or(&Decision::Forget);
-        let (decided, in_vain) = self.decide(wanted).await.ok_or(C::UNKNOWN)?;
+        let mut locks = Locks::new(self.coordinator, &self.id);
+        let wanted = match self.prepare(&mut locks).await {
+            Ok(wanted) => wanted,
+            Err(trouble) => {
+                locks.release().await;
+                return self.refuse(trouble).await;
+            }
+        };
+        let (decided, retries) = self.decide(wanted).await.ok_or(C::UNKNOWN)?;
         let (decision, earlier) = match decided {
             Reply::Value(earlier) => (Decision::Forget, earlier),
             other => (decision_of(&other).ok_or(C::UNKNOWN)?, None),
         };
-        let replies = self.finish(decision).await?;
         if decision != Decision::Forget {
+            let replies = self.finish(decision).await?;
             return self.conclude(decision, replies).await.ok_or(C::UNKNOWN);
         }
-        // Else a copy of the wish may still be on its way, and must find that it comes too late.
-        if wanted == decision || in_vain == 0 {
-            self.clean_up(None);
+        locks.release().await;
+        // Otherwise a copy of the proposal may be in flight, and must find the abort recorded.
+        if retries == 0 {
+            self.clean_up(None).await;
         }
         match earlier {
             Some(answer) => self.repeat(answer).await,
-            None => prepared.err().unwrap_or(Ok(IN_VAIN)),
+            None => Ok(RETRY),
         }
     }
 
-    /// Has all groups hold their keys, and tells what should be decided.
-    async fn prepare(&self) -> Result<Decision, Trouble<C>> {
+    /// Takes the locks in all groups, and returns the decision to propose.
+    async fn prepare(&self, locks: &mut Locks<'_, C>) -> Result<Decision, Trouble<C>> {
+        let request = self.request.name.map_or(&[][..], |name| name.bytes);
         let mut holds = true;
         for (group, share) in &self.shares {
-            holds &= self.hold(*group, share).await?;
+            let step = share.locking(self.decider, request);
+            holds &= locks.take(*group, share.slot(), step).await?;
         }
+        // The keys are locked, so the next holder of the lock reaches them only after the commit.
         if let Some(fence) = self.request.fence {
-            self.check(fence).await?;
+            check_fence(self.coordinator, fence).await?;
         }
         match self.request.shape {
             _ if holds => Ok(Decision::Then),
-            Shape::Foreseen(_) => Err(Ok(IN_VAIN)),
+            Shape::Foreseen(_) | Shape::Rewritten(_) => Err(Ok(RETRY)),
             _ => Ok(Decision::Otherwise),
         }
     }
 
-    /// Has a group hold the keys of its part, and waits for others who hold some. Whether its compares hold.
-    async fn hold(&self, group: GroupId, share: &Share<'_>) -> Result<bool, Trouble<C>> {
-        let step = PartStep::Hold {
-            decider: self.decider,
-            part: Box::new(share.part.clone()),
-        };
-        let batch = batch_of(&self.id, step);
-        let mut patience = self.coordinator.patience();
-        loop {
-            let replies = self.coordinator.ask(group, batch.clone()).await;
-            let trouble = match replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN)) {
-                Ok(Reply::Integer(holds)) => return Ok(holds != 0),
-                trouble => trouble,
-            };
-            let may_pass = trouble == Ok(IN_VAIN) || trouble == Err(C::UNKNOWN);
-            if !may_pass || !self.coordinator.wait(&mut patience).await {
-                return Err(trouble);
-            }
+    /// The outcome of an aborted attempt. A stale fencing token must not hide that the same
+    /// request ran earlier.
+    async fn refuse(&self, trouble: Trouble<C>) -> Result<Reply, C::Error> {
+        let is_fenced = matches!(
+            trouble,
+            Ok(Reply::Error(
+                ReplyError::Fenced { .. } | ReplyError::UnknownToken
+            ))
+        );
+        if !is_fenced || self.request.name.is_none() {
+            return trouble;
         }
-    }
-
-    /// Makes sure that the lock is held.
-    ///
-    /// The keys are held: whoever finds the lock free, or has it, behind this moment comes to them when the command is
-    /// done. So it is as if the command had run now.
-    async fn check(&self, fence: Fence<'_>) -> Result<(), Trouble<C>> {
-        let mut batch = Batch::new();
-        let command = Command::Transaction(Box::default());
-        batch.push(&Command::Fenced(Box::new(Fenced { fence, command })));
-        match ask_until(self.coordinator, |_| HOME, &batch, |it| !is_moving(it)).await {
-            Some((Reply::Transaction(_), _)) => Ok(()),
-            Some((refusal, _)) => Err(Ok(refusal)),
-            None => Err(Ok(Reply::Error(ReplyError::NotReached))),
+        let (decided, _) = self.decide(Decision::Forget).await.ok_or(C::UNKNOWN)?;
+        self.clean_up(None).await;
+        match decided {
+            Reply::Value(Some(answer)) => self.repeat(answer).await,
+            _ => trouble,
         }
     }
 
@@ -147,6 +140,11 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     fn first_answer(&self, decision: Decision) -> Bytes {
         if let Shape::Foreseen(reply) = &self.request.shape {
             return reply.encoded();
+        }
+        // A retry could not split these the same way again.
+        let mut shares = self.shares.values();
+        if matches!(self.request.shape, Shape::Rewritten(_)) || !shares.all(Share::is_keyed) {
+            return NOT_KEPT.encoded();
         }
         let mut answer = BytesMut::from(NOT_KEPT.encoded());
         answer.put_u8(decision as u8);
@@ -179,7 +177,11 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         if !layout.keys().eq(self.layout.keys()) {
             return None;
         }
-        Self::new(self.coordinator, self.request, *id, layout).map(|earlier| (earlier, decision))
+        let placement = Placement {
+            layout,
+            ..Placement::default()
+        };
+        Self::new(self.coordinator, self.request, *id, placement).map(|earlier| (earlier, decision))
     }
 
     fn finishing(&self, share: &Share<'_>, decision: Decision) -> Batch {
@@ -193,13 +195,12 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
 
     /// Does in every group what was decided, and tells their replies.
     async fn finish(&self, decision: Decision) -> Result<Vec<Reply>, C::Error> {
-        let mut replies = Vec::with_capacity(self.shares.len());
-        for (group, share) in &self.shares {
+        let asked = self.shares.iter().map(|(group, share)| async move {
             let batch = self.finishing(share, decision);
-            let finished = ask_until(self.coordinator, |_| *group, &batch, |_| true).await;
-            replies.push(finished.ok_or(C::UNKNOWN)?.0);
-        }
-        Ok(replies)
+            ask_until(self.coordinator, |_| *group, &batch, |_| true).await
+        });
+        let finished = join_all(asked.collect()).await.into_iter();
+        finished.map(|it| Ok(it.ok_or(C::UNKNOWN)?.0)).collect()
     }
 
     /// The command's reply, when all of its parts have run.
@@ -213,13 +214,14 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
                 (*reply, _) = ask_until(self.coordinator, holder, &batch, is_there).await?;
             }
         }
-        let reply = put_together(&self.shares, replies).map(|it| self.request.shape.reply(it));
-        self.clean_up(reply.as_ref());
+        let done = put_together(&self.request.transaction, &self.shares, replies);
+        let reply = done.map(|it| self.request.shape.reply(it));
+        self.clean_up(reply.as_ref()).await;
         reply
     }
 
     /// Everybody has done what was decided. If the deciding slot doesn't hear it, the decision goes by itself, much later.
-    fn clean_up(&self, reply: Option<&Reply>) {
+    async fn clean_up(&self, reply: Option<&Reply>) {
         let (id, slot) = (&self.id, self.decider);
         let mut batch = batch_of(id, PartStep::Forget { slot });
         let kept = reply.filter(|it| it.payload_bytes() <= ANSWER_KEPT_BYTES_MAX);
@@ -227,6 +229,11 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             let answer = &reply.encoded();
             let step = PartStep::Answer { slot, name, answer };
             batch.push(&Command::Part(Box::new(Part { id, step })));
+            // A token may be repeated at once and with other compares, so its final reply must be
+            // saved first. A session repeats a request exactly, and can collect the reply.
+            if name.sequence == 0 && ask_slot(self.coordinator, slot, &batch).await.is_some() {
+                return;
+            }
         }
         self.coordinator.tell(slot, batch);
     }

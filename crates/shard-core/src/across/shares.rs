@@ -1,56 +1,134 @@
-//! A transaction cut up by group, and its reply put together again.
+//! Splits a transaction into one share per group, and merges the groups' replies.
 
 use std::collections::BTreeMap;
 
-use kv_core::{Command, Reply, Transaction, TransactionReply, hash_slot};
+use kv_core::shards::{PartStep, reply_slot};
+use kv_core::{
+    ClusterTime, Command, ListPage, Reply, SlotSet, Transaction, TransactionReply, hash_slot,
+};
 use stdx::GroupId;
 
-/// The groups that an attempt asks for the slots of its keys.
+use super::Coordinator;
+use crate::configuration::HOME;
+
+/// The group that an attempt asks for each slot of its keys.
 pub(super) type Layout = BTreeMap<u16, GroupId>;
 
-/// What each group does, in the order in which they hold their keys.
+/// The shares in locking order.
 pub(super) type Shares<'a> = BTreeMap<GroupId, Share<'a>>;
 
-/// What one group does of a transaction.
+/// Where an attempt expects the keys of a transaction.
+#[derive(Default)]
+pub(super) struct Placement {
+    pub(super) layout: Layout,
+    /// The slots that keyspace-wide commands cover, by group.
+    pub(super) keyspace: BTreeMap<GroupId, SlotSet>,
+}
+
+/// One group's share of a transaction.
 #[derive(Default)]
 pub(super) struct Share<'a> {
     pub(super) part: Transaction<'a>,
-    /// Which replies of the whole belong to those of the part's lists.
+    /// The slots that it locks; `None` if key locks suffice.
+    pub(super) slots: Option<SlotSet>,
+    /// The position in the whole transaction of each command of the part's two lists.
     then: Vec<usize>,
     otherwise: Vec<usize>,
 }
 
-impl Share<'_> {
-    /// Where its reply is kept.
+impl<'a> Share<'a> {
+    /// The slot in which its reply is saved.
     pub(super) fn slot(&self) -> u16 {
-        self.part.first_key().map_or(0, hash_slot)
+        reply_slot(&self.part, self.slots.as_ref())
+    }
+
+    /// Whether nodes without slot locks can prepare it.
+    pub(super) fn is_keyed(&self) -> bool {
+        self.part.commands().all(|it| it.first_key().is_some())
+    }
+
+    /// The step that takes its locks.
+    pub(super) fn locking(&self, decider: u16, request: &'a [u8]) -> PartStep<'a> {
+        let part = Box::new(self.part.clone());
+        if self.slots.is_none() && self.is_keyed() {
+            return PartStep::Hold { decider, part };
+        }
+        PartStep::Prepare {
+            decider,
+            slots: self.slots.clone().unwrap_or_default(),
+            request,
+            part,
+        }
     }
 }
 
-/// The slots of all keys, and where they are.
-pub(super) fn lay_out(transaction: &Transaction<'_>, holder: impl Fn(u16) -> GroupId) -> Layout {
-    let mut layout = Layout::new();
-    let mut see = |key: &[u8]| {
-        let slot = hash_slot(key);
-        layout.insert(slot, holder(slot));
-    };
-    transaction.compares.iter().for_each(|it| see(it.key));
-    let commands = transaction.then.iter().chain(&transaction.otherwise);
-    commands.for_each(|command| command.for_each_key(&mut see));
-    layout
+/// The slots that the keyspace-wide commands of a transaction cover, if it has any.
+pub(super) fn scope_of(transaction: &Transaction<'_>) -> Option<SlotSet> {
+    let mut scope = None;
+    for command in transaction.commands().filter(|it| it.is_keyspace_wide()) {
+        match command {
+            Command::List(query) if let Some(slot) = query.slot() => {
+                scope.get_or_insert_with(SlotSet::default).insert(slot);
+            }
+            _ => return Some(SlotSet::all()),
+        }
+    }
+    scope
 }
 
-/// Cuts a transaction up by a layout that has all of its slots; `None` if that can't be.
-pub(super) fn share_out<'a>(transaction: &Transaction<'a>, layout: &Layout) -> Option<Shares<'a>> {
+/// Locates the keys of a transaction and the slots of `scope`. `None` without a configuration.
+pub(super) fn locate<C: Coordinator>(
+    coordinator: &C,
+    transaction: &Transaction<'_>,
+    scope: Option<&SlotSet>,
+    attempt: usize,
+) -> Option<Placement> {
+    // Keys and slots must come from the same configuration.
+    let known = coordinator.known();
+    let configuration = known.as_ref().map(|it| it.at(attempt));
+    let mut placement = Placement::default();
+    let mut see = |key: &[u8]| {
+        let slot = hash_slot(key);
+        let holder = configuration.map(|it| it.holder(slot));
+        let holder = holder.unwrap_or_else(|| coordinator.holder(slot, attempt));
+        placement.layout.insert(slot, holder);
+    };
+    transaction.compares.iter().for_each(|it| see(it.key));
+    let commands = transaction.commands();
+    commands.for_each(|command| command.for_each_key(&mut see));
+    if let Some(scope) = scope {
+        let configuration = configuration?;
+        for slot in scope.iter() {
+            let slots = placement.keyspace.entry(configuration.holder(slot));
+            slots.or_default().insert(slot);
+        }
+    }
+    Some(placement)
+}
+
+/// Splits a transaction. `None` if a command's effect in one group depends on another group.
+pub(super) fn share_out<'a>(
+    transaction: &Transaction<'a>,
+    placement: &Placement,
+) -> Option<Shares<'a>> {
     let mut shares = Shares::new();
-    let group_of = |key: &[u8]| layout[&hash_slot(key)];
+    let group_of = |key: &[u8]| placement.layout[&hash_slot(key)];
+    for (group, slots) in &placement.keyspace {
+        shares.entry(*group).or_default().slots = Some(slots.clone());
+    }
     for compare in &transaction.compares {
         let share = shares.entry(group_of(compare.key)).or_default();
         share.part.compares.push(*compare);
     }
     for (is_then, commands) in [(true, &transaction.then), (false, &transaction.otherwise)] {
         for (nth, command) in commands.iter().enumerate() {
-            for (group, piece) in pieces(command, &group_of)? {
+            let pieces = if command.is_keyspace_wide() {
+                let groups = placement.keyspace.keys();
+                groups.map(|group| (*group, command.clone())).collect()
+            } else {
+                pieces(command, &group_of)?
+            };
+            for (group, piece) in pieces {
                 let share = shares.entry(group).or_default();
                 let (list, places) = if is_then {
                     (&mut share.part.then, &mut share.then)
@@ -65,15 +143,16 @@ pub(super) fn share_out<'a>(transaction: &Transaction<'a>, layout: &Layout) -> O
     Some(shares)
 }
 
-/// A command, cut up if its keys are in several groups.
+/// Splits a command by the groups of its keys. One without keys runs in the home group.
 fn pieces<'a>(
     command: &Command<'a>,
     group_of: &dyn Fn(&[u8]) -> GroupId,
 ) -> Option<BTreeMap<GroupId, Command<'a>>> {
     let mut groups: BTreeMap<GroupId, Vec<&'a [u8]>> = BTreeMap::new();
     command.for_each_key(&mut |key| groups.entry(group_of(key)).or_default().push(key));
-    if groups.len() == 1 {
-        return Some(groups.into_keys().map(|it| (it, command.clone())).collect());
+    if groups.len() <= 1 {
+        let group = groups.into_keys().next().unwrap_or(HOME);
+        return Some([(group, command.clone())].into());
     }
     match command {
         Command::Delete { .. } => {
@@ -97,14 +176,18 @@ fn pieces<'a>(
             };
             Some(groups.into_keys().map(|group| (group, of(group))).collect())
         }
-        // It looks at all keys, or moves a value that another group has.
         _ => None,
     }
 }
 
-/// One reply from those of all shares, in their order. `None` if they don't fit.
-pub(super) fn put_together(shares: &Shares<'_>, replies: Vec<Reply>) -> Option<TransactionReply> {
-    let (mut found, mut succeeded) = (BTreeMap::new(), false);
+/// Merges the replies of all shares, given in their order. `None` if they do not fit.
+pub(super) fn put_together(
+    transaction: &Transaction<'_>,
+    shares: &Shares<'_>,
+    replies: Vec<Reply>,
+) -> Option<TransactionReply> {
+    let mut pieces: BTreeMap<usize, Vec<Reply>> = BTreeMap::new();
+    let mut succeeded = true;
     for (share, reply) in shares.values().zip(replies) {
         let Reply::Transaction(done) = reply else {
             return None;
@@ -119,19 +202,70 @@ pub(super) fn put_together(shares: &Shares<'_>, replies: Vec<Reply>) -> Option<T
             return None;
         }
         for (nth, reply) in places.iter().zip(done.replies) {
-            found
-                .entry(*nth)
-                .and_modify(|known| add(known, &reply))
-                .or_insert(reply);
+            pieces.entry(*nth).or_default().push(reply);
         }
     }
-    let replies = found.into_values().collect();
-    Some(TransactionReply { succeeded, replies })
+    let commands = transaction.branch(succeeded).iter().enumerate();
+    let replies = commands.map(|(nth, it)| merge(it, pieces.remove(&nth).unwrap_or_default()));
+    Some(TransactionReply {
+        succeeded,
+        replies: replies.collect(),
+    })
 }
 
-/// Adds the reply of another piece of the same command: numbers of removed keys.
-fn add(known: &mut Reply, other: &Reply) {
-    if let (Reply::Integer(sum), Reply::Integer(more)) = (known, other) {
-        *sum += more;
+/// The reply to a command, from the replies of the groups that each ran a piece of it.
+#[must_use]
+pub fn merge(command: &Command<'_>, mut pieces: Vec<Reply>) -> Reply {
+    if let Some(at) = pieces.iter().position(|it| matches!(it, Reply::Error(_))) {
+        return pieces.swap_remove(at);
     }
+    match command {
+        Command::Count | Command::Delete { .. } => {
+            let counts = pieces.iter().map(|piece| match piece {
+                Reply::Integer(count) => *count,
+                _ => 0,
+            });
+            Reply::Integer(counts.sum())
+        }
+        Command::Keys { .. } => Reply::Listing(Box::new(concatenate(pieces))),
+        Command::List(query) => {
+            let mut all = concatenate(pieces);
+            all.items.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+            let page = ListPage::of_items(query, &all.items);
+            Reply::Listing(Box::new(ListPage {
+                items: page.items,
+                more: page.more || all.more,
+                time: all.time,
+            }))
+        }
+        _ => pieces.pop().unwrap_or(Reply::Ok),
+    }
+}
+
+/// The items of all pages, up to the first key after which some group has more.
+///
+/// Each group counts its own time, so deadlines are converted to dates.
+fn concatenate(pieces: Vec<Reply>) -> ListPage {
+    let mut all = ListPage::default();
+    let (mut end, mut date_ms) = (None, 0);
+    for piece in pieces {
+        let Reply::Listing(mut page) = piece else {
+            continue;
+        };
+        if page.more {
+            let last = page.items.last().map(|item| item.key.clone());
+            end = end.into_iter().chain(last).min();
+            all.more = true;
+        }
+        date_ms = page.time.date_of(page.time.now_ms()).max(date_ms);
+        for item in &mut page.items {
+            item.meta.expires_ms = page.time.expiry_date_ms(item.meta);
+        }
+        all.items.append(&mut page.items);
+    }
+    if let Some(end) = end {
+        all.items.retain(|item| item.key <= end);
+    }
+    all.time = ClusterTime::new(date_ms, 0);
+    all
 }

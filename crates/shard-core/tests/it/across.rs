@@ -249,7 +249,9 @@ fn keys_that_others_hold_are_worth_another_attempt_and_a_look_at_all_keys_is_not
         keys: vec![b"a", b"b"],
     };
     two.state().lost = 1..usize::MAX;
-    assert_eq!(now(run_across(&two, &command, 0)), Err(()));
+    // No commit was proposed, so the outcome is known although the groups do not answer.
+    let not_run = Ok(Reply::Error(ReplyError::NotReached));
+    assert_eq!(now(run_across(&two, &command, 0)), not_run);
     two.state().lost = 0..0;
     assert!(now(run_across(&two, &command, 0)).is_ok_and(|reply| is_moving(&reply)));
     assert_eq!(

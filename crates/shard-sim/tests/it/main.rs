@@ -7,6 +7,7 @@ mod clerks;
 mod controllers;
 mod failures;
 mod groups;
+mod routing;
 mod wild;
 
 use std::time::Duration;

@@ -1,0 +1,200 @@
+//! Rewrites a transaction with `Rename` or a conditional `MultiPut`, whose effect in one group
+//! depends on keys in another.
+//!
+//! The coordinator reads the keys involved, runs the transaction on a copy of them, and replaces
+//! each such command by the plain writes that it came to. The result compares the versions of all
+//! keys that were read; if one has changed, the attempt aborts and the caller retries.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use kv_core::batch::begin_payload_with_calendar;
+use kv_core::{
+    Command, Compare, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen, StateMachine,
+    Transaction, TransactionReply,
+};
+
+use super::{Coordinator, look, only_if};
+
+/// What a transaction would do, given the keys as they were read.
+pub(super) struct Rewrite<'a> {
+    /// The versions that were read, the transaction's first key first.
+    guards: Vec<Compare<'a>>,
+    succeeded: bool,
+    steps: Vec<Step<'a>>,
+}
+
+enum Step<'a> {
+    /// The command runs as it is.
+    Same(Command<'a>),
+    /// Its reply is known, and it comes to these writes.
+    Known(Reply, Vec<Command<'a>>),
+    /// The same for a rename, whose value exists only in the copy.
+    Moves {
+        reply: Reply,
+        keys: [&'a [u8]; 2],
+        value: Vec<u8>,
+        expiry: Expiry,
+    },
+}
+
+pub(super) const fn needs_rewrite(command: &Command<'_>) -> bool {
+    matches!(
+        command,
+        Command::Rename { .. }
+            | Command::MultiPut {
+                only_if_none_exists: true,
+                ..
+            }
+    )
+}
+
+/// The expiry that gives a key the time to live that a record has left at `now_ms`.
+pub(super) fn remaining(meta: Meta, now_ms: u64) -> Expiry {
+    let left_ms = meta.expires_ms.saturating_sub(now_ms).max(1);
+    match meta.expires_ms {
+        0 => Expiry::Clear,
+        _ => Expiry::Set(Deadline::After(i64::try_from(left_ms).unwrap_or(i64::MAX))),
+    }
+}
+
+impl<'a> Rewrite<'a> {
+    /// `None` if a key cannot be read now.
+    pub(super) async fn of<C: Coordinator>(
+        coordinator: &C,
+        transaction: &Transaction<'a>,
+    ) -> Option<Self> {
+        let mut keys: Vec<_> = transaction.first_key().into_iter().collect();
+        keys.extend(transaction.compares.iter().map(|it| it.key));
+        let commands = transaction.commands().filter(|it| needs_rewrite(it));
+        commands.for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
+        let (mut seen, mut guards) = (BTreeMap::new(), Vec::new());
+        for key in keys {
+            if seen.contains_key(key) {
+                continue;
+            }
+            let Reply::Seen(found) = look(coordinator, key, true).await? else {
+                return None;
+            };
+            let version = found.record.as_ref().map_or(0, |(meta, _)| meta.version);
+            guards.push(Compare::version(key, version));
+            seen.insert(key, *found);
+        }
+        let succeeded = transaction.compares.iter().all(|compare| {
+            let record = seen[compare.key].record.as_ref();
+            compare.holds(record.map(|(meta, value)| (*meta, &**value)))
+        });
+        let mut model = Model::of(&seen)?;
+        let commands = transaction.branch(succeeded).iter();
+        let steps = commands.map(|command| model.step(command, &seen)).collect();
+        Some(Self {
+            guards,
+            succeeded,
+            steps,
+        })
+    }
+
+    /// The transaction that runs instead.
+    pub(super) fn transaction(&self) -> Transaction<'_> {
+        let then = self.steps.iter().flat_map(Step::commands);
+        only_if(self.guards.clone(), then.collect())
+    }
+
+    /// The original transaction's reply, from the replies of [`Self::transaction`].
+    pub(super) fn reply(&self, replies: Vec<Reply>) -> Reply {
+        let mut replies = replies.into_iter();
+        let replies = self.steps.iter().map(|step| {
+            let last = replies.by_ref().take(step.commands().len()).last();
+            match step {
+                Step::Same(_) => last.unwrap_or(Reply::Nil),
+                Step::Known(reply, _) | Step::Moves { reply, .. } => reply.clone(),
+            }
+        });
+        Reply::Transaction(Box::new(TransactionReply {
+            succeeded: self.succeeded,
+            replies: replies.collect(),
+        }))
+    }
+}
+
+impl Step<'_> {
+    fn commands(&self) -> Vec<Command<'_>> {
+        match self {
+            Self::Same(command) => vec![command.clone()],
+            Self::Known(_, writes) => writes.clone(),
+            Self::Moves {
+                keys: [source, target],
+                value,
+                expiry,
+                ..
+            } => {
+                let put = Put {
+                    expiry: *expiry,
+                    ..Put::new(target, value)
+                };
+                vec![Command::Delete { keys: vec![source] }, Command::Put(put)]
+            }
+        }
+    }
+}
+
+/// A state machine that holds the keys that were read. Its time is 0, so deadlines are durations.
+struct Model(StateMachine, MapTable);
+
+impl Model {
+    fn of(seen: &BTreeMap<&[u8], Seen>) -> Option<Self> {
+        let (mut table, mut date_ms) = (MapTable::default(), 0);
+        for (key, Seen { time, record }) in seen {
+            date_ms = time.date_of(time.now_ms()).max(date_ms);
+            if let Some((meta, value)) = record {
+                let left_ms = meta.expires_ms.saturating_sub(time.now_ms()).max(1);
+                let expires_ms = if meta.expires_ms == 0 { 0 } else { left_ms };
+                let record = (
+                    Meta {
+                        expires_ms,
+                        ..*meta
+                    },
+                    value.to_vec(),
+                );
+                table.0.insert(key.to_vec(), record);
+            }
+        }
+        let (mut machine, mut header) = (StateMachine::default(), BytesMut::new());
+        begin_payload_with_calendar(&mut header, 0, i64::try_from(date_ms).ok()?);
+        machine.begin(&table, &header).ok()?;
+        Some(Self(machine, table))
+    }
+
+    fn step<'a>(&mut self, command: &Command<'a>, seen: &BTreeMap<&[u8], Seen>) -> Step<'a> {
+        let mut matters = matches!(command, Command::Clear);
+        command.for_each_key(&mut |key| matters |= seen.contains_key(key));
+        if !matters {
+            return Step::Same(command.clone());
+        }
+        let Ok(reply) = self.0.execute(&mut self.1, command, true);
+        let has_acted = matches!(reply, Reply::Ok | Reply::Integer(1));
+        match command {
+            _ if !needs_rewrite(command) => Step::Same(command.clone()),
+            Command::Rename { source, target, .. }
+                if has_acted
+                    && source != target
+                    && let Some((meta, value)) = self.1.0.get(*target) =>
+            {
+                Step::Moves {
+                    reply,
+                    keys: [source, target],
+                    value: value.clone(),
+                    expiry: remaining(*meta, 0),
+                }
+            }
+            Command::MultiPut { pairs, .. } if has_acted => {
+                let write = Command::MultiPut {
+                    pairs: pairs.clone(),
+                    only_if_none_exists: false,
+                };
+                Step::Known(reply, vec![write])
+            }
+            _ => Step::Known(reply, Vec::new()),
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! The request router: runs a client's batch wherever its keys are, in order.
+//!
+//! A batch is cut into *steps* (see [`plan`]) that run one after the other. A group refuses a
+//! command whose keys are locked or have moved; refused commands are retried before the next step
+//! starts. A step never contains a command that could overtake a refused one on a shared key, so
+//! a retry cannot reorder the batch.
+//!
+//! Every error but [`ReplyError::Undecided`] and [`Coordinator::UNKNOWN`] means that the command
+//! was not executed.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
+use stdx::GroupId;
+
+pub use self::plan::safe_to_retry;
+use self::plan::{Place, Step, place, plan};
+use crate::across::{Coordinator, is_moving, run_across};
+use crate::join::join_all;
+
+const NOT_RUN: Reply = Reply::Error(ReplyError::NotReached);
+
+/// Which commands of a batch take effect in the order in which they were sent.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Order {
+    /// Commands that share a key. Others may overlap, as in Redis Cluster.
+    #[default]
+    PerKey,
+    /// All commands.
+    Strict,
+}
+
+/// What [`route`] needs from a node, or from a simulated one.
+pub trait Router: Coordinator<Error: Clone + Sync> {
+    /// The slot at which a `Scan` cursor stands.
+    fn slot_of_cursor(&self, cursor: u64) -> u16;
+
+    /// Counts a command towards the load of its slots.
+    fn observe(&self, command: &Command<'_>);
+
+    /// Runs `List`, `Count` or `Clear` on every group separately. Used only until all nodes
+    /// support slot locks.
+    fn scatter(
+        &self,
+        command: &Command<'_>,
+    ) -> impl Future<Output = Result<Reply, Self::Error>> + Send;
+}
+
+/// Runs a batch and returns one reply per command.
+///
+/// # Errors
+///
+/// When every command failed with the same error. If only some did, their replies are errors.
+pub async fn route<R: Router>(
+    router: &R,
+    batch: &Batch,
+    order: Order,
+) -> Result<Vec<Reply>, R::Error> {
+    let items: Vec<_> = batch.each().map(Item::new).collect();
+    items.iter().for_each(|item| router.observe(&item.command));
+    let mut routing = Routing {
+        router,
+        order,
+        items: &items,
+        outcomes: vec![None; items.len()],
+        failed: BTreeSet::new(),
+        is_degraded: false,
+    };
+    routing.run().await;
+    let outcomes = routing.outcomes;
+    if let Some(Some(Err(error))) = outcomes.first()
+        && outcomes.iter().all(|it| *it == outcomes[0])
+    {
+        return Err(error.clone());
+    }
+    let replies = items.iter().zip(outcomes).map(|(item, it)| match it {
+        Some(Ok(reply)) => reply,
+        Some(Err(error)) if error == R::UNKNOWN && !item.command.is_read_only() => {
+            Reply::Error(ReplyError::Undecided)
+        }
+        Some(Err(_)) | None => NOT_RUN,
+    });
+    Ok(replies.collect())
+}
+
+/// A command of the batch.
+struct Item<'a> {
+    command: Command<'a>,
+    /// Its encoding, unless the router changed it.
+    encoded: Option<&'a [u8]>,
+}
+
+impl<'a> Item<'a> {
+    fn new((command, encoded): (Command<'a>, &'a [u8])) -> Self {
+        match command {
+            // A read can be repeated freely, so its reply need not be saved.
+            Command::Once(once) if once.command.is_read_only() => Self {
+                command: once.command,
+                encoded: None,
+            },
+            command => Self {
+                command,
+                encoded: Some(encoded),
+            },
+        }
+    }
+}
+
+struct Routing<'r, 'a, R: Router> {
+    router: &'r R,
+    order: Order,
+    items: &'r [Item<'a>],
+    /// `None` until a command was sent.
+    outcomes: Vec<Option<Result<Reply, R::Error>>>,
+    /// Groups that did not answer. They get no more commands of this batch: an earlier one may
+    /// still be in flight.
+    failed: BTreeSet<GroupId>,
+    /// Something has timed out. The rest of the batch does not wait again.
+    is_degraded: bool,
+}
+
+impl<R: Router> Routing<'_, '_, R> {
+    async fn run(&mut self) {
+        let all: Vec<_> = (0..self.items.len()).collect();
+        let mut next = 0;
+        while next < all.len() && !(self.is_degraded && self.order == Order::Strict) {
+            let mut patience = self.router.patience();
+            let (count, mut pending) = self.step(&all[next..], 0).await;
+            next += count;
+            let (mut attempt, mut was_refused) = (0, true);
+            while !pending.is_empty() {
+                if was_refused {
+                    if self.is_degraded || !self.router.wait(&mut patience).await {
+                        self.is_degraded = true;
+                        break;
+                    }
+                    attempt += 1;
+                } else if self.is_degraded && self.order == Order::Strict {
+                    break;
+                }
+                let (count, refused) = self.step(&pending, attempt).await;
+                was_refused = !refused.is_empty();
+                pending.splice(..count, refused);
+            }
+        }
+    }
+
+    /// Runs the first step of `queue`. Returns its length and those of its commands to retry.
+    async fn step(&mut self, queue: &[usize], attempt: usize) -> (usize, Vec<usize>) {
+        let Some(known) = self.router.known() else {
+            return (queue.len(), queue.to_vec());
+        };
+        let (router, items, configuration) = (self.router, self.items, known.at(attempt));
+        let place = |command: &Command<'_>| place(command, configuration, router);
+        let commands = queue.iter().map(|nth| &items[*nth].command);
+        let count = match plan(commands, self.order, place) {
+            Step::Wave(groups) => {
+                let count = groups.len();
+                let refused = self.wave(queue.iter().copied().zip(groups)).await;
+                return (count, refused);
+            }
+            Step::Alone => {
+                let command = &items[queue[0]].command;
+                self.outcomes[queue[0]] = Some(self.one(command, place(command), attempt).await);
+                1
+            }
+            Step::Bundle(count) => {
+                let commands = queue[..count].iter().map(|nth| items[*nth].command.clone());
+                let bundle = Command::Transaction(Box::new(Transaction {
+                    then: commands.collect(),
+                    ..Transaction::default()
+                }));
+                let outcome = self.one(&bundle, place(&bundle), attempt).await;
+                for (at, nth) in queue[..count].iter().enumerate() {
+                    self.outcomes[*nth] = Some(match &outcome {
+                        Ok(Reply::Transaction(done)) => {
+                            done.replies.get(at).cloned().ok_or(R::UNKNOWN)
+                        }
+                        other => other.clone(),
+                    });
+                }
+                count
+            }
+        };
+        let is_refused = matches!(&self.outcomes[queue[0]], Some(Ok(reply)) if is_moving(reply));
+        let refused = if is_refused { &queue[..count] } else { &[] };
+        (count, refused.to_vec())
+    }
+
+    /// Runs one command by itself.
+    async fn one(
+        &mut self,
+        command: &Command<'_>,
+        place: Place,
+        attempt: usize,
+    ) -> Result<Reply, R::Error> {
+        if self.is_degraded {
+            return Ok(NOT_RUN);
+        }
+        let outcome = match place {
+            Place::Group(group) | Place::Barrier(group) => {
+                let mut batch = Batch::new();
+                batch.push(command);
+                let replies = self.router.ask(group, batch).await;
+                replies.and_then(|mut it| it.pop().ok_or(R::UNKNOWN))
+            }
+            Place::Across => run_across(self.router, command, attempt).await,
+            Place::Scatter => self.router.scatter(command).await,
+        };
+        self.is_degraded |= matches!(outcome, Err(_) | Ok(NOT_RUN));
+        outcome
+    }
+
+    /// Sends commands to their groups concurrently, one batch per group. Returns those to retry.
+    async fn wave(&mut self, commands: impl Iterator<Item = (usize, GroupId)>) -> Vec<usize> {
+        let mut batches: BTreeMap<GroupId, (Batch, Vec<usize>)> = BTreeMap::new();
+        for (nth, group) in commands {
+            if self.failed.contains(&group) {
+                self.outcomes[nth] = Some(Ok(NOT_RUN));
+                continue;
+            }
+            let (batch, members) = batches.entry(group).or_default();
+            match &self.items[nth] {
+                Item {
+                    encoded: Some(encoded),
+                    ..
+                } => batch.push_encoded(encoded),
+                Item { command, .. } => batch.push(command),
+            }
+            members.push(nth);
+        }
+        let router = self.router;
+        let asked = batches
+            .into_iter()
+            .map(|(group, (batch, members))| async move {
+                (group, members, router.ask(group, batch).await)
+            });
+        let mut refused = Vec::new();
+        for (group, members, outcome) in join_all(asked.collect()).await {
+            match outcome {
+                Ok(replies) => self.record(&members, replies, &mut refused),
+                Err(error) => {
+                    for nth in members {
+                        self.outcomes[nth] = Some(Err(error.clone()));
+                    }
+                    self.failed.insert(group);
+                    self.is_degraded = true;
+                }
+            }
+        }
+        refused.sort_unstable();
+        refused
+    }
+
+    /// Stores one group's replies, and adds the commands to retry to `refused`.
+    fn record(&mut self, members: &[usize], replies: Vec<Reply>, refused: &mut Vec<usize>) {
+        let mut unwritten = BTreeSet::new();
+        for (nth, mut reply) in members.iter().zip(replies) {
+            let command = &self.items[*nth].command;
+            // A write barrier refuses writes and admits reads, which then miss those writes.
+            if !unwritten.is_empty() && command.is_read_only() {
+                command.for_each_key(&mut |key| {
+                    if unwritten.contains(key) {
+                        reply = Reply::Error(ReplyError::Held);
+                    }
+                });
+            }
+            if is_moving(&reply) {
+                refused.push(*nth);
+                if !command.is_read_only() {
+                    command.for_each_key(&mut |key| {
+                        unwritten.insert(key);
+                    });
+                }
+            }
+            self.outcomes[*nth] = Some(Ok(reply));
+        }
+    }
+}

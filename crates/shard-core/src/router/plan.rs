@@ -1,0 +1,206 @@
+//! Where a command runs, and which commands of a batch may run together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::{AppendReturning, Batch, Command, Reply, Returning, hash_slot};
+use stdx::GroupId;
+
+use super::{Order, Router};
+use crate::across::is_moving;
+use crate::configuration::{Configuration, HOME};
+
+/// The most commands, and bytes of values, in one bundle.
+const BUNDLE_COMMANDS_MAX: usize = 4_096;
+const BUNDLE_BYTES_MAX: usize = 1 << 20;
+
+/// With more changes of group than this, one two-phase commit is faster than a commit per group.
+const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
+
+/// Where a command runs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Place {
+    /// In the group that has all of its keys.
+    Group(GroupId),
+    /// In one group, but it names no key, so it is ordered against all other commands.
+    Barrier(GroupId),
+    /// In several groups, atomically.
+    Across,
+    /// See [`Router::scatter`].
+    Scatter,
+}
+
+/// The commands at the front of a queue that run next.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    /// Single-group commands that run concurrently: the group of each.
+    Wave(Vec<GroupId>),
+    /// So many writes, as one transaction: all of them are refused, or none.
+    Bundle(usize),
+    /// The first command.
+    Alone,
+}
+
+pub(super) fn place(
+    command: &Command<'_>,
+    configuration: &Configuration,
+    router: &impl Router,
+) -> Place {
+    if command.is_keyspace_wide() {
+        let is_plain = matches!(command, Command::List(_) | Command::Count | Command::Clear);
+        return if is_plain && !router.supports_slot_locks() {
+            Place::Scatter
+        } else {
+            Place::Across
+        };
+    }
+    if let Command::Scan { cursor, .. } = command {
+        return Place::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
+    }
+    let mut found = None;
+    command.for_each_key(&mut |key| {
+        let here = Place::Group(configuration.holder(hash_slot(key)));
+        let is_same = found.is_none_or(|other| other == here);
+        found = Some(if is_same { here } else { Place::Across });
+    });
+    match found {
+        Some(Place::Group(group)) if group != HOME && needs_home(command) => Place::Across,
+        // Locks and system records are in the home group.
+        found => found.unwrap_or(Place::Barrier(HOME)),
+    }
+}
+
+/// Whether a command depends on a lock or changes one.
+fn needs_home(command: &Command<'_>) -> bool {
+    match command {
+        Command::Fenced(_) | Command::Lock(_) => true,
+        Command::Once(once) => needs_home(&once.command),
+        Command::Transaction(transaction) => transaction.commands().any(needs_home),
+        _ => false,
+    }
+}
+
+/// Whether a command takes, renews or releases a lock.
+fn changes_locks(command: &Command<'_>) -> bool {
+    match command {
+        Command::Fenced(fenced) => changes_locks(&fenced.command),
+        Command::Once(once) => changes_locks(&once.command),
+        other => needs_home(other),
+    }
+}
+
+pub(super) fn plan<'c, 'a: 'c>(
+    commands: impl Iterator<Item = &'c Command<'a>>,
+    order: Order,
+    place: impl Fn(&Command<'_>) -> Place,
+) -> Step {
+    match order {
+        Order::PerKey => wave(commands, place),
+        Order::Strict => bundle(commands, place),
+    }
+}
+
+/// The longest prefix in which no command can overtake an earlier one on a shared key.
+///
+/// A group refuses a command if any of its keys is locked or has moved, and applies a batch
+/// without interruption. So a command is refused along with every earlier one whose keys are a
+/// subset of its own. That covers all earlier single-key commands; others end the wave.
+fn wave<'c, 'a: 'c>(
+    commands: impl Iterator<Item = &'c Command<'a>>,
+    place: impl Fn(&Command<'_>) -> Place,
+) -> Step {
+    let mut groups = Vec::new();
+    // The keys of each multi-key command, and for each key the latest such command.
+    let mut key_sets: Vec<BTreeSet<&[u8]>> = Vec::new();
+    let mut latest: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for command in commands {
+        let Place::Group(group) = place(command) else {
+            break;
+        };
+        if changes_locks(command) {
+            break;
+        }
+        let mut count = 0;
+        command.for_each_key(&mut |_| count += 1);
+        if count > 1 || !latest.is_empty() {
+            let keys = keys_of(command);
+            let earlier: BTreeSet<_> = keys.iter().filter_map(|key| latest.get(key)).collect();
+            if !earlier.iter().all(|at| key_sets[**at].is_subset(&keys)) {
+                break;
+            }
+            if keys.len() > 1 {
+                latest.extend(keys.iter().map(|key| (*key, key_sets.len())));
+                key_sets.push(keys);
+            }
+        }
+        groups.push(group);
+    }
+    if groups.is_empty() {
+        Step::Alone
+    } else {
+        Step::Wave(groups)
+    }
+}
+
+/// The writes at the front that can be one transaction without changing their replies.
+fn bundle<'c, 'a: 'c>(
+    commands: impl Iterator<Item = &'c Command<'a>>,
+    place: impl Fn(&Command<'_>) -> Place,
+) -> Step {
+    let (mut places, mut bytes) = (Vec::new(), 0);
+    for command in commands.take(BUNDLE_COMMANDS_MAX) {
+        let value = match command {
+            Command::Put(put) if put.returning != Returning::Old => put.value,
+            Command::Append {
+                value, returning, ..
+            } if *returning != AppendReturning::OldValue => value,
+            Command::Delete { keys } if keys.len() == 1 => &[][..],
+            Command::Increment { .. } | Command::Expire { .. } | Command::Persist { .. } => &[],
+            _ => break,
+        };
+        bytes += value.len() + command.first_key().map_or(0, <[u8]>::len);
+        if bytes > BUNDLE_BYTES_MAX {
+            break;
+        }
+        places.push(place(command));
+    }
+    let mut runs = places.chunk_by(|a, b| a == b);
+    let first = runs.next().map_or(0, <[Place]>::len);
+    match runs.count() {
+        changes if changes > BUNDLE_GROUP_CHANGES_MAX => Step::Bundle(places.len()),
+        _ if first > 1 => Step::Bundle(first),
+        _ => Step::Alone,
+    }
+}
+
+fn keys_of<'a>(command: &Command<'a>) -> BTreeSet<&'a [u8]> {
+    let mut keys = BTreeSet::new();
+    command.for_each_key(&mut |key| {
+        keys.insert(key);
+    });
+    keys
+}
+
+/// For a batch that went to one group without a plan: the positions of the refused commands that
+/// no executed command has overtaken. The others must keep their error.
+#[must_use]
+pub fn safe_to_retry(batch: &Batch, replies: &[Reply], order: Order) -> Vec<usize> {
+    let commands: Vec<_> = batch.each().zip(replies).collect();
+    let (mut retried, mut used) = (Vec::new(), BTreeSet::new());
+    for (nth, ((command, _), reply)) in commands.iter().enumerate().rev() {
+        let keys = keys_of(command);
+        if is_moving(reply) {
+            let is_overtaken = if keys.is_empty() || command.is_keyspace_wide() {
+                !used.is_empty()
+            } else {
+                !used.is_disjoint(&keys)
+            };
+            retried.extend((!is_overtaken).then_some(nth));
+        } else if order == Order::Strict || keys.is_empty() || command.is_keyspace_wide() {
+            break;
+        } else {
+            used.extend(keys);
+        }
+    }
+    retried.reverse();
+    retried
+}
