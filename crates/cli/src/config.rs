@@ -47,6 +47,10 @@ pub(crate) struct Settings {
     /// should wait for
     #[arg(long, env = "KONTIKI_LEARNER", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     learner: Option<bool>,
+    /// The newest feature level that this node supports. Hold one node at the cluster's current
+    /// level to keep an upgrade reversible [default: the newest]
+    #[arg(long, env = "KONTIKI_MAX_FEATURE_LEVEL", value_name = "LEVEL")]
+    max_feature_level: Option<u32>,
     /// The cluster's name, the same on all its first members: nodes of clusters with different
     /// names refuse each other [default: kontiki]
     #[arg(long, env = "KONTIKI_CLUSTER_NAME", value_name = "NAME")]
@@ -281,6 +285,7 @@ impl Settings {
             peers,
             join,
             learner: self.learner.or(file.learner),
+            max_feature_level: self.max_feature_level.or(file.max_feature_level),
             cluster_name: self.cluster_name.or(file.cluster_name),
             resp_listen: self.resp_listen.or(file.resp_listen),
             read_mode: self.read_mode.or(file.read_mode),
@@ -353,6 +358,7 @@ impl Settings {
             cluster,
             zone,
             learner: self.learner.unwrap_or(false),
+            feature_level_max: self.max_feature_level.unwrap_or(default.feature_level_max),
             // An ordinary election must not cost a client its write.
             leader_wait: default.leader_wait.max(raft.election_timeout_max),
             raft,

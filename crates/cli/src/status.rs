@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use kv::client::{Failed, StatusResponse};
-use kv::node::{ASTRAY_MS, describe_error};
+use kv::node::{ASTRAY_MS, Feature, describe_error};
 use kv_proto::admin::v1::{Door, Member, Role};
 use serde::Serialize;
 use stdx::ByteSize;
@@ -42,6 +42,8 @@ struct Cluster {
     term: u64,
     /// How leaders serve reads by themselves.
     lease: String,
+    /// The feature level that the cluster uses.
+    feature_level: u32,
     /// Where leaders should be, the best first.
     preferred_zones: Vec<String>,
     /// In how many zones an entry must be before it is committed.
@@ -78,6 +80,8 @@ struct Node {
     /// Empty if it has none.
     zone: String,
     version: String,
+    /// The newest feature level that it supports.
+    feature_level_supported: u32,
     role: &'static str,
     term: u64,
     first_index: u64,
@@ -242,6 +246,10 @@ fn summarise(
         lease: source
             .and_then(|status| status.lease_policy)
             .map_or_else(|| "unknown".to_owned(), |policy| cluster::describe(&policy)),
+        feature_level: statuses
+            .values()
+            .map(|(_, status)| status.feature_level)
+            .fold(Feature::LEVEL_MIN, u32::max),
         preferred_zones: source
             .map(|status| status.preferred_zones.clone())
             .unwrap_or_default(),
@@ -288,6 +296,7 @@ impl Node {
             address: address.to_owned(),
             zone: member.zone.clone(),
             version: status.version.clone(),
+            feature_level_supported: status.feature_level_supported.max(Feature::LEVEL_MIN),
             role: role_name(status.role()),
             term: status.term,
             first_index: status.first_index,
@@ -389,6 +398,7 @@ impl Cluster {
         if self.nodes.iter().any(|node| node.has_lease) {
             text.push_str("\n* serves linearizable reads by itself\n");
         }
+        text.push_str(&self.features());
         text.push_str(&self.groups());
         text.push_str(&self.clients());
         text.push_str(&self.lines());
@@ -411,6 +421,26 @@ impl Cluster {
 }
 
 impl Cluster {
+    /// The feature level, and the nodes that an upgrade waits for.
+    fn features(&self) -> String {
+        let level = self.feature_level;
+        let supported = self.nodes.iter().map(|node| node.feature_level_supported);
+        let Some(newest) = supported.max().filter(|newest| *newest > level) else {
+            return format!("\nfeatures  level {level}\n");
+        };
+        let older = self
+            .nodes
+            .iter()
+            .filter(|node| node.feature_level_supported < newest);
+        let waited_for = older.map(|node| &node.id).chain(self.unreachable.keys());
+        let nodes: Vec<_> = waited_for.map(|id| format!("node {id}")).collect();
+        let progress = match nodes.is_empty() {
+            true => "is being enabled".to_owned(),
+            false => format!("waits for the upgrade of {}", nodes.join(", ")),
+        };
+        format!("\nfeatures  level {level}; level {newest} {progress}\n")
+    }
+
     /// Whose clock is wrong.
     fn clocks(&self) -> String {
         let errors = self.nodes.iter().filter_map(|node| {
@@ -661,6 +691,16 @@ mod tests {
         let text = summarise(&BTreeMap::from([first, second]), &BTreeMap::new()).table();
         let told = "\nclients  node 1: 1 grpc (0 dropped), 2 redis (7 dropped)\n";
         assert!(text.contains(told), "{text}");
+    }
+
+    #[test]
+    fn an_upgrade_names_the_nodes_that_it_waits_for() {
+        let mut new = status(1, Role::Leader, 3);
+        (new.1.1.feature_level, new.1.1.feature_level_supported) = (1, 2);
+        let statuses = BTreeMap::from([new, status(2, Role::Follower, 3)]);
+        let text = summarise(&statuses, &BTreeMap::new()).table();
+        let line = "\nfeatures  level 1; level 2 waits for the upgrade of node 2, node 3\n";
+        assert!(text.contains(line), "{text}");
     }
 
     #[test]

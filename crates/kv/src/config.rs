@@ -12,7 +12,7 @@ pub use raft::Zone;
 use stdx::{ByteSize, NodeId};
 use thiserror::Error;
 
-use crate::node::{BoundedClock, KernelClock, StartError};
+use crate::node::{BoundedClock, Feature, KernelClock, StartError};
 
 /// Everything that can be chosen about a node.
 #[derive(Clone, Debug)]
@@ -44,6 +44,9 @@ pub struct Config {
     /// How long a voter in a more preferred zone must have been there, and caught up, before it gets
     /// the leadership. Default 10 s: a zone that comes and goes should not take it along.
     pub preference_patience: Duration,
+    /// The newest [`Feature`] level that this node supports. Holding one member at the previous
+    /// level keeps an upgrade reversible. Default [`Feature::LEVEL_MAX`].
+    pub feature_level_max: u32,
     /// How the log is kept on disk. A directory keeps the format it was made with, which
     /// [`LogFormat::of`] tells; another one is refused. Default binary.
     pub log_format: LogFormat,
@@ -195,6 +198,7 @@ impl Default for Config {
             zone: None,
             learner: false,
             preference_patience: Duration::from_secs(10),
+            feature_level_max: Feature::LEVEL_MAX,
             log_format: LogFormat::default(),
             trace_file: None,
             log_segment: ByteSize::mib(16),
@@ -244,6 +248,9 @@ impl Config {
             check_address("advertise", address)?;
         }
         self.check_cluster()?;
+        if !(Feature::LEVEL_MIN..=Feature::LEVEL_MAX).contains(&self.feature_level_max) {
+            return Err(ConfigError::FeatureLevel);
+        }
         let sizes = [
             ("log_segment", self.log_segment),
             ("checkpoint_dirty", self.checkpoint_dirty),
@@ -373,6 +380,13 @@ pub enum ConfigError {
         /// Which field.
         field: &'static str,
     },
+    /// This release has no such feature level.
+    #[error(
+        "the feature level must be from {} to {}",
+        Feature::LEVEL_MIN,
+        Feature::LEVEL_MAX
+    )]
+    FeatureLevel,
     /// The consensus core's part is wrong.
     #[error("raft: {0}")]
     Raft(#[from] raft::ConfigError),

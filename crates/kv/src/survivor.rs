@@ -295,7 +295,7 @@ impl Survivor {
             membership: Arc::new(Membership::of_voters([self.node()])),
         };
         begin_log(&new.join("wal"), old_log, identity.cluster, &base)?;
-        new.set_identity(&identity)?;
+        new.create_identity(&identity, self.data.identity_file().levels()?)?;
         Ok(identity.cluster)
     }
 

@@ -43,6 +43,7 @@ mod shop;
 mod tls;
 mod tls_services;
 mod up;
+mod upgrade;
 mod users;
 mod wal;
 mod worst_day;

@@ -10,7 +10,7 @@ use super::deadline::within;
 use super::guard::allow;
 use super::lease;
 use super::status;
-use crate::node::{AdminError, Handle, LineStatus, MemberStatus, NodeStatus, Role};
+use crate::node::{AdminError, Handle, LineStatus, MemberStatus, Role};
 use crate::resp_server::ADMINISTRATION;
 use crate::visitors::{Door, Doors, Visits};
 
@@ -27,7 +27,7 @@ type Answer<T> = Result<Response<T>, Status>;
 impl pb::admin_server::Admin for AdminService {
     async fn status(&self, _request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
         allow(&self.handle, "info")?;
-        Ok(Response::new(describe(self.handle.status())))
+        Ok(Response::new(describe(&self.handle)))
     }
 
     async fn add_member(
@@ -176,7 +176,8 @@ fn role(role: Role) -> pb::Role {
     }
 }
 
-fn describe(status: NodeStatus) -> pb::StatusResponse {
+fn describe(handle: &Handle) -> pb::StatusResponse {
+    let (status, levels) = (handle.status(), handle.feature_levels());
     pb::StatusResponse {
         node_id: status.node_id.get(),
         cluster_id: status.cluster_id.into(),
@@ -210,6 +211,8 @@ fn describe(status: NodeStatus) -> pb::StatusResponse {
         trouble: status.trouble.unwrap_or_default().into(),
         line: line(status.line),
         doors: doors(&status.doors),
+        feature_level: levels.enabled,
+        feature_level_supported: levels.supported,
     }
 }
 

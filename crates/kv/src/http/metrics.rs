@@ -54,6 +54,16 @@ pub(super) fn render(sources: &Sources) -> String {
         line(&status.line, &mut text);
     }
     node(&status, &mut text);
+    let levels = sources.handle.feature_levels();
+    let help = "The feature level that the cluster uses.";
+    text.one("kontiki_feature_level", "gauge", help, levels.enabled);
+    let help = "The newest feature level that this node supports.";
+    text.one(
+        "kontiki_feature_level_supported",
+        "gauge",
+        help,
+        levels.supported,
+    );
     let tls = sources.handle.shared.config.tls.as_ref();
     if let Some(ends_at) = tls.and_then(Tls::ends_at) {
         text.one(

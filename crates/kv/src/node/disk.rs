@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! LOCK          held while a node runs here
-//! IDENTITY      format version, cluster, node, first voters, the directory's own number, promises (text)
+//! IDENTITY      format version, cluster, node, first voters, the directory's own number, promises,
+//!               feature levels (text)
 //! PEERS         addresses of nodes (text; see transport/book.rs)
 //! STORES        the numbers of other members' directories (text; see transport/stores.rs)
 //! wal/          the log
@@ -14,15 +15,21 @@ use core::time::Duration;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use stdx::{GroupId, NodeId};
 
 use crate::node::error::StartError;
+use crate::node::features::Levels;
 use crate::node::start::HOME_GROUP;
 
 /// The version of the directory's layout.
 const LAYOUT_VERSION: u32 = 1;
+
+/// The version with feature levels, which locks out releases that predate them.
+const LAYOUT_VERSION_WITH_LEVELS: u32 = 2;
 
 /// Whose directory it is.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -44,6 +51,7 @@ pub(crate) struct Identity {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
+    identity: IdentityFile,
     /// The lock lasts as long as the file is open.
     _lock: File,
 }
@@ -70,6 +78,10 @@ impl DataDir {
         match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self {
                 path: path.to_path_buf(),
+                identity: IdentityFile {
+                    path: path.join("IDENTITY"),
+                    writing: Arc::default(),
+                },
                 _lock: lock,
             }),
             Err(rustix::io::Errno::WOULDBLOCK) => Err(StartError::DirectoryInUse {
@@ -87,22 +99,62 @@ impl DataDir {
         self.path.join(name)
     }
 
-    /// Whose directory it is; `None` if it is new.
+    /// The directory's owner; `None` if the directory is new.
     pub(crate) fn identity(&self) -> Result<Option<Identity>, StartError> {
-        let file = self.join("IDENTITY");
-        match fs::read_to_string(&file) {
-            Ok(text) => parse_identity(&file, &text).map(Some),
+        Ok(self.identity.read()?.map(|(identity, _)| identity))
+    }
+
+    /// Gives a new directory its owner.
+    pub(crate) fn create_identity(
+        &self,
+        identity: &Identity,
+        levels: Levels,
+    ) -> Result<(), StartError> {
+        self.identity.write(identity, levels)
+    }
+
+    /// Replaces the identity and keeps the feature levels.
+    pub(crate) fn set_identity(&self, identity: &Identity) -> Result<(), StartError> {
+        let _writing = self.identity.writing.lock();
+        self.identity.write(identity, self.identity.levels()?)
+    }
+
+    pub(crate) const fn identity_file(&self) -> &IdentityFile {
+        &self.identity
+    }
+}
+
+/// The file `IDENTITY`. It also holds the feature levels, because every release checks its version
+/// before it touches anything else.
+#[derive(Clone, Debug)]
+pub(crate) struct IdentityFile {
+    path: PathBuf,
+    /// Held from reading to replacing the file: its two parts have different writers.
+    writing: Arc<Mutex<()>>,
+}
+
+impl IdentityFile {
+    pub(crate) fn levels(&self) -> Result<Levels, StartError> {
+        Ok(self.read()?.map_or(Levels::OLDEST, |(_, levels)| levels))
+    }
+
+    /// Replaces the feature levels and keeps the identity.
+    pub(crate) fn set_levels(&self, levels: Levels) -> Result<(), StartError> {
+        let _writing = self.writing.lock();
+        let missing = || self.failed("read", io::ErrorKind::NotFound.into());
+        let (identity, _) = self.read()?.ok_or_else(missing)?;
+        self.write(&identity, levels)
+    }
+
+    fn read(&self) -> Result<Option<(Identity, Levels)>, StartError> {
+        match fs::read_to_string(&self.path) {
+            Ok(text) => parse_identity(&self.path, &text).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(StartError::Io {
-                action: "read",
-                path: file,
-                source,
-            }),
+            Err(source) => Err(self.failed("read", source)),
         }
     }
 
-    pub(crate) fn set_identity(&self, identity: &Identity) -> Result<(), StartError> {
-        let file = self.join("IDENTITY");
+    fn write(&self, identity: &Identity, levels: Levels) -> Result<(), StartError> {
         let Identity {
             cluster,
             node,
@@ -113,22 +165,46 @@ impl DataDir {
         } = identity;
         let voters: Vec<String> = voters.iter().map(|voter| voter.get().to_string()).collect();
         let state = if *joining { "joining" } else { "member" };
+        let (version, levels) = if levels == Levels::OLDEST {
+            (LAYOUT_VERSION, String::new())
+        } else {
+            let founding = if levels.is_founding { " founding" } else { "" };
+            let line = format!("features {} {}{founding}\n", levels.enabled, levels.pledged);
+            (LAYOUT_VERSION_WITH_LEVELS, line)
+        };
         let text = format!(
-            "kontiki {LAYOUT_VERSION}\ncluster {cluster:016x}\nnode {}\n\
-             voters {}\nstate {state}\nstore {store:016x}\npromise {}\n",
+            "kontiki {version}\ncluster {cluster:016x}\nnode {}\n\
+             voters {}\nstate {state}\nstore {store:016x}\npromise {}\n{levels}",
             node.get(),
             voters.join(","),
             promise.as_millis()
         );
-        files::replace(&file, text.as_bytes()).map_err(|source| StartError::Io {
-            action: "write",
-            path: file,
+        files::replace(&self.path, text.as_bytes()).map_err(|source| self.failed("write", source))
+    }
+
+    fn failed(&self, action: &'static str, source: io::Error) -> StartError {
+        StartError::Io {
+            action,
+            path: self.path.clone(),
             source,
-        })
+        }
     }
 }
 
-fn parse_identity(file: &Path, text: &str) -> Result<Identity, StartError> {
+/// Parses `ENABLED PLEDGED [founding]`.
+fn parse_levels(text: &str) -> Option<Levels> {
+    let numbers = text.strip_suffix(" founding");
+    let (enabled, pledged) = numbers.unwrap_or(text).split_once(' ')?;
+    let levels = Levels {
+        enabled: enabled.parse().ok()?,
+        pledged: pledged.parse().ok()?,
+        is_founding: numbers.is_some(),
+    };
+    let is_valid = (Levels::OLDEST.enabled..=levels.pledged).contains(&levels.enabled);
+    is_valid.then_some(levels)
+}
+
+fn parse_identity(file: &Path, text: &str) -> Result<(Identity, Levels), StartError> {
     let mut lines = text.lines();
     let mut number = 0;
     let mut value = |name: &'static str, what: &'static str| {
@@ -150,12 +226,10 @@ fn parse_identity(file: &Path, text: &str) -> Result<Identity, StartError> {
     };
     // Line by line, so that the first one that is wrong is named: another version may have others.
     let version = value("kontiki", "expected `kontiki` and the layout's version")?;
-    if version.parse() != Ok(LAYOUT_VERSION) {
-        return Err(malformed(
-            1,
-            "another program version's layout, use that version",
-        ));
-    }
+    let Ok(version @ (LAYOUT_VERSION | LAYOUT_VERSION_WITH_LEVELS)) = version.parse() else {
+        let what = "another program version's layout, use that version";
+        return Err(malformed(1, what));
+    };
     let cluster = value("cluster", "expected `cluster` and 16 hexadecimal digits")?;
     let cluster = u64::from_str_radix(cluster, 16)
         .map_err(|_| malformed(2, "expected 16 hexadecimal digits"))?;
@@ -183,14 +257,20 @@ fn parse_identity(file: &Path, text: &str) -> Result<Identity, StartError> {
     let promise = promise
         .parse()
         .map_err(|_| malformed(7, "expected milliseconds"))?;
-    Ok(Identity {
+    let levels = match version {
+        LAYOUT_VERSION => Some(Levels::OLDEST),
+        _ => value("features", "").ok().and_then(parse_levels),
+    };
+    let levels = levels.ok_or_else(|| malformed(8, "expected `features` and two levels"))?;
+    let identity = Identity {
         cluster,
         node: NodeId::new(node),
         voters,
         joining,
         store,
         promise: Duration::from_millis(promise),
-    })
+    };
+    Ok((identity, levels))
 }
 
 /// Where a group's engine and snapshots are. Those of the home group are where they were when it was the
@@ -230,6 +310,14 @@ mod tests {
             promise: Duration::from_millis(300),
         };
         data.set_identity(&identity).unwrap();
+        let text = || fs::read_to_string(path.join("IDENTITY")).unwrap();
+        assert!(text().starts_with("kontiki 1\n"), "older releases open it");
+        for levels in [Levels::founding(2), Levels::at(2)] {
+            data.identity_file().set_levels(levels).unwrap();
+            data.set_identity(&identity).unwrap();
+            assert_eq!(data.identity_file().levels().unwrap(), levels);
+            assert!(text().starts_with("kontiki 2\n"));
+        }
         drop(data);
         assert_eq!(
             DataDir::open(&path).unwrap().identity().unwrap(),
@@ -252,6 +340,10 @@ mod tests {
             (
                 "kontiki 1\ncluster 1\nnode 1\nvoters \nstate odd\n",
                 "line 5",
+            ),
+            (
+                "kontiki 2\ncluster 1\nnode 1\nvoters \nstate member\nstore 1\npromise 1\n",
+                "line 8",
             ),
         ];
         for (text, line) in cases {

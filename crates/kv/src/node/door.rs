@@ -9,6 +9,7 @@ use kv_core::ClockReport;
 use stdx::{GroupId, NodeId};
 
 use crate::node::error::{AdminError, ExecuteError};
+use crate::node::features::Features;
 use crate::node::full_disk;
 use crate::node::handle::Handle;
 use crate::node::inbox::{Received, Refusal};
@@ -81,6 +82,10 @@ impl Owner for Door {
         }
     }
 
+    fn features(&self) -> &Features {
+        &self.shared.features
+    }
+
     fn clocks(&self) -> Option<ClockReport> {
         self.shared.time.report()
     }
@@ -101,6 +106,7 @@ impl Owner for Door {
     }
 
     fn unreachable(&self, peer: NodeId) {
+        self.shared.features.forget(peer);
         if let Some(trace) = &self.shared.trace {
             trace.tell([Record::Unreachable(peer)]);
         }

@@ -51,6 +51,19 @@ pub enum StartError {
         /// What is wrong with it.
         what: &'static str,
     },
+    /// The directory may hold formats that this node does not support.
+    #[error(
+        "the data directory {} requires feature level {required}, but this node supports at most \
+         level {supported}: run a newer release, or raise --max-feature-level", dir.display()
+    )]
+    FeatureLevel {
+        /// The directory.
+        dir: PathBuf,
+        /// The level that the directory requires.
+        required: u32,
+        /// The newest level that this node supports.
+        supported: u32,
+    },
     /// The log can't be opened.
     #[error(transparent)]
     Log(#[from] wal::OpenError),

@@ -22,6 +22,7 @@ use crate::node::clock;
 use crate::node::disk_watch::DiskCalls;
 use crate::node::entrance::OtherGrpc;
 use crate::node::error::{AdminError, ExecuteError, ReadError};
+use crate::node::features::Features;
 use crate::node::full_disk::{self, Finder, FullDisk};
 use crate::node::inbox::{Admin, Control, Inbox, Reader, Refusal};
 use crate::node::publish::Reign;
@@ -62,6 +63,7 @@ impl Deadline {
 pub(crate) struct Shared {
     pub(crate) config: Valid<Config>,
     pub(crate) identity: Identity,
+    pub(crate) features: Features,
     pub(crate) inbox: Arc<Inbox>,
     /// All groups that are here, until the node ends.
     pub(crate) replicas: Replicas,

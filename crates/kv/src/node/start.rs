@@ -8,7 +8,7 @@ use std::collections::hash_map::RandomState;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use listen::{Boxed, Guests, HTTP_REFUSAL, Listener, Speech, Tls};
+use listen::{Boxed, Guests, HTTP_REFUSAL, Listener, Speech};
 use parking_lot::Mutex;
 use stdx::{GroupId, NodeId};
 use tokio::runtime;
@@ -25,6 +25,7 @@ use crate::node::disk_watch::DiskCalls;
 use crate::node::door::Door;
 use crate::node::entrance::OtherGrpc;
 use crate::node::error::StartError;
+use crate::node::features::{Features, Levels, finish_upgrade};
 use crate::node::fetcher;
 use crate::node::full_disk::FullDisk;
 use crate::node::group::Group;
@@ -89,6 +90,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         if let Some(address) = &own_address {
             book.set(config.node_id, address, clock::wall_ms());
         }
+        let features = Features::load(&config, data.identity_file().clone(), &found)?;
         let data = Arc::new(data);
         let mut found = found;
         let recovery = match recover_here(&config, &data, &found).await {
@@ -112,6 +114,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
             data: Arc::into_inner(data).expect("whoever worked in it has ended"),
             book,
             stores,
+            features,
             recovery,
             listener: door,
         };
@@ -260,13 +263,16 @@ async fn new_identity(
     own_address: Option<&str>,
     book: &mut Book,
 ) -> Result<disk::Identity, StartError> {
-    let (cluster, voters) = match &config.cluster {
-        Cluster::Single | Cluster::Embedded => (random(), vec![config.node_id]),
-        Cluster::Static { name, peers } => (cluster_of(name), peers.keys().copied().collect()),
+    let newest = config.feature_level_max;
+    let (cluster, voters, levels) = match &config.cluster {
+        Cluster::Single | Cluster::Embedded => (random(), vec![config.node_id], Levels::at(newest)),
+        Cluster::Static { name, peers } => {
+            let voters = peers.keys().copied().collect();
+            (cluster_of(name), voters, Levels::founding(newest))
+        }
         Cluster::Join { members } => {
             let own_address = own_address.expect("whoever joins listens");
-            let (cluster, known) =
-                join(config.tls.as_ref(), config.node_id, members, own_address).await?;
+            let (cluster, known, level) = join(config, members, own_address).await?;
             book.merge(&known);
             book.save(&data.join("PEERS"))
                 .map_err(|source| StartError::Io {
@@ -274,7 +280,7 @@ async fn new_identity(
                     path: data.join("PEERS"),
                     source,
                 })?;
-            (cluster, Vec::new())
+            (cluster, Vec::new(), Levels::at(level))
         }
     };
     let joining = voters.is_empty();
@@ -286,19 +292,24 @@ async fn new_identity(
         store: random(),
         promise: config.raft.election_timeout_min,
     };
-    data.set_identity(&identity)?;
+    data.create_identity(&identity, levels)?;
     Ok(identity)
 }
 
 /// Asks the given members, and whoever they point at, until one takes this node in.
 async fn join(
-    tls: Option<&Tls>,
-    node: NodeId,
+    config: &Config,
     members: &[String],
     own_address: &str,
-) -> Result<(u64, Book), StartError> {
-    let ask =
-        |member: String| async move { transport::join(tls, &member, node, own_address).await };
+) -> Result<(u64, Book, u32), StartError> {
+    let (tls, node, level) = (
+        config.tls.as_ref(),
+        config.node_id,
+        config.feature_level_max,
+    );
+    let ask = |member: String| async move {
+        transport::join(tls, &member, node, own_address, level).await
+    };
     let joined = ask_in_turn(members, JOIN_ROUNDS, ask).await;
     joined.map_err(|reason| StartError::Join {
         reason: reason.into(),
@@ -310,7 +321,7 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
     members: &[String],
     rounds: usize,
     ask: impl Fn(String) -> A,
-) -> Result<(u64, Book), String> {
+) -> Result<(u64, Book, u32), String> {
     let mut reason = String::new();
     for _ in 0..rounds {
         for member in members {
@@ -322,7 +333,11 @@ pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
                 answer = ask(leader.clone()).await;
             }
             match answer {
-                Ok(Joined::Done { cluster, book }) => return Ok((cluster, book)),
+                Ok(Joined::Done {
+                    cluster,
+                    book,
+                    level,
+                }) => return Ok((cluster, book, level)),
                 Ok(Joined::NotLeader { .. }) => {
                     reason = format!("{member} knows no leader at the moment");
                 }
@@ -342,6 +357,7 @@ struct Assembly {
     data: DataDir,
     book: Book,
     stores: Stores,
+    features: Features,
     recovery: Recovery,
     listener: Option<Listener>,
 }
@@ -356,16 +372,22 @@ impl Assembly {
             data,
             book,
             stores,
+            features,
             recovery,
             listener,
         } = self;
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
         let rights = Rights::new(resp_server::catalogue(), home.engine.view().system());
-        let node = Arc::new(share(config, identity, rights, trace));
+        let node = Arc::new(share(config, identity, features, rights, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
         let shared = Arc::clone(&groups[0].host.shared);
+        let members = shared.published.snapshot().membership.members();
+        // A node alone has nobody to wait for. One that is joining may not know the others yet.
+        if !found.joining && members.iter().eq([&identity.node]) {
+            node.features.advance(&members);
+        }
         let door = Arc::new(Door {
             shared: Arc::clone(&shared),
             transport: OnceLock::new(),
@@ -415,6 +437,7 @@ fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartErr
 fn share(
     config: Valid<Config>,
     identity: Identity,
+    features: Features,
     rights: Rights,
     trace: Option<Trace>,
 ) -> Shared {
@@ -427,6 +450,7 @@ fn share(
         })),
         config,
         identity,
+        features,
         replicas: Replicas::default(),
         shards: Shards::default(),
         rights,
@@ -544,6 +568,7 @@ fn spawn_tasks(
     }
     tasks.push(tokio::spawn(keep_fresh(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tell_time(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(finish_upgrade(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tell_watches(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
     if found.joining && !handle.shared.config.learner {

@@ -3,25 +3,28 @@
 //! ```text
 //! connection   preface "KONTIKI" version u8 | item ..
 //! item         length u32 | crc32c u32 | kind u8 | body          length and checksum: kind and body
-//! hello        cluster u64 | from u64 | to u64 | store u64 | book | clocks | proofs   the first item, both ways
+//! hello        cluster u64 | from u64 | to u64 | store u64 | book | clocks | levels | proofs
+//!                                                                the first item, both ways
 //! refusal      text                                              instead of a hello; then the end
 //! raft         group u64 | length u32 | message ..               as many as there were
 //! pulse        see raft::Pulse                                   instead of the heartbeats of groups that doze
 //! forward      id u64 | group u64 | batch                        see kv_core::Batch
 //! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
-//! book         book | clocks | proofs                            whenever addresses change, and every second
-//! ask          cluster u64 | what u8 | node u64 | text           instead of a hello; see join.rs
-//! answer       cluster u64 | code u8 | text length u32 | text | book
+//! book         book | clocks | levels | proofs                   whenever addresses change, and every second
+//! ask          cluster u64 | what u8 | node u64 | text | levels  instead of a hello; see join.rs
+//! answer       cluster u64 | code u8 | text length u32 | text | book | levels
 //! fetch        group u64 | length u32 | halt | hello             instead of a hello; see fetch.rs
 //! piece        bytes                                             what answers a fetch; empty the other way
 //! follow       what is asked | hello                             instead of a hello; see follow.rs
 //! clocks       nothing, or 1 u8 | time of day in ms u64 | count known u8 | count in ms u64 | leads u8
+//! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
 //! proofs       nothing, or 2 u8 | what accounts::Proofs tells
 //! ```
 //!
-//! Nodes that know no clocks or proofs don't look behind what they know.
+//! A node ignores the rest of an item from the first section that it does not know.
 //!
-//! Integers are little-endian. The version stands once, in the preface.
+//! Integers are little-endian. The version in the preface no longer changes: a new kind of item or
+//! field belongs to a [`Feature`](crate::node::Feature), and is sent only once that is enabled.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::ClockReport;
@@ -31,6 +34,7 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::node::error::ExecuteError;
+use crate::node::features::{Advertisement, Levels};
 use crate::node::submission::Outcome;
 
 /// What a connection begins with. The last byte is the version of all that follows.
@@ -288,9 +292,10 @@ pub(crate) fn put_text(body: &mut BytesMut, text: &str) {
     put_chunk(body, text.as_bytes());
 }
 
-/// What begins so is about clocks, and about passwords.
+/// Tags of the optional sections.
 const CLOCKS: u8 = 1;
 const PROOFS: u8 = 2;
+const LEVELS: u8 = 3;
 
 pub(crate) fn put_clocks(body: &mut BytesMut, report: Option<ClockReport>) {
     let Some(report) = report else { return };
@@ -315,6 +320,38 @@ pub(crate) fn take_clocks(body: &mut Bytes) -> Result<Option<ClockReport>, Frame
         count_ms: is_known.then_some(count_ms),
         leads: take_u8(body)? != 0,
     }))
+}
+
+/// A node that is held at the oldest level sends the same bytes as a release of that level.
+pub(crate) fn put_levels(body: &mut BytesMut, advertised: Advertisement) {
+    if advertised == Advertisement::OLDEST {
+        return;
+    }
+    let Advertisement { supported, levels } = advertised;
+    let numbers = [supported, levels.enabled, levels.pledged];
+    let mut section = numbers.map(u32::to_le_bytes).concat();
+    section.push(levels.is_founding.into());
+    body.put_u8(LEVELS);
+    put_chunk(body, &section);
+}
+
+pub(crate) fn take_levels(body: &mut Bytes) -> Result<Advertisement, FrameError> {
+    if body.first() != Some(&LEVELS) {
+        return Ok(Advertisement::OLDEST);
+    }
+    body.advance(1);
+    let mut section = take_chunk(body)?;
+    let mut level = || section.try_get_u32_le().map_err(|_| malformed("a level"));
+    let (supported, enabled, pledged) = (level()?, level()?, level()?);
+    if ![Levels::OLDEST.enabled, enabled, pledged, supported].is_sorted() {
+        return Err(malformed("a level"));
+    }
+    let levels = Levels {
+        enabled,
+        pledged,
+        is_founding: take_u8(&mut section)? != 0,
+    };
+    Ok(Advertisement { supported, levels })
 }
 
 pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {
@@ -493,6 +530,29 @@ mod tests {
         let mut later = Bytes::from_static(b"\x02what comes later");
         assert_eq!(take_clocks(&mut later).unwrap(), None);
         assert!(take_clocks(&mut Bytes::from_static(b"\x01\x01")).is_err());
+    }
+
+    #[test]
+    fn levels_survive_the_wire_and_may_be_missing() {
+        let newer = |levels| Advertisement {
+            supported: 3,
+            levels,
+        };
+        for advertised in [
+            Advertisement::OLDEST,
+            newer(Levels::founding(3)),
+            newer(Levels::at(2)),
+        ] {
+            let mut body = BytesMut::new();
+            put_levels(&mut body, advertised);
+            put_proofs(&mut body, b"proofs");
+            let mut body = body.freeze();
+            assert_eq!(take_levels(&mut body).unwrap(), advertised);
+            assert_eq!(take_proofs(&mut body), "proofs");
+        }
+        let mut body = BytesMut::new();
+        put_levels(&mut body, newer(Levels::at(4)));
+        assert!(take_levels(&mut body.freeze()).is_err());
     }
 
     #[test]

@@ -12,7 +12,8 @@ use crate::transport::Book;
 use crate::transport::follow::take_piece;
 use crate::transport::frame::{
     FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_outcome,
-    decode_pulse, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_u8, take_u64,
+    decode_pulse, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels, take_u8,
+    take_u64,
 };
 use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
@@ -80,6 +81,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             }
             Book::decode(&mut body)?;
             take_clocks(&mut body)?;
+            take_levels(&mut body)?;
         }
         Kind::Refusal => drop(String::from_utf8_lossy(&body)),
         Kind::Raft => drop(decode_raft(body)?),
@@ -89,6 +91,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         Kind::Book => {
             Book::decode(&mut body)?;
             take_clocks(&mut body)?;
+            take_levels(&mut body)?;
         }
         Kind::Ask => {
             take_u64(&mut body)?;

@@ -13,10 +13,12 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use crate::node::error::AdminError;
+use crate::node::features::{Advertisement, Levels};
 use crate::transport::Book;
 use crate::transport::dial::dial_either;
 use crate::transport::frame::{
-    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_text, take_text, take_u8, take_u64,
+    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
+    take_text, take_u8, take_u64,
 };
 use crate::transport::peers::{Asked, Transport};
 
@@ -35,8 +37,12 @@ const REFUSED: u8 = 2;
 /// What a member answered.
 #[derive(Debug)]
 pub(crate) enum Joined {
-    /// It is done.
-    Done { cluster: u64, book: Book },
+    /// It is done. `level` is the cluster's feature level.
+    Done {
+        cluster: u64,
+        book: Book,
+        level: u32,
+    },
     /// Ask there, if an address is given.
     NotLeader { address: Option<String> },
     /// It won't be done like this.
@@ -49,8 +55,11 @@ pub(crate) async fn join(
     member: &str,
     node: NodeId,
     own: &str,
+    supported: u32,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, 0, JOIN, node, own).await
+    let levels = Levels::OLDEST;
+    let advertised = Some(Advertisement { supported, levels });
+    ask(tls, member, 0, JOIN, node, own, advertised).await
 }
 
 /// Asks one member to give this node a vote.
@@ -60,7 +69,7 @@ pub(crate) async fn promote(
     cluster: u64,
     node: NodeId,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, PROMOTE, node, "").await
+    ask(tls, member, cluster, PROMOTE, node, "", None).await
 }
 
 /// Asks one member to forget what this node promised: to take it out, and in again as a learner.
@@ -71,7 +80,7 @@ pub(crate) async fn replace(
     node: NodeId,
     own: &str,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, REPLACE, node, own).await
+    ask(tls, member, cluster, REPLACE, node, own, None).await
 }
 
 /// Tells one member in which zone this node is.
@@ -82,7 +91,7 @@ pub(crate) async fn declare_home(
     node: NodeId,
     zone: &Zone,
 ) -> Result<Joined, FrameError> {
-    ask(tls, member, cluster, HOME, node, zone.name()).await
+    ask(tls, member, cluster, HOME, node, zone.name(), None).await
 }
 
 async fn ask(
@@ -92,6 +101,7 @@ async fn ask(
     what: u8,
     node: NodeId,
     text: &str,
+    advertised: Option<Advertisement>,
 ) -> Result<Joined, FrameError> {
     let mut item = ItemBuilder::new(Kind::Ask);
     let body = item.body();
@@ -99,6 +109,7 @@ async fn ask(
     body.put_u8(what);
     body.put_u64_le(node.get());
     put_text(body, text);
+    put_levels(body, advertised.unwrap_or(Advertisement::OLDEST));
     let mut question = Vec::from(PREFACE);
     question.extend_from_slice(&item.finish());
     let exchange = async {
@@ -125,6 +136,7 @@ pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
         DONE => Joined::Done {
             cluster,
             book: Book::decode(&mut body)?,
+            level: take_levels(&mut body)?.levels.enabled,
         },
         NOT_LEADER => Joined::NotLeader {
             address: (!text.is_empty()).then_some(text),
@@ -143,11 +155,17 @@ pub(crate) async fn answer_ask(
     let node = NodeId::new(take_u64(&mut body)?);
     let text = take_text(&mut body)?.into_boxed_str();
     let own_cluster = transport.identity().cluster;
+    let features = transport.owner().features();
     let outcome = match what {
-        JOIN => {
-            let address = text;
-            transport.owner().asked(Asked::Join { node, address }).await
-        }
+        JOIN => match features.admit(node, take_levels(&mut body)?.supported) {
+            Ok(()) => {
+                let address = text;
+                transport.owner().asked(Asked::Join { node, address }).await
+            }
+            Err(reason) => Err(AdminError::Refused {
+                reason: reason.into(),
+            }),
+        },
         PROMOTE if cluster == own_cluster => transport.owner().asked(Asked::Promote { node }).await,
         REPLACE if cluster == own_cluster => {
             let address = text;
@@ -178,5 +196,6 @@ pub(crate) async fn answer_ask(
     body.put_u8(code);
     put_text(body, &text);
     transport.book().encode(body);
+    put_levels(body, features.advertisement());
     Ok(item.finish())
 }

@@ -18,11 +18,13 @@ use tokio::sync::watch;
 
 use crate::accounts::Proofs;
 use crate::node::error::{AdminError, ExecuteError};
+use crate::node::features::Features;
 use crate::node::inbox::Received;
 use crate::node::submission::{Outcome, Submission};
 use crate::node::{Handle, clock};
 use crate::transport::frame::{
-    FrameError, ItemBuilder, Kind, put_clocks, put_proofs, take_clocks, take_proofs, take_u64,
+    FrameError, ItemBuilder, Kind, put_clocks, put_levels, put_proofs, take_clocks, take_levels,
+    take_proofs, take_u64,
 };
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::stores::{StoreError, Stores};
@@ -47,6 +49,8 @@ pub(crate) trait Owner: Send + Sync {
     fn receive(&self, received: Received) -> bool;
     /// A forwarded write arrived.
     fn submit(&self, submission: Submission);
+    /// This node's feature levels.
+    fn features(&self) -> &Features;
     /// What this node's clocks show.
     fn clocks(&self) -> Option<ClockReport>;
     /// What another node's clocks show, if it told.
@@ -311,7 +315,7 @@ impl Transport {
             let file = self.inner.book_file.display();
             tracing::warn!("could not write {file}: {error}; addresses may be old after a restart");
         }
-        let item = book_item(&book, self.owner().clocks(), &[]);
+        let item = self.book_item(&book, self.owner().clocks(), &[]);
         for wanted in self.inner.links.read().values() {
             wanted.link.outbox.push_kept(item.clone());
         }
@@ -320,9 +324,9 @@ impl Transport {
     /// Tells all nodes what this one's clocks show, and which passwords it has checked; late is worse than never.
     pub(crate) fn tell_clocks(&self) {
         let (book, clocks) = (self.book(), self.owner().clocks());
-        let item = book_item(&book, clocks, &[]);
+        let item = self.book_item(&book, clocks, &[]);
         let news = Proofs::shared().news();
-        let with_news = (!news.is_empty()).then(|| book_item(&book, clocks, &news));
+        let with_news = (!news.is_empty()).then(|| self.book_item(&book, clocks, &news));
         for (node, wanted) in self.inner.links.read().iter() {
             let news = with_news.as_ref().filter(|_| self.is_private(*node));
             wanted.link.outbox.push_raft(news.unwrap_or(&item).clone());
@@ -341,8 +345,11 @@ impl Transport {
 
     /// Learns from a node's book, and from what follows it.
     pub(crate) fn take_book(&self, from: NodeId, body: &mut Bytes) -> Result<(), FrameError> {
-        self.merge_book(&Book::decode(body)?);
-        self.owner().heard_clocks(from, take_clocks(body)?);
+        let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
+        let heard = self.owner().features().heard(from, take_levels(body)?);
+        heard.map_err(|reason| FrameError::Refused(reason.into()))?;
+        self.merge_book(&book);
+        self.owner().heard_clocks(from, clocks);
         Proofs::shared().learn(&take_proofs(body));
         Ok(())
     }
@@ -357,6 +364,7 @@ impl Transport {
         body.put_u64_le(self.inner.identity.store);
         self.book().encode(body);
         put_clocks(body, self.owner().clocks());
+        put_levels(body, self.owner().features().advertisement());
         if self.is_private(to) {
             put_proofs(body, &Proofs::shared().all());
         }
@@ -440,12 +448,13 @@ impl Transport {
         });
         measured.collect()
     }
-}
 
-fn book_item(book: &Book, clocks: Option<ClockReport>, proofs: &[u8]) -> Bytes {
-    let mut item = ItemBuilder::new(Kind::Book);
-    book.encode(item.body());
-    put_clocks(item.body(), clocks);
-    put_proofs(item.body(), proofs);
-    item.finish()
+    fn book_item(&self, book: &Book, clocks: Option<ClockReport>, proofs: &[u8]) -> Bytes {
+        let mut item = ItemBuilder::new(Kind::Book);
+        book.encode(item.body());
+        put_clocks(item.body(), clocks);
+        put_levels(item.body(), self.owner().features().advertisement());
+        put_proofs(item.body(), proofs);
+        item.finish()
+    }
 }

@@ -40,6 +40,7 @@ mod staleness;
 mod store;
 mod switch;
 mod three;
+mod upgrades;
 mod users;
 mod watch;
 mod zones;
