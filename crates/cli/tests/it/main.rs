@@ -46,6 +46,7 @@ mod three_machines;
 mod tls;
 mod tls_services;
 mod up;
+mod upgrade;
 mod users;
 mod wal;
 mod worst_day;
