@@ -68,6 +68,9 @@ pub(crate) struct Settings {
     /// [default: one]
     #[arg(long, env = "KONTIKI_CLUSTER_VIEW", value_name = "VIEW")]
     cluster_view: Option<ClusterView>,
+    /// Which pipelined Redis commands keep their order across shards [default: per-key]
+    #[arg(long, env = "KONTIKI_PIPELINE_ORDER", value_name = "ORDER")]
+    pipeline_order: Option<PipelineOrder>,
     /// How old bounded reads of Redis clients may be, such as 500ms [default: 1s]
     #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "SPAN")]
     #[serde(deserialize_with = "text")]
@@ -218,6 +221,25 @@ enum ClusterView {
     Redirects,
 }
 
+/// Which commands of a pipeline take effect in order.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+enum PipelineOrder {
+    /// Commands that share a key; others may overlap, as in Redis Cluster
+    PerKey,
+    /// All commands, as on a single Redis; slower on a sharded cluster
+    Strict,
+}
+
+impl From<PipelineOrder> for kv::shards::Order {
+    fn from(order: PipelineOrder) -> Self {
+        match order {
+            PipelineOrder::PerKey => Self::PerKey,
+            PipelineOrder::Strict => Self::Strict,
+        }
+    }
+}
+
 /// What a read of a Redis client shows.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
@@ -296,6 +318,7 @@ impl Settings {
             resp_listen: self.resp_listen.or(file.resp_listen),
             read_mode: self.read_mode.or(file.read_mode),
             cluster_view: self.cluster_view.or(file.cluster_view),
+            pipeline_order: self.pipeline_order.or(file.pipeline_order),
             max_staleness: self.max_staleness.or(file.max_staleness),
             grpc_listen: self.grpc_listen.or(file.grpc_listen),
             line_listen: self.line_listen.or(file.line_listen),
@@ -386,6 +409,7 @@ impl Settings {
         let resp = resp_server::Options {
             listen: resp_listen,
             reach,
+            pipeline_order: self.pipeline_order.map(Into::into).unwrap_or_default(),
             ..redis_options(self.read_mode, self.cluster_view, self.max_staleness)
         };
         let line = self.line_listen.map(|listen| line_door(listen, reach));

@@ -9,6 +9,7 @@ mod people;
 mod proofs;
 mod revocation;
 mod rights;
+mod tokens;
 pub(crate) mod users;
 
 pub(crate) use bounds::{Bounds, Forbidden};
@@ -20,6 +21,7 @@ pub use people::{
 };
 pub(crate) use proofs::Proofs;
 pub(crate) use rights::{AGE_MAX, ANYBODY, Caller, Known, Place, Rights};
+pub(crate) use tokens::scope_tokens;
 pub(crate) use users::{Scope, UserError};
 
 /// The largest request accepted from an unauthenticated client. Credentials need a fraction of it.

@@ -17,6 +17,7 @@ mod limits;
 mod looks;
 mod process;
 mod random;
+mod scans;
 mod serve;
 mod session;
 mod stats;

@@ -52,7 +52,9 @@ use tokio::sync::watch;
 
 pub use change::ShardError;
 pub use progress::Departure;
-pub use shard_core::{CONTROLLER, ChangeError, Configuration, Group, Handover, Progress, Sizing};
+pub use shard_core::{
+    CONTROLLER, ChangeError, Configuration, Group, Handover, Order, Progress, Sizing,
+};
 pub(crate) use shard_core::{Known, is_moving};
 
 use crate::node::{HOME_GROUP, Handle, ReadError};
@@ -226,6 +228,23 @@ impl Handle {
             }
         }
         slots
+    }
+
+    /// The slots that a `SCAN` starting at this node covers when clients scan every node: those
+    /// of the groups that it leads or that have no leader, including slots that are moving there.
+    pub(crate) fn scanned_slots(&self) -> SlotSet {
+        let Some(known) = self.shared.shards.known().filter(|_| self.is_sharded()) else {
+            return SlotSet::all();
+        };
+        let (configuration, own) = (&known.configuration, self.shared.identity.node);
+        let groups = configuration.groups.keys().copied();
+        let groups = groups.filter(|it| self.leader_of(*it).is_none_or(|leader| leader == own));
+        let groups: BTreeSet<_> = groups.collect();
+        let is_covered = |slot: &u16| {
+            groups.contains(&configuration.holder(*slot))
+                || groups.contains(&configuration.wanted(*slot))
+        };
+        (0..kv_core::SLOT_COUNT).filter(is_covered).collect()
     }
 
     /// Whether there were ever several groups. Then what the home group knows isn't all about its data.

@@ -28,7 +28,7 @@ mod stores;
 
 pub(crate) use accept::{GrpcQueues, serve};
 pub(crate) use book::Book;
-pub(crate) use frame::{FrameBuilder, FrameError};
+pub(crate) use frame::{FrameBuilder, FrameError, ITEM_BYTES_MAX};
 pub use fuzz::{fuzz_frames, fuzz_frames_samples};
 pub(crate) use join::{Joined, declare_home, join, promote, replace};
 pub(crate) use outbox::Outbox;

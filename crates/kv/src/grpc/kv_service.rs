@@ -20,6 +20,7 @@ use super::pipeline;
 use super::stats::{GrpcStats, Method};
 use super::status;
 use super::{guard, txn, watch};
+use crate::accounts::scope_tokens;
 use crate::node::{Freshness, Handle, Scope};
 
 /// Operations of one batch or transaction.
@@ -201,6 +202,8 @@ impl KvService {
 
     async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, Status> {
         guard::allow_batch(&self.handle, &batch)?;
+        let user = guard::caller(&self.handle)?;
+        let batch = scope_tokens(&self.handle, user.as_deref(), batch);
         self.handle
             .execute(batch)
             .await

@@ -27,6 +27,7 @@ use super::request::{Nonsense, Request, parse};
 use super::values;
 use crate::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
 use crate::node::{Handle, ReadError};
+use crate::shards::Order;
 
 /// Why a connection ended.
 #[derive(Debug, Error)]
@@ -292,7 +293,9 @@ impl Connection {
                 }
             }
         }
-        let executing = self.handle.execute(mem::take(&mut self.batch));
+        let executing = self
+            .handle
+            .execute_ordered(mem::take(&mut self.batch), Order::Strict);
         let (replies, failure) = match self.outlet.meanwhile(executing).await {
             Ok(replies) => (replies, None),
             Err(error) => (Vec::new(), Some(error)),

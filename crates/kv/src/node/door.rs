@@ -5,7 +5,7 @@ use core::pin::Pin;
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use kv_core::ClockReport;
+use kv_core::{ClockReport, Reply, ReplyError};
 use stdx::{GroupId, NodeId};
 
 use crate::node::error::{AdminError, ExecuteError};
@@ -17,7 +17,7 @@ use crate::node::replica::Replica;
 use crate::node::start::HOME_GROUP;
 use crate::node::submission::Submission;
 use crate::trace::Record;
-use crate::transport::{Asked, Owner, WeakTransport};
+use crate::transport::{Asked, ITEM_BYTES_MAX, Owner, WeakTransport};
 
 /// The node as its transport sees it.
 pub(crate) struct Door {
@@ -40,8 +40,36 @@ impl Door {
         };
         transport.spawn(async move {
             let outcome = handle.answer(&submission.batch).await;
-            submission.responder.answer(outcome);
+            submission.responder.answer(outcome.map(fit_into_frame));
         });
+    }
+}
+
+/// Replaces the replies that would exceed the largest frame, which the peer would not accept.
+fn fit_into_frame(mut replies: Vec<Reply>) -> Vec<Reply> {
+    // Leaves room for the header, and for an error in place of every reply.
+    const BYTES_MAX: usize = ITEM_BYTES_MAX - (1 << 20);
+    let mut bytes = 0;
+    for reply in &mut replies {
+        let size = encoded_bytes_max(reply);
+        if bytes + size > BYTES_MAX {
+            *reply = Reply::Error(ReplyError::AnswerTooLarge);
+        } else {
+            bytes += size;
+        }
+    }
+    replies
+}
+
+fn encoded_bytes_max(reply: &Reply) -> usize {
+    /// A tag, a time, a record's metadata and its lengths.
+    const FRAMING: usize = 48;
+    match reply {
+        Reply::Transaction(done) => {
+            FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
+        }
+        Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
+        _ => reply.payload_bytes() + FRAMING,
     }
 }
 
@@ -57,7 +85,7 @@ impl Owner for Door {
                 .responder
                 .answer(Err(ExecuteError::NoLeader { leader }));
         };
-        if shared.shards.is_sharded() && submission.batch.is_read() {
+        if shared.shards.is_sharded() && submission.batch.is_read_only() {
             return self.look(shared, submission);
         }
         let refusal = if shared.shutting_down.load(Ordering::Acquire) {

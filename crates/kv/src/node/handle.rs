@@ -30,8 +30,7 @@ use crate::node::replica::{Replica, Replicas};
 use crate::node::status::{DataStatus, DiskStatus, LineStatus, MemberStatus, NodeStatus, Role};
 use crate::node::submission::{Outcome, Responder, Submission};
 use crate::node::telemetry::Metrics;
-use crate::shards::Shards;
-use crate::shards::is_moving;
+use crate::shards::{Order, Shards, is_moving};
 use crate::trace::Trace;
 use crate::transport::{Identity, Transport};
 use crate::visitors::Visitors;
@@ -150,26 +149,39 @@ impl ReadGuard<'_> {
 }
 
 impl Handle {
-    /// Runs encoded commands in order, appended to the log together, and returns one reply per
-    /// command once they are durable on a quorum and applied. On a node that doesn't lead, the
-    /// leader is asked.
+    /// Runs encoded commands and returns one reply per command once they are durable on a quorum
+    /// and applied. A node that is not the leader forwards them. In a sharded cluster, commands
+    /// that share no key may overlap: see [`Self::execute_ordered`].
     ///
     /// # Errors
     ///
     /// Every error but [`ExecuteError::Unknown`] means that nothing was or will be executed.
     pub async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
+        self.execute_ordered(batch, Order::PerKey).await
+    }
+
+    /// As [`Self::execute`], with a choice of which commands keep their order across shards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::execute`].
+    pub async fn execute_ordered(
+        &self,
+        batch: Batch,
+        order: Order,
+    ) -> Result<Vec<Reply>, ExecuteError> {
         if self.is_sharded() {
-            return Box::pin(self.execute_anywhere(batch)).await;
+            return Box::pin(self.execute_anywhere(batch, order)).await;
         }
-        // Only a leader with a lease surely knows whether keys are in other groups: others may be behind.
+        // Only a leader with a lease knows for certain that the cluster is not sharded.
         let kept = self.try_read().is_none().then(|| batch.clone());
         if kept.is_some() && !self.is_all_at_home(&batch).await.map_err(execute_error)? {
-            return Box::pin(self.execute_anywhere(batch)).await;
+            return Box::pin(self.execute_anywhere(batch, order)).await;
         }
         let replies = self.execute_in_group(batch).await?;
         match kept {
             Some(batch) if replies.iter().any(is_moving) => {
-                Box::pin(self.execute_moved(&batch, replies)).await
+                Box::pin(self.execute_moved(&batch, replies, order)).await
             }
             _ => Ok(replies),
         }

@@ -29,6 +29,10 @@ impl CommandError {
     pub(super) const COMMAND_TOO_LARGE: Self =
         Self::fixed("ERR the command exceeds 16 MiB; split it");
 
+    pub(super) const TOO_MANY_KEYS: Self = Self::fixed(
+        "ERR a transaction or a cross-shard read is limited to 65,536 operations; split it",
+    );
+
     pub(super) const fn fixed(text: &'static str) -> Self {
         Self(Cow::Borrowed(text))
     }

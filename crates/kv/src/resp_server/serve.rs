@@ -27,11 +27,13 @@ use super::connection::Connection;
 use super::denials::Denials;
 use super::limits;
 use super::random;
+use super::scans::Scans;
 use super::session::Door;
 use super::stats::{Stats, Totals};
 use super::table::CommandTable;
 use crate::accounts::Place;
 use crate::node::Handle;
+use crate::shards::Order;
 
 /// What a client hears that doesn't encrypt and has to.
 const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: redis-cli wants --tls\r\n";
@@ -56,6 +58,8 @@ pub struct Options {
     pub shows_leaders: bool,
     /// Whether a client hears `MOVED` when another node leads the slots of its keys. Default no: this node asks the other.
     pub redirects: bool,
+    /// Which pipelined commands keep their order across shards. Default: those that share a key.
+    pub pipeline_order: Order,
 }
 
 impl Default for Options {
@@ -70,6 +74,7 @@ impl Default for Options {
             max_staleness: Duration::from_secs(1),
             shows_leaders: false,
             redirects: false,
+            pipeline_order: Order::PerKey,
         }
     }
 }
@@ -126,6 +131,8 @@ impl RespServer {
             max_staleness: options.max_staleness,
             shows_leaders: options.shows_leaders,
             redirects: options.redirects,
+            order: options.pipeline_order,
+            scans: Scans::default(),
         });
         let (stop, stopping) = watch::channel(false);
         let mut server = Self {

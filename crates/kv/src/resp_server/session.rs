@@ -10,9 +10,11 @@ use resp::Protocol;
 
 use super::clients::{Client, Clients};
 use super::denials::Denials;
+use super::scans::Scans;
 use super::stats::Stats;
 use super::table::CommandTable;
 use crate::node::Handle;
+use crate::shards::Order;
 
 /// What all connections of the door share.
 pub(crate) struct Door {
@@ -35,6 +37,9 @@ pub(crate) struct Door {
     pub(super) shows_leaders: bool,
     /// See [`super::serve::Options::redirects`].
     pub(super) redirects: bool,
+    /// See [`super::serve::Options::pipeline_order`].
+    pub(super) order: Order,
+    pub(super) scans: Scans,
 }
 
 /// One request's access to its connection.

@@ -1,19 +1,19 @@
-//! Commands on keys of several groups: what [`shard_core::run_across`] needs of a node, and the end of those that nobody
-//! drives any more.
+//! A node as the coordinator of cross-shard commands, and recovery of abandoned transactions.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kv_core::shards::HeldPart;
 use kv_core::{Batch, Reply};
-use shard_core::{Coordinator, HELD_MAX, ask_slot, end_part};
+use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part};
 use stdx::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::router::Patience;
 use super::tend::PERIOD;
-use crate::node::{ExecuteError, HOME_GROUP, Handle, describe, random};
+use crate::node::{ExecuteError, Feature, HOME_GROUP, Handle, describe, random};
 
 /// Parts that the leader of one group ends at the same time.
 const ENDING_MAX: usize = 1_024;
@@ -55,6 +55,14 @@ impl Coordinator for Across<'_> {
 
     fn unique(&self) -> [u8; 16] {
         (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
+    }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        self.0.shared.shards.known()
+    }
+
+    fn supports_slot_locks(&self) -> bool {
+        self.0.supports(Feature::ScopedRequests)
     }
 }
 

@@ -42,6 +42,8 @@ mod store;
 mod switch;
 mod three;
 mod upgrades;
+mod topology;
+mod topology_faults;
 mod users;
 mod watch;
 mod zones;

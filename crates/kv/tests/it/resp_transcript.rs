@@ -293,7 +293,7 @@ async fn transactions_run_at_one_moment_or_not_at_all() {
         MULTI => +OK
         SET a 7 => +QUEUED
         KEYS * => +QUEUED
-        EXEC => -EXECABORT Transaction discarded: 'keys' looks at all keys and can't stand next to writes in a transaction
+        EXEC => -EXECABORT Transaction discarded: 'keys' reads the whole keyspace and is not supported in a transaction that writes
         GET a => $1 2
         MULTI => +OK
         SET a 3000 EX 100 => +QUEUED

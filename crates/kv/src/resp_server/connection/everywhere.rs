@@ -1,13 +1,18 @@
-//! Reads that look at all keys, where those are in several groups.
+//! Keyspace-wide reads in a sharded cluster: `SCAN`, `KEYS`, `RANDOMKEY` and their kin.
+
+use std::time::Instant;
 
 use bytes::Bytes;
 use engine::{cursor_of_slot, slot_of_cursor};
-use kv_core::{Batch, Command as Look, Reply, SLOT_COUNT, hash_slot};
+use kv_core::limits::KEY_BYTES_MAX;
+use kv_core::{
+    Batch, Command as Look, Reply, SLOT_COUNT, ShardRead, SlotSet, glob_match, hash_slot,
+};
 use resp::{Encoder, parse_i64};
 
 use super::{Connection, check};
 use crate::accounts::Known;
-use crate::node::Handle;
+use crate::node::{Feature, Handle};
 use crate::resp_server::commands::keys::{Scan, cluster_slot};
 use crate::resp_server::error::CommandError;
 use crate::resp_server::limits::REPLY_BYTES_MAX;
@@ -16,6 +21,8 @@ use crate::resp_server::session::Door;
 
 /// Keys that one question to a group looks at.
 const STEP: usize = 10_000;
+
+const NO_REPLY: CommandError = CommandError::fixed("ERR internal error: no reply");
 
 /// What such a read answers.
 enum Answer {
@@ -69,39 +76,31 @@ async fn answer(
     let is_listable = door.handle.shared.rights.listable(user, name);
     let sees_all = user.is_some_and(Known::is_unrestricted);
     Ok(match name {
-        "dbsize" => Answer::Count(count_led(&door.handle).await?),
+        "dbsize" => Answer::Count(count_led(door).await?),
         "scan" => {
             let scan = Scan::parse(&words[1], words[2..].iter().map(|word| &**word))?;
             let pattern = scan.pattern.unwrap_or_default();
-            let (cursor, mut keys) = step(door, scan.cursor, scan.count, pattern).await?;
+            let (cursor, mut keys) = scan_step(door, scan.cursor, scan.count, pattern).await?;
             keys.retain(|key| scan.matches(key) && is_listable(key));
             Answer::Page(cursor, keys)
         }
         "keys" => {
-            let pattern = if words[1] == b"*" { &[][..] } else { &words[1] };
-            let (mut cursor, mut found, mut bytes) = (0, Vec::new(), 0);
-            loop {
-                let (next, mut keys) = step(door, cursor, STEP, pattern).await?;
-                keys.retain(|key| is_listable(key));
-                bytes += keys.iter().map(|key| key.len() + 16).sum::<usize>();
-                if bytes > REPLY_BYTES_MAX {
-                    return Err(CommandError::REPLY_TOO_LARGE);
-                }
-                found.extend(keys);
-                cursor = next;
-                if cursor == 0 {
-                    return Ok(Answer::Keys(found));
-                }
+            let mut keys = matching(door, &words[1]).await?;
+            keys.retain(|key| is_listable(key));
+            if keys.iter().map(|key| key.len() + 16).sum::<usize>() > REPLY_BYTES_MAX {
+                return Err(CommandError::REPLY_TOO_LARGE);
             }
+            Answer::Keys(keys)
         }
         "randomkey" => {
+            let slots = shown_slots(door);
             let start = random::below(usize::from(SLOT_COUNT));
             let start = cursor_of_slot(u16::try_from(start).unwrap_or(0));
             for from in [start, 0] {
                 let mut cursor = from;
                 loop {
                     let count = if sees_all { 1 } else { STEP };
-                    let (next, mut keys) = step(door, cursor, count, b"").await?;
+                    let (next, mut keys) = step(&door.handle, &slots, cursor, count, b"").await?;
                     keys.retain(|key| is_listable(key));
                     if !keys.is_empty() {
                         let key = keys[random::below(keys.len())].clone();
@@ -136,43 +135,112 @@ async fn answer(
     })
 }
 
-/// The number of keys in the groups that this node leads.
-async fn count_led(handle: &Handle) -> Result<usize, CommandError> {
-    let mut count = 0;
-    for group in handle.led_groups() {
-        let mut batch = Batch::new();
-        batch.push(&Look::Count);
-        let replies = handle.ask(group, batch).await;
-        match replies.map_err(CommandError::of_execute)?.pop() {
-            Some(Reply::Integer(keys)) => count += usize::try_from(keys).unwrap_or(0),
-            Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "dbsize")),
-            _ => return Err(CommandError::fixed("ERR internal error: no reply")),
-        }
+/// All slots, or only those that this node leads if cluster clients ask every node.
+fn shown_slots(door: &Door) -> SlotSet {
+    if door.shows_leaders {
+        door.handle.led_slots()
+    } else {
+        SlotSet::all()
     }
-    Ok(count)
 }
 
-/// One step of an iteration over all keys, or over those that this node leads if clients ask all nodes.
-async fn step(
+/// Runs a keyspace-wide read on one snapshot of [`shown_slots`].
+async fn snapshot(door: &Door, read: Look<'_>, name: &str) -> Result<Reply, CommandError> {
+    let mut batch = Batch::new();
+    batch.push(&Look::Read(Box::new(ShardRead {
+        slots: shown_slots(door),
+        reads: vec![read],
+        ..ShardRead::default()
+    })));
+    let replies = door.handle.execute(batch).await;
+    let reply = match replies.map_err(CommandError::of_execute)?.pop() {
+        Some(Reply::Transaction(mut done)) => done.replies.pop(),
+        other => other,
+    };
+    match reply.ok_or(NO_REPLY)? {
+        Reply::Error(error) => Err(CommandError::of_reply(error, name)),
+        reply => Ok(reply),
+    }
+}
+
+/// The number of keys in the groups that this node leads.
+async fn count_led(door: &Door) -> Result<usize, CommandError> {
+    let handle = &door.handle;
+    let mut replies = Vec::new();
+    if handle.supports(Feature::ScopedRequests) {
+        replies.push(snapshot(door, Look::Count, "dbsize").await?);
+    } else {
+        let mut batch = Batch::new();
+        batch.push(&Look::Count);
+        for group in handle.led_groups() {
+            let asked = handle.ask(group, batch.clone()).await;
+            replies.extend(asked.map_err(CommandError::of_execute)?);
+        }
+    }
+    match shard_core::merge(&Look::Count, replies) {
+        Reply::Integer(count) => Ok(usize::try_from(count).unwrap_or(0)),
+        Reply::Error(error) => Err(CommandError::of_reply(error, "dbsize")),
+        _ => Err(NO_REPLY),
+    }
+}
+
+/// The keys that match a pattern: of one snapshot, or by a scan until every node is upgraded.
+async fn matching(door: &Door, pattern: &[u8]) -> Result<Vec<Bytes>, CommandError> {
+    if door.handle.supports(Feature::ScopedRequests) {
+        let Reply::Listing(page) = snapshot(door, Look::Keys { pattern }, "keys").await? else {
+            return Err(NO_REPLY);
+        };
+        return Ok(page.items.into_iter().map(|item| item.key).collect());
+    }
+    let (slots, mut cursor, mut found) = (shown_slots(door), 0, Vec::new());
+    loop {
+        let (next, keys) = step(&door.handle, &slots, cursor, STEP, pattern).await?;
+        found.extend(keys.into_iter().filter(|key| glob_match(pattern, key)));
+        cursor = next;
+        if cursor == 0 {
+            return Ok(found);
+        }
+    }
+}
+
+/// One step of a client's `SCAN`.
+async fn scan_step(
     door: &Door,
     cursor: u64,
     count: usize,
     pattern: &[u8],
 ) -> Result<(u64, Vec<Bytes>), CommandError> {
-    let handle = &door.handle;
-    let Some(slot) = slot_of_cursor(cursor).filter(|_| door.shows_leaders) else {
-        return step_anywhere(handle, cursor, count, pattern).await;
+    if !door.shows_leaders {
+        return step_anywhere(&door.handle, cursor, count, pattern).await;
+    }
+    let slots = match cursor {
+        0 => door.handle.scanned_slots(),
+        _ => door.scans.resume(cursor),
     };
-    let led = handle.led_slots();
-    let Some(next) = (slot..SLOT_COUNT).find(|&slot| led.contains(slot)) else {
+    let page = step(&door.handle, &slots, cursor, count, pattern).await;
+    let next = page.as_ref().map_or(cursor, |(next, _)| *next);
+    if next != 0 {
+        door.scans.pause(next, &slots, Instant::now());
+    }
+    page
+}
+
+/// One step of an iteration over the keys of some slots.
+async fn step(
+    handle: &Handle,
+    slots: &SlotSet,
+    cursor: u64,
+    count: usize,
+    pattern: &[u8],
+) -> Result<(u64, Vec<Bytes>), CommandError> {
+    let slot = slot_of_cursor(cursor).unwrap_or(SLOT_COUNT);
+    let Some(next) = (slot..SLOT_COUNT).find(|&slot| slots.contains(slot)) else {
         return Ok((0, Vec::new()));
     };
-    let from = if next == slot {
-        cursor
-    } else {
-        cursor_of_slot(next)
-    };
-    step_anywhere(handle, from, count, pattern).await
+    let from = cursor.max(cursor_of_slot(next));
+    let (next, mut keys) = step_anywhere(handle, from, count, pattern).await?;
+    keys.retain(|key| slots.contains(hash_slot(key)));
+    Ok((next, keys))
 }
 
 async fn step_anywhere(
@@ -181,6 +249,12 @@ async fn step_anywhere(
     count: usize,
     pattern: &[u8],
 ) -> Result<(u64, Vec<Bytes>), CommandError> {
+    // Callers filter again, so a pattern that is too long for the command can be left out.
+    let pattern = if pattern.len() > KEY_BYTES_MAX {
+        &[]
+    } else {
+        pattern
+    };
     let mut batch = Batch::new();
     batch.push(&Look::Scan {
         cursor,
@@ -189,17 +263,16 @@ async fn step_anywhere(
     });
     let replies = handle.execute(batch).await;
     let reply = replies.map_err(CommandError::of_execute)?.pop();
-    let unexpected = CommandError::fixed("ERR internal error: no reply");
     match reply {
         Some(Reply::Transaction(done)) => match &done.replies[..] {
             [Reply::Version(cursor), Reply::Listing(page)] => {
                 let keys = page.items.iter().map(|item| item.key.clone());
                 Ok((*cursor, keys.collect()))
             }
-            _ => Err(unexpected),
+            _ => Err(NO_REPLY),
         },
         Some(Reply::Error(error)) => Err(CommandError::of_reply(error, "scan")),
-        _ => Err(unexpected),
+        _ => Err(NO_REPLY),
     }
 }
 

@@ -51,7 +51,12 @@ impl Connection {
             && request.len() <= limits::KEYS_BEHIND_WRITES_MAX
             && self.batch.len() < limits::BATCH_COMMANDS_MAX;
         let is_sharded = self.door.handle.is_sharded();
-        let goes = few && (is_sharded || self.door.handle.logs_reads());
+        let goes = if is_sharded {
+            // No single view has all keys: the router runs a large read alone.
+            few || self.pending.is_empty()
+        } else {
+            few && self.door.handle.logs_reads()
+        };
         // Of all keys only those that this node leads are shown.
         let is_own = is_sharded && self.door.shows_leaders;
         let way = Way::of(command.spec).filter(|way| goes && !(is_own && *way == Way::Count));
@@ -62,6 +67,11 @@ impl Connection {
                 Next::Execute
             });
         };
+        if request.len() - 1 > kv_core::limits::BATCH_COMMANDS_MAX {
+            self.done += request.consumed();
+            self.refuse(CommandError::TOO_MANY_KEYS);
+            return None;
+        }
         if command.spec.sees_values && !is_sharded {
             let growth = self.growth.bytes_max();
             let view = self.door.handle.view();
@@ -85,7 +95,11 @@ impl Connection {
             at: self.done,
             count,
         });
-        self.reads_behind += 1;
+        self.reads_behind += if few {
+            1
+        } else {
+            limits::READS_BEHIND_WRITES_MAX
+        };
         self.done += request.consumed();
         self.count(command);
         None
@@ -100,7 +114,10 @@ impl Connection {
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else {
-            self.door.handle.execute(batch).await
+            self.door
+                .handle
+                .execute_ordered(batch, self.door.order)
+                .await
         };
         let stats = self.door.stats.thread(self.thread);
         let spent = began.elapsed();

@@ -6,6 +6,7 @@ use resp::Request;
 
 use super::pass::Pass;
 use super::{Connection, Next, Pending, Rejected, admit};
+use crate::accounts::scope_tokens;
 use crate::grpc::ANSWER_KEPT;
 use crate::node::locks::check_name;
 use crate::resp_server::commands::lock;
@@ -156,13 +157,15 @@ impl Connection {
         };
         if !batch.is_empty()
             && !self.pending.is_empty()
-            && self.batch.bytes().len() + batch.bytes().len() > limits::BATCH_BYTES_AIM
+            && (self.pending.len() >= limits::BATCH_COMMANDS_MAX
+                || self.batch.bytes().len() + batch.bytes().len() > limits::BATCH_BYTES_AIM)
         {
             return Some(Next::Execute);
         }
         self.done += bytes;
         match result {
             Ok((command, shape)) => {
+                let batch = scope_tokens(&self.door.handle, self.pass.user(), batch);
                 self.batch.append(&batch);
                 self.reads_behind = 0;
                 self.growth.note(command.spec, bytes);

@@ -14,6 +14,7 @@ use super::mixed::{answer_read, run};
 use super::once::KeptTerms;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit, check, write_reply};
+use crate::accounts::scope_tokens;
 use crate::resp_server::error::CommandError;
 use crate::resp_server::limits;
 use crate::resp_server::looks::{Sight, Way};
@@ -193,34 +194,43 @@ impl Connection {
                 _ => Part::Local(command),
             });
         });
-        match (writes, everything) {
-            (false, _) if !self.door.handle.is_sharded() => {
-                self.answer_from_a_view(queue, watched).await
-            }
-            (_, Some(name)) => Err(CommandError::new(format!(
-                "EXECABORT Transaction discarded: '{name}' looks at all keys and can't stand next to \
-                 writes in a transaction"
-            ))),
-            (_, None) => {
-                let mut batch = Batch::new();
-                let mut transaction = Batch::new();
-                transaction.push_transaction(&watched.compares(), &commands, &Batch::new());
-                terms.push(&transaction, &mut batch);
-                let replies = self.door.handle.execute(batch).await;
-                let mut replies = replies.map_err(CommandError::of_execute)?.into_iter();
-                match replies.next() {
-                    Some(Reply::Transaction(done)) if done.succeeded => {
-                        self.answer_from_the_log(queue, &parts, &done.replies);
-                    }
-                    Some(Reply::Transaction(_)) => {
-                        Encoder::new(&mut self.output, self.protocol).null_array();
-                    }
-                    Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
-                    _ => return Err(CommandError::fixed("ERR internal error: no reply")),
-                }
-                Ok(())
-            }
+        let handle = &self.door.handle;
+        if !writes && !handle.is_sharded() && self.answer_from_a_view(queue, watched).await? {
+            return Ok(());
         }
+        if let Some(name) = everything {
+            let context = if writes {
+                "in a transaction that writes"
+            } else {
+                "in a transaction on a sharded cluster"
+            };
+            return Err(CommandError::new(format!(
+                "EXECABORT Transaction discarded: '{name}' reads the whole keyspace and is not \
+                 supported {context}"
+            )));
+        }
+        // A read becomes one command per key, and no replica could decode more than this.
+        if commands.len() > BATCH_COMMANDS_MAX {
+            return Err(CommandError::TOO_MANY_KEYS);
+        }
+        let mut batch = Batch::new();
+        let mut transaction = Batch::new();
+        transaction.push_transaction(&watched.compares(), &commands, &Batch::new());
+        terms.push(&transaction, &mut batch);
+        let handle = &self.door.handle;
+        let batch = scope_tokens(handle, self.pass.user(), batch);
+        let replies = handle.execute(batch).await;
+        match replies.map_err(CommandError::of_execute)?.pop() {
+            Some(Reply::Transaction(done)) if done.succeeded => {
+                self.answer_from_the_log(queue, &parts, &done.replies);
+            }
+            Some(Reply::Transaction(_)) => {
+                Encoder::new(&mut self.output, self.protocol).null_array();
+            }
+            Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
+            _ => return Err(CommandError::fixed("ERR internal error: no reply")),
+        }
+        Ok(())
     }
 
     /// Answers a transaction that writes.
@@ -265,18 +275,18 @@ impl Connection {
         });
     }
 
-    /// Answers a transaction that only reads, from one view.
+    /// Answers a read-only transaction from one view. False if slots have just left this group.
     async fn answer_from_a_view(
         &mut self,
         queue: &Queue,
         watched: &Watched,
-    ) -> Result<(), CommandError> {
+    ) -> Result<bool, CommandError> {
         let door = std::sync::Arc::clone(&self.door);
         let before = self.output.len();
         if let Some(guard) = door.handle.try_read() {
-            self.run_queue(queue, watched, &guard.view())?;
+            let is_answered = self.run_queue(queue, watched, &guard.view())?;
             if guard.confirm() {
-                return Ok(());
+                return Ok(is_answered);
             }
             self.output.truncate(before);
         }
@@ -292,10 +302,13 @@ impl Connection {
         queue: &Queue,
         watched: &Watched,
         view: &engine::ReadView<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<bool, CommandError> {
+        if !view.has_all_slots() {
+            return Ok(false);
+        }
         if !watched.holds(view)? {
             Encoder::new(&mut self.output, self.protocol).null_array();
-            return Ok(());
+            return Ok(true);
         }
         let Self {
             output,
@@ -327,7 +340,7 @@ impl Connection {
                 run_local(command, request, &mut session, &mut out);
             }
         });
-        Ok(())
+        Ok(true)
     }
 }
 
