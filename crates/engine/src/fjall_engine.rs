@@ -90,6 +90,8 @@ pub(crate) struct Applier {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) applied: LogIndex,
+    /// Whether part of the entry after `applied` is visible.
+    pub(crate) is_applying: bool,
     pub(crate) term: Term,
     pub(crate) machine: StateMachine,
     pub(crate) store: Store,
@@ -99,6 +101,7 @@ impl State {
     fn new(store: Store, saved: Saved) -> Self {
         Self {
             applied: saved.applied,
+            is_applying: false,
             term: saved.term,
             machine: saved.machine,
             store,
@@ -219,7 +222,7 @@ impl FjallEngine {
             self.run(payload, &mut applier.changes, replies)?;
         }
         let mut state = self.state.write();
-        (state.applied, state.term) = (index, term);
+        (state.applied, state.term, state.is_applying) = (index, term, false);
         self.evict_some(&mut state, &mut applier.evict_at);
         let hides = (was_restoring, state.machine.is_restoring());
         if self.halts.is_open()
@@ -292,6 +295,7 @@ impl FjallEngine {
     ) -> Result<&'p [u8], EngineError> {
         let mut state = self.state.write();
         let live = &mut *state;
+        live.is_applying = true;
         let commands = live.machine.begin(&live.store, payload)?;
         loop {
             let live = &mut *state;

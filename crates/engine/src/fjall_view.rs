@@ -50,6 +50,10 @@ impl<'a> FjallView<'a> {
         self.state.applied
     }
 
+    pub(crate) fn is_applying(&self) -> bool {
+        self.state.is_applying
+    }
+
     pub(crate) fn machine(&self) -> &StateMachine {
         &self.state.machine
     }

@@ -414,8 +414,9 @@ impl View for ReadView<'_> {
         self.machine()
     }
 
-    fn applied(&self) -> u64 {
-        self.applied().get()
+    fn applied(&self) -> Option<u64> {
+        let is_applying = matches!(&self.0, Source::Fjall(view) if view.is_applying());
+        (!is_applying).then(|| self.applied().get())
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {

@@ -57,8 +57,8 @@ pub trait View {
     /// The state machine's own state.
     fn machine(&self) -> &StateMachine;
 
-    /// The index of the last applied entry.
-    fn applied(&self) -> u64;
+    /// The index of the last applied entry; `None` while part of the next one is visible.
+    fn applied(&self) -> Option<u64>;
 
     /// The record of a key. The value is empty unless `with_value` is set.
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Self::Error>;
@@ -199,7 +199,7 @@ fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error
         Ok(locked_since) => locked_since,
         Err(refusal) => return Ok(Reply::Error(refusal)),
     };
-    if read.validates == Some(view.applied()) {
+    if read.validates.is_some() && read.validates == view.applied() {
         return Ok(Reply::Ok);
     }
     let foreign = machine.foreign_slots(&read.slots);
@@ -212,7 +212,9 @@ fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error
         stamp.update(&since_ms.to_le_bytes());
     } else {
         for (at, command) in read.reads.iter().enumerate() {
-            add_to_stamp(view, command, (results.get(at), &foreign), &mut stamp)?;
+            if !add_to_stamp(view, command, (results.get(at), &foreign), &mut stamp)? {
+                return Ok(Reply::Error(ReplyError::Held));
+            }
         }
     }
     let stamp = Bytes::copy_from_slice(&stamp.digest128().to_le_bytes());
@@ -220,7 +222,7 @@ fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error
     if read.validates.is_some() {
         return Ok(stamp);
     }
-    let mut replies = vec![Reply::Version(view.applied()), stamp];
+    let mut replies = vec![Reply::Version(view.applied().unwrap_or(u64::MAX)), stamp];
     replies.extend(results);
     Ok(Reply::Transaction(Box::new(TransactionReply {
         succeeded: true,
@@ -228,12 +230,13 @@ fn shard_read<V: View>(view: &V, read: &ShardRead<'_>) -> Result<Reply, V::Error
     })))
 }
 
+/// Returns false if the read cannot be validated from this view.
 fn add_to_stamp<V: View>(
     view: &V,
     command: &Command<'_>,
     (result, foreign): (Option<&Reply>, &SlotSet),
     stamp: &mut Xxh3,
-) -> Result<(), V::Error> {
+) -> Result<bool, V::Error> {
     let machine = view.machine();
     let numbers = match (command, command.first_key()) {
         (_, Some(key)) => match view.record(key, false)? {
@@ -259,10 +262,13 @@ fn add_to_stamp<V: View>(
             };
             [u64::from(page.more), floors]
         }
-        _ => [0, view.applied()],
+        _ => match view.applied() {
+            Some(applied) => [0, applied],
+            None => return Ok(false),
+        },
     };
     for number in numbers {
         stamp.update(&number.to_le_bytes());
     }
-    Ok(())
+    Ok(true)
 }

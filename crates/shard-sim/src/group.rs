@@ -122,8 +122,8 @@ impl View for Replica {
         &self.machine
     }
 
-    fn applied(&self) -> u64 {
-        self.applied as u64
+    fn applied(&self) -> Option<u64> {
+        Some(self.applied as u64)
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Infallible> {
