@@ -14,6 +14,7 @@ mod history;
 mod holders;
 mod machines;
 mod mover;
+mod pipelines;
 mod watcher;
 
 use std::collections::BTreeMap;
@@ -140,6 +141,8 @@ fn start_clients(cluster: &Cluster, load: &Arc<Load>, prng: &mut Prng) -> JoinSe
     };
     let urls: Vec<String> = (0..cluster.len()).map(|at| cluster.resp_url(at)).collect();
     let mut clients = JoinSet::new();
+    let pipelining = Redis::new("pipeline", urls.clone(), 0);
+    clients.spawn(pipelines::send_pipelines(Arc::clone(load), pipelining));
     for number in 0..2 {
         let redis = |name: &str| Redis::new(name, urls.clone(), number % cluster.len());
         let name = |door: &str| format!("{door} {number}");

@@ -19,7 +19,7 @@ const KEY_LIFE: Duration = Duration::from_secs(2);
 /// Keys at a time.
 const KEYS: u64 = 3;
 /// What the names of pairs of keys begin with.
-const PAIR: &str = "pair";
+pub(super) const PAIR: &str = "pair";
 /// Nobody waits longer between two calls.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
