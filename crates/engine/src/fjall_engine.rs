@@ -178,6 +178,11 @@ impl FjallEngine {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// The memory budget for records.
+    pub(crate) fn memory_bytes_max(&self) -> u64 {
+        self.memory_bytes_max.load(Ordering::Relaxed)
+    }
+
     /// Marks a record as read lately.
     pub(crate) fn mark_referenced(&self, hash: u64) {
         let mark = &self.referenced[reference_of(hash)];

@@ -23,6 +23,12 @@ use crate::view::{Found, ScanPage};
 /// keys of a whole slot there.
 const DISK_STEP_COUNT: usize = 1_024;
 
+/// Keys that one step adds to the key index, while writers wait.
+const INDEX_STEP_KEYS: usize = 1_024;
+
+/// The key index may take as much memory as the records, and at least this much.
+const INDEX_BYTES_MIN: u64 = 256 << 20;
+
 /// A view of a [`FjallEngine`].
 #[derive(Debug)]
 pub(crate) struct FjallView<'a> {
@@ -195,6 +201,17 @@ impl<'a> FjallView<'a> {
             })?;
         }
         Ok(keys)
+    }
+
+    pub(crate) fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<bool, EngineError> {
+        let store = self.store();
+        if !store.needs_index(query) || store.index.is_settled() {
+            return Ok(true);
+        }
+        let bytes_max = self.engine.memory_bytes_max().max(INDEX_BYTES_MIN);
+        let scan = |cursor| self.scan(cursor, INDEX_STEP_KEYS, &|_| true);
+        store.index.build(bytes_max, scan)?;
+        Ok(store.index.is_settled())
     }
 
     pub(crate) fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {

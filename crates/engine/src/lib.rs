@@ -1,7 +1,7 @@
 //! The storage engines of the replicated key/value state machine.
 //!
 //! [`Engine`] is the interface: one thread applies committed log entries, many threads
-//! read through views. [`MemoryEngine`] is for the simulator, and the model that the
+//! read through views. [`MemoryEngine`] is the model that the
 //! other one is tested against. [`FjallEngine`] is for real nodes: all records in hash
 //! tables in memory (as many as a limit allows), and now and then a *checkpoint* of what
 //! changed, with the index of the last applied entry, into an LSM on disk.
@@ -49,6 +49,7 @@ mod fjall_engine;
 mod fjall_view;
 mod fresh;
 mod history;
+mod key_index;
 mod listing;
 mod load;
 mod memory;

@@ -10,12 +10,15 @@ use fjall::Slice;
 use kv_core::layout::{split_key, split_value};
 use kv_core::limits::LIST_BYTES_AIM;
 use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListItem, ListPage, ListQuery, SLOT_COUNT, hash_slot, slot::hash_tag};
+use kv_core::{Kind, ListItem, ListPage, ListQuery, SLOT_COUNT};
 
 use crate::error::EngineError;
 use crate::slots::Located;
 use crate::store::Store;
 use crate::view::Found;
+
+/// Up to this many keys, a scan is cheap enough to do without the key index.
+const SCANNED_KEYS_MAX: u64 = 4_096;
 
 impl Store {
     /// A record, in memory or not.
@@ -43,10 +46,17 @@ impl Store {
         }))
     }
 
-    /// The first records of a listing.
-    pub(crate) fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
-        // The `limit + 1` smallest keys, the largest of them on top. Values are copied once it
-        // is known which are wanted.
+    /// Whether a listing without the key index would scan more than a few thousand keys.
+    pub(crate) fn needs_index(&self, query: &ListQuery<'_>) -> bool {
+        match query.slot() {
+            Some(slot) => !self.slots.slot(slot).is_small(),
+            None => self.keys > SCANNED_KEYS_MAX,
+        }
+    }
+
+    /// The first `query.limit + 1` keys of a listing, found by a scan.
+    fn scan_first_keys(&self, query: &ListQuery<'_>) -> Result<Vec<Vec<u8>>, EngineError> {
+        // The largest key is on top.
         let mut smallest: BinaryHeap<Vec<u8>> = BinaryHeap::new();
         let mut see = |key: &[u8]| {
             let is_full = smallest.len() > query.limit;
@@ -59,15 +69,17 @@ impl Store {
             }
             true
         };
-        // A whole hash tag in the prefix means that all its keys are in one slot.
-        let tag = hash_tag(query.prefix);
-        if tag.len() < query.prefix.len() {
-            let slot = hash_slot(query.prefix);
-            self.for_each(slot..slot + 1, &mut see)?;
-        } else {
-            self.for_each(0..SLOT_COUNT, &mut see)?;
-        }
-        let keys = smallest.into_sorted_vec();
+        let slots = query.slot().map_or(0..SLOT_COUNT, |slot| slot..slot + 1);
+        self.for_each(slots, &mut see)?;
+        Ok(smallest.into_sorted_vec())
+    }
+
+    /// The first records of a listing.
+    pub(crate) fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
+        let keys = match self.index.first_keys(query) {
+            Some(keys) => keys,
+            None => self.scan_first_keys(query)?,
+        };
         let mut page = ListPage {
             more: keys.len() > query.limit,
             ..ListPage::default()

@@ -21,6 +21,7 @@ use crate::emptying::Emptying;
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
 use crate::fresh::Fresh;
+use crate::key_index::KeyIndex;
 use crate::photo::Photo;
 use crate::slots::{Located, Slots};
 
@@ -127,6 +128,7 @@ pub(crate) struct Store {
     /// For a snapshot that is being read.
     pub(crate) photo: Option<Box<Photo>>,
     pub(crate) emptying: Emptying,
+    pub(crate) index: KeyIndex,
 }
 
 impl Store {
@@ -156,6 +158,7 @@ impl Store {
             checkpoint: Checkpoint::Idle,
             photo: None,
             emptying: Emptying::default(),
+            index: KeyIndex::default(),
         }
     }
 
@@ -394,6 +397,11 @@ impl Store {
                 self.data_bytes = self.data_bytes + value.len() as u64 - old_len as u64;
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
+                match (old.kind == Kind::Answer, meta.kind == Kind::Answer) {
+                    (true, false) => self.index.insert(key.bytes),
+                    (false, true) => self.index.remove(key.bytes),
+                    _ => {}
+                }
                 if old.expires_ms != meta.expires_ms {
                     self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
                 }
@@ -417,6 +425,9 @@ impl Store {
 
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
         self.emptying.forget(key.slot);
+        if meta.kind != Kind::Answer {
+            self.index.insert(key.bytes);
+        }
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
         self.answers.add(meta, key.bytes.len() + value.len());
@@ -569,6 +580,7 @@ impl Table for Store {
                 self.images.entry(key.slot).or_default().push(removed);
             }
         }
+        self.index.remove(key.bytes);
         self.keys -= 1;
         self.data_bytes -= (key.bytes.len() + value_len) as u64;
         self.answers.remove(meta, key.bytes.len() + value_len);
@@ -590,6 +602,7 @@ impl Table for Store {
         self.answers = Answers::default();
         self.fresh = Fresh::default();
         self.emptying = Emptying::default();
+        self.index.clear();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;

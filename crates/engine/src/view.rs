@@ -362,7 +362,20 @@ impl ReadView<'_> {
         delegate!(self, source => source.keys(count_max, filter))
     }
 
-    /// The first records of a listing.
+    /// Builds a small part of the ordered key index if a listing needs it. Returns whether
+    /// [`Self::list`] is now as fast as it can be; until then, call again on a new view.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    pub fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<bool, EngineError> {
+        match &self.0 {
+            Source::Memory(_) => Ok(true),
+            Source::Fjall(view) => view.prepare_listing(query),
+        }
+    }
+
+    /// The first records of a listing. See [`Self::prepare_listing`].
     ///
     /// # Errors
     ///

@@ -9,6 +9,7 @@ mod crash;
 mod damage;
 mod full;
 mod halt;
+mod listing;
 mod model;
 mod moving;
 mod readers;

@@ -6,10 +6,10 @@ use core::time::Duration;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use engine::{EngineStats, ReadView};
+use engine::{EngineError, EngineStats, ReadView};
 use group_core::Leadership;
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{Batch, Reply};
+use kv_core::{Batch, ListQuery, Reply};
 use listen::Guests;
 use raft::{LeasePolicy, MembershipChange};
 use stdx::{Instant, NodeId};
@@ -402,6 +402,15 @@ impl Handle {
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
         self.shared.engine.view()
+    }
+
+    /// Builds the key index if a listing needs it. Writes continue between its steps, and a
+    /// cancelled call keeps its progress.
+    pub(crate) async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
+        while !self.view().prepare_listing(query)? {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// Who leads, and the address of its gRPC door, as far as known.

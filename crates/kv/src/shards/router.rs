@@ -211,6 +211,17 @@ impl Handle {
             tracing::error!("could not read: {error}");
             ExecuteError::NoLeader { leader: None }
         };
+        for (command, _) in batch.each().filter(|(it, _)| it.is_keyspace_wide()) {
+            let reads = match &command {
+                Command::Read(read) => &read.reads[..],
+                single => core::slice::from_ref(single),
+            };
+            for read in reads {
+                if let Command::List(query) = read {
+                    self.prepare_listing(query).await.map_err(failed)?;
+                }
+            }
+        }
         if let Some(guard) = self.try_read() {
             let replies = answers(&guard.view(), batch).map_err(failed)?;
             if guard.confirm() {

@@ -187,9 +187,11 @@ impl Embedded {
         prefix: &[u8],
         after: Option<&[u8]>,
     ) -> Result<(Vec<(Bytes, Found)>, bool), StoreError> {
-        let page = self
-            .read(|view| view.list(&ListQuery::new(prefix, after, PAGE_ENTRIES)))
-            .await?;
+        let query = ListQuery::new(prefix, after, PAGE_ENTRIES);
+        while !self.read(|view| view.prepare_listing(&query)).await? {
+            tokio::task::yield_now().await;
+        }
+        let page = self.read(|view| view.list(&query)).await?;
         let found = page.items.into_iter().map(|item| {
             let found = Found {
                 value: item.value,

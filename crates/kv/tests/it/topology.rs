@@ -31,8 +31,11 @@ const TEMPLATES: &str = "SET K V|SET K V NX|SET K V XX GET|SET K V EX 9000|SET K
     |EXPIREAT K 9999999999|PEXPIREAT K 1|PERSIST K|TTL K|PTTL K|EXPIRETIME K|PEXPIRETIME K\
     |DBSIZE|KEYS *|KEYS {a}*|FLUSHALL|FLUSHDB";
 
-/// Data commands whose replies are arbitrary or depend on the lock's state; tested separately.
-const TESTED_ELSEWHERE: [&str; 2] = ["SCAN", "RANDOMKEY"];
+/// Commands whose replies are arbitrary; they have tests of their own.
+const TESTED_ELSEWHERE: [&str; 3] = ["SCAN", "RANDOMKEY", "LOLWUT"];
+
+/// Stands for the fencing token, which differs between clusters.
+const TOKEN: &str = "TOKEN";
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "{a}1", "{a}2", "{b}1"];
 const VALUES: [&str; 5] = ["", "1", "-7", "10.5", "text"];
@@ -98,7 +101,7 @@ fn command(prng: &mut Prng) -> Request {
 fn pipeline(prng: &mut Prng, number: usize) -> Vec<Request> {
     let terms = match prng.below(6) {
         0 => words(&format!("KONTIKI.ONCE token-{number}")),
-        1 => words("KONTIKI.FENCE lock 1"),
+        1 => words(&format!("KONTIKI.FENCE lock {TOKEN}")),
         2 => words("KONTIKI.FENCE lock 99"),
         _ => Vec::new(),
     };
@@ -128,10 +131,13 @@ fn pipeline(prng: &mut Prng, number: usize) -> Vec<Request> {
 }
 
 /// Sends a pipeline and returns its replies, without what depends on time or on hash order.
-fn exchange(client: &mut Client, requests: &[Request]) -> Vec<String> {
+fn exchange(client: &mut Client, token: &str, requests: &[Request]) -> Vec<String> {
     let mut bytes = BytesMut::new();
     for request in requests {
-        encode_request(&mut bytes, request);
+        let words = request
+            .iter()
+            .map(|it| if it == TOKEN { token } else { it });
+        encode_request(&mut bytes, &words.collect::<Vec<_>>());
     }
     client.send(&bytes);
     let replies = requests.iter().map(|request| {
@@ -140,7 +146,7 @@ fn exchange(client: &mut Client, requests: &[Request]) -> Vec<String> {
             keys.sort_by_key(show);
         }
         blur_deadlines(&mut reply);
-        show(&reply)
+        show(&reply).replace(token, TOKEN)
     });
     replies.collect()
 }
@@ -157,9 +163,10 @@ fn blur_deadlines(value: &mut Value) {
 /// Runs `count` pipelines on the model and on all subjects, which are clients of one cluster.
 fn compare(seed: u64, count: usize, mut model: Client, mut subjects: Vec<Client>) {
     let mut prng = Prng::from_seed(seed);
-    for client in [&mut model, &mut subjects[0]] {
-        assert_eq!(client.line("KONTIKI.LOCK lock owner 3600000"), ":1");
-    }
+    let [model_token, token] = [&mut model, &mut subjects[0]].map(|client| {
+        let reply = client.line("KONTIKI.LOCK lock owner 3600000");
+        reply.strip_prefix(':').unwrap().to_owned()
+    });
     let mut history = Vec::new();
     let last = KEYS.map(|key| words(&format!("GET {key}")));
     for number in 0..=count {
@@ -170,11 +177,11 @@ fn compare(seed: u64, count: usize, mut model: Client, mut subjects: Vec<Client>
         let lines = requests.iter().map(|it| it[..it.len().min(10)].join(" "));
         history.push(lines.collect::<Vec<_>>().join("; "));
         let subject = prng.index(subjects.len());
-        let found = exchange(&mut subjects[subject], &requests);
+        let found = exchange(&mut subjects[subject], &token, &requests);
         let recent = &history[history.len().saturating_sub(4)..];
         assert_eq!(
             found,
-            exchange(&mut model, &requests),
+            exchange(&mut model, &model_token, &requests),
             "seed {seed}: {recent:#?}"
         );
     }

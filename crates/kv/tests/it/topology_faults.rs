@@ -97,6 +97,8 @@ async fn a_repeated_flush_keeps_newer_data_and_a_lock_is_released_inside_multi()
     let handle = cluster.handle(n(2));
     let [a, b, c] = spread(&settled(&handle).await, "k");
     let server = listen(handle, Options::default());
+    let mut client = Client::connect(server.local_addr());
+    let token = client.line("KONTIKI.LOCK job me 3600000").split_off(1);
     let script = format!(
         "MSET {a} 1 {b} 2 {c} 3 -> +OK
         KONTIKI.ONCE flush FLUSHALL -> +OK
@@ -104,14 +106,13 @@ async fn a_repeated_flush_keeps_newer_data_and_a_lock_is_released_inside_multi()
         MSET {a} 1 {b} 2 {c} 3 -> +OK
         KONTIKI.ONCE flush FLUSHALL -> +OK
         DBSIZE -> :3
-        KONTIKI.LOCK job me 3600000 -> :1
         MULTI -> +OK
         INCR {c} -> +QUEUED
-        KONTIKI.UNLOCK job 1 -> +QUEUED
+        KONTIKI.UNLOCK job {token} -> +QUEUED
         EXEC -> *2 :4 :1
-        KONTIKI.LOCK job you 3600000 -> :2"
+        KONTIKI.UNLOCK job {token} -> :0"
     );
-    talk(&mut Client::connect(server.local_addr()), &script);
+    talk(&mut client, &script);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
