@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use kv_core::{
     AppendReturning, ApplyError, Batch, Claimant, Command, Compare, Condition, Deadline,
     ExpireCondition, Expiry, Fence, Fenced, ListQuery, LockCommand, MapTable, Match, Once, Put,
-    Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, StateMachine, Transaction,
-    begin_payload, decode_replies, encode_replies,
+    Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead, StateMachine,
+    Transaction, begin_payload, decode_replies, encode_replies,
 };
 
 /// A forwarded batch: whatever reads writes as the same bytes, command by command too.
@@ -133,6 +133,10 @@ fn changes() -> Vec<Command<'static>> {
         },
         Command::List(ListQuery::new(b"k", Some(key), 3)),
         Command::Count,
+        Command::Read(Box::new(ShardRead {
+            reads: vec![Command::Keys { pattern: b"k*" }],
+            ..ShardRead::default()
+        })),
         Command::Transaction(Box::new(Transaction {
             compares: vec![Compare::exists(key), Compare::version(b"a", 1)],
             then: vec![Command::Get { key }, Command::Persist { key }],

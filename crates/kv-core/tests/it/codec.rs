@@ -8,8 +8,8 @@ use kv_core::{
     AppendReturning, Batch, Claimant, ClusterTime, Command, Compare, Condition, Deadline,
     DecodeError, ExpireCondition, Expiry, Fence, Fenced, Kind, ListItem, ListPage, ListQuery,
     LockCommand, Match, Meta, Once, Operand, Part, Put, Relation, Reply, ReplyError, RequestName,
-    Restore, RestoreStep, Returning, Seen, Shift, SlotSet, StateMachine, SystemChange, Transaction,
-    TransactionReply, decode_replies, encode_put, encode_replies,
+    Restore, RestoreStep, Returning, Seen, ShardRead, Shift, SlotSet, StateMachine, SystemChange,
+    Transaction, TransactionReply, decode_replies, encode_put, encode_replies,
 };
 use stdx::Prng;
 
@@ -71,6 +71,13 @@ fn commands() -> Vec<Command<'static>> {
             ..ListQuery::default()
         }),
         Command::Count,
+        Command::Keys { pattern: b"k*" },
+        Command::Read(Box::new(ShardRead {
+            holder: b"id",
+            slots: "0-5".parse().unwrap(),
+            reads: vec![Command::Get { key: b"key" }, Command::Count],
+            validates: Some(300),
+        })),
         Command::Scan {
             cursor: 300,
             count: 10,
@@ -127,6 +134,12 @@ fn steps() -> Vec<Command<'static>> {
         PartStep::Hold {
             decider: 16_383,
             part: Box::new(held),
+        },
+        PartStep::Prepare {
+            decider: 300,
+            slots: "0-5".parse().unwrap(),
+            request: b"token",
+            part: Box::default(),
         },
         PartStep::Forget { slot: 300 },
         PartStep::Settle { for_ms: 300 },

@@ -15,6 +15,7 @@ mod restore;
 mod semantics;
 mod several;
 mod shards;
+mod slot_locks;
 mod state;
 mod table;
 mod timekeeper;

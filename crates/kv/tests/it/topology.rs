@@ -46,9 +46,9 @@ const MANY: [usize; 4] = [63, 64, 65, 300];
 
 type Request = Vec<String>;
 
-pub(crate) fn listen(handle: Handle, options: Options) -> RespServer {
-    let listen = "127.0.0.1:0".to_owned();
-    RespServer::start(handle, &Options { listen, ..options }).unwrap()
+pub(crate) fn listen(handle: Handle, mut options: Options) -> RespServer {
+    "127.0.0.1:0".clone_into(&mut options.listen);
+    RespServer::start(handle, &options).unwrap()
 }
 
 /// Three nodes with three groups; group 3 has only the given nodes.
