@@ -35,6 +35,7 @@ fn replies(reply: Reply) -> Vec<Reply> {
 #[test]
 fn a_slot_lock_queues_behind_key_locks_and_blocks_later_commands() {
     let mut group = Group::new();
+    group.put("a", "1");
     let hold = |key| PartStep::Hold {
         decider: 0,
         part: Box::new(add(key)),
