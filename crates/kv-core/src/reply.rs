@@ -117,13 +117,13 @@ pub enum ReplyError {
         latest: u64,
     },
     /// As many answers are kept as may be, see [`crate::limits::ANSWERS_MAX`].
-    #[error("too many answers are kept for requests that may be repeated: try again later")]
+    #[error("too many replies are saved for idempotent requests: try again later")]
     TooManyAnswers,
     /// The request was executed before, and its answer was too long to keep, or was lost with the node that ran it in several groups.
-    #[error("the request was executed before; its answer was too long to keep, or is lost")]
+    #[error("the request was executed before; its reply was too large to save, or was lost")]
     AnswerNotKept,
     /// The lock isn't held under this token any more, so its holder can't write.
-    #[error("the token is worth nothing any more: {}", holder(*current))]
+    #[error("stale fencing token: {}", holder(*current))]
     Fenced {
         /// The token under which the lock is held now; 0 if it is free.
         current: u64,
@@ -161,7 +161,7 @@ pub enum ReplyError {
 
 fn holder(current: u64) -> String {
     match current {
-        0 => "nobody holds the lock".to_owned(),
-        token => format!("the lock is held under token {token}"),
+        0 => "the lock is not held".to_owned(),
+        token => format!("the lock is now held with token {token}"),
     }
 }

@@ -176,14 +176,11 @@ fn a_write_takes_effect_only_while_its_lock_is_held() {
 #[test]
 fn who_is_fenced_off_is_told_who_has_the_lock() {
     for (current, holder) in [
-        (0, "nobody holds the lock"),
-        (7, "the lock is held under token 7"),
+        (0, "the lock is not held"),
+        (7, "the lock is now held with token 7"),
     ] {
         let told = ReplyError::Fenced { current }.to_string();
-        assert_eq!(
-            told,
-            format!("the token is worth nothing any more: {holder}")
-        );
+        assert_eq!(told, format!("stale fencing token: {holder}"));
     }
 }
 

@@ -306,8 +306,7 @@ async fn redis_clients_have_locks_and_fences() {
     assert_eq!(one.line(&format!("KONTIKI.UNLOCK l {token}")), ":1");
     let next = show(&other.receive());
     let next = next.strip_prefix(':').unwrap().to_owned();
-    let refused =
-        format!("-FENCED the token is worth nothing any more: the lock is held under token {next}");
+    let refused = format!("-FENCED stale fencing token: the lock is now held with token {next}");
     assert_eq!(
         one.line(&format!("KONTIKI.FENCE l {token} SET k 9")),
         refused
