@@ -279,9 +279,9 @@ impl Config {
 
     /// The address that this node tells its peers, given the one that `listen` was bound to.
     ///
-    /// That is `advertise`, if set. Otherwise a host name is kept wherever there is one, because
-    /// certificates are issued for names: the node's own entry in the peer list is used, unless
-    /// `listen` shows that the node has moved; then `listen` itself.
+    /// That is `advertise`, if set; else the node's own entry in the peer list, unless `listen`
+    /// shows that the node has moved; else `listen`, by IP address unless the node's certificate
+    /// has only the host name.
     #[must_use]
     pub fn advertised(&self, bound: SocketAddr) -> String {
         let is_name = |address: &str| host_of(address).parse::<IpAddr>().is_err();
@@ -292,10 +292,14 @@ impl Config {
         let port = format!(":{}", bound.port());
         let listed =
             listed.filter(|it| bound.ip().is_unspecified() || is_name(it) && it.ends_with(&port));
-        match self.advertise.as_ref().or(listed) {
-            Some(address) => address.clone(),
-            None if is_name(&self.listen) => format!("{}{port}", host_of(&self.listen)),
-            None => bound.to_string(),
+        if let Some(address) = self.advertise.as_ref().or(listed) {
+            return address.clone();
+        }
+        let (ip, name) = (bound.ip().to_string(), host_of(&self.listen));
+        let tls = self.tls.as_ref();
+        match tls.and_then(|tls| tls.certified_host(&[&ip, name])) {
+            Some(host) if host == name && is_name(&self.listen) => host + &port,
+            _ => bound.to_string(),
         }
     }
 
@@ -419,7 +423,7 @@ mod tests {
             (Some("10.0.0.1:2"), "[::]:1", "[::]:1", "10.0.0.1:2"),
             (Some("10.0.0.1:1"), "10.0.0.9:1", "10.0.0.9:1", "10.0.0.9:1"),
             (Some("db1:1"), "10.0.0.1:11", "10.0.0.1:11", "10.0.0.1:11"),
-            (None, "db4:0", "10.0.0.4:5", "db4:5"),
+            (None, "db4:0", "10.0.0.4:5", "10.0.0.4:5"),
             (None, "[::1]:0", "[::1]:5", "[::1]:5"),
         ] {
             let cluster = listed.map(|address: &str| Cluster::Static {

@@ -79,9 +79,10 @@ fn succeeds(words: &[&str]) -> String {
 fn a_node_from_a_shared_ca_joins_only_once_it_is_authorized() {
     let Some(pki) = Pki::new() else { return };
     let first = flag(&pki.node("first", "127.0.0.1"));
-    let second = flag(&pki.node("second", "127.0.0.2"));
+    // Without `--advertise`, it keeps the name that it listens on, because it has no other.
+    let second = flag(&pki.issue("second", &[BOTH_USAGES, "subjectAltName=DNS:localhost"]));
     let cluster = Cluster::start_with(pki.path(), 1, &[&first]);
-    let own = format!("127.0.0.2:{}", free_ports(1));
+    let own = format!("localhost:{}", free_ports(1));
     let words = format!(
         "serve --node-id=2 --join={} --grpc-listen={own} --resp-listen=127.0.0.1:0 \
          --http-listen=127.0.0.1:0",

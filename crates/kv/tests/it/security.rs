@@ -64,6 +64,20 @@ async fn stored_rules_grant_no_more_than_was_set() {
     doors.close().await;
 }
 
+fn scan_all(client: &mut Client) -> Vec<String> {
+    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
+    loop {
+        // `*2 $1 cursor *1 $3 key`, without the lengths.
+        let page = client.line(&format!("SCAN {cursor} COUNT 1000"));
+        let mut words = page.split(' ').filter(|it| !it.starts_with(['*', '$']));
+        cursor = words.next().unwrap().to_owned();
+        keys.extend(words.map(str::to_owned));
+        if cursor == "0" {
+            return keys;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn listings_show_only_names_that_match_the_users_patterns() {
     let cluster = TestCluster::started(1).await;
@@ -81,8 +95,7 @@ async fn listings_show_only_names_that_match_the_users_patterns() {
         assert_eq!(client.line("KEYS *"), "*1 $7 {a}mine");
         assert_eq!(client.line("RANDOMKEY"), "$7 {a}mine");
         assert_eq!(client.line(&in_slot), "*1 $7 {a}mine");
-        let page = client.line("SCAN 0 COUNT 100000");
-        assert!(page.ends_with("*1 $7 {a}mine"), "{page}");
+        assert_eq!(scan_all(client), ["{a}mine"]);
     };
     check(&mut client);
     expect_ok(&mut client, &["MULTI"]);
