@@ -6,7 +6,6 @@
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -109,7 +108,7 @@ struct Temporary(PathBuf);
 impl Temporary {
     fn new() -> io::Result<Self> {
         let dir = std::env::temp_dir().join(format!("kontiki-mud-{:016x}", crate::random()?));
-        fs::DirBuilder::new().mode(0o700).create(&dir)?;
+        files::make_private_dir(&dir)?;
         Ok(Self(dir))
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, Process, free_ports, kontiki, run};
+use crate::cluster::{Cluster, Process, free_ports, kontiki, log_of, run};
 use crate::tls::{Certificates, flag, said};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
@@ -231,4 +231,13 @@ fn a_lost_administrator_password_is_reset_with_a_certificate() {
         &new("known"),
     );
     user(&["list"], &alice("known"));
+}
+
+#[test]
+fn insecure_listen_left_over_from_a_migration_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = flag(&Certificates::new(directory.path(), "ours").node("node"));
+    let _cluster = Cluster::start_with(directory.path(), 1, &[&node, "--insecure-listen"]);
+    let log = log_of(directory.path(), 0);
+    assert!(log.contains("Remove --insecure-listen"), "{log}");
 }

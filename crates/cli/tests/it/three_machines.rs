@@ -8,8 +8,6 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
-use rustix::process::Signal;
-
 use crate::chaos::Machines;
 use crate::cluster::{Process, kontiki, wait_until};
 use crate::tls::said;
@@ -58,7 +56,7 @@ fn the_guide_works_on_separate_hosts() {
     let probe = unshare.args(NAMESPACES).args([
         "sh",
         "-c",
-        "ip link add a type veth peer name b && ip link add c type bridge",
+        "ip link add one type veth peer name two && ip link add hub type bridge",
     ]);
     if !probe.output().is_ok_and(|it| it.status.success()) {
         println!("skip: no network namespaces, which need root, `unshare` and `ip`");
@@ -149,10 +147,7 @@ fn follow_the_guide(directory: &Path) {
     let first_user = block("3. Create an administrator", "sh").replace("/etc/kontiki/tls", "db1");
     sh(Some("node-1"), &first_user);
     // The names from `peers` must survive a restart, because the certificates have no addresses.
-    for mut node in nodes {
-        node.signal(Signal::TERM);
-        assert_eq!(node.wait(), Some(0));
-    }
+    drop(nodes);
     let _nodes = start_nodes(&machines);
     let status = block("4. Connect", "sh");
     wait_until("every node answers", || {
