@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, Process, free_ports, kontiki, run};
+use crate::cluster::{Cluster, Process, free_ports, kontiki, log_of, run};
 use crate::tls::{Certificates, flag, said};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
@@ -79,9 +79,10 @@ fn succeeds(words: &[&str]) -> String {
 fn a_node_from_a_shared_ca_joins_only_once_it_is_authorized() {
     let Some(pki) = Pki::new() else { return };
     let first = flag(&pki.node("first", "127.0.0.1"));
-    let second = flag(&pki.node("second", "127.0.0.2"));
+    // Without `--advertise`, it keeps the name that it listens on, because it has no other.
+    let second = flag(&pki.issue("second", &[BOTH_USAGES, "subjectAltName=DNS:localhost"]));
     let cluster = Cluster::start_with(pki.path(), 1, &[&first]);
-    let own = format!("127.0.0.2:{}", free_ports(1));
+    let own = format!("localhost:{}", free_ports(1));
     let words = format!(
         "serve --node-id=2 --join={} --grpc-listen={own} --resp-listen=127.0.0.1:0 \
          --http-listen=127.0.0.1:0",
@@ -230,4 +231,13 @@ fn a_lost_administrator_password_is_reset_with_a_certificate() {
         &new("known"),
     );
     user(&["list"], &alice("known"));
+}
+
+#[test]
+fn insecure_listen_left_over_from_a_migration_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = flag(&Certificates::new(directory.path(), "ours").node("node"));
+    let _cluster = Cluster::start_with(directory.path(), 1, &[&node, "--insecure-listen"]);
+    let log = log_of(directory.path(), 0);
+    assert!(log.contains("Remove --insecure-listen"), "{log}");
 }
