@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use crate::error::{SpecError, UserError};
 use crate::function::Job;
+use crate::settings;
 use crate::spec::Args;
 
 mod distinct;
 mod grep;
+mod groupby;
 mod index;
 mod join;
 mod scan;
 mod sort;
+mod tables;
+mod top;
 mod wordcount;
 mod words;
 
@@ -24,9 +28,23 @@ type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 const JOBS: &[(&str, &[&str], Factory)] = &[
     ("distinct", &[], distinct::make),
     ("grep", &["pattern"], grep::make),
+    (
+        "groupby",
+        &["agg", "by", "delimiter", "null", "output"],
+        groupby::make,
+    ),
     ("inverted-index", &["words"], index::make),
-    ("join", &["delimiter", "key"], join::make),
+    (
+        "join",
+        &["delimiter", "how", "key", "null", "on", "output"],
+        join::make,
+    ),
     ("sort", &["boundaries"], sort::make),
+    (
+        "top",
+        &["by", "delimiter", "n", "null", "order", "output"],
+        top::make,
+    ),
     ("wordcount", &["words"], wordcount::make),
 ];
 
@@ -44,7 +62,9 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
             known: known.join(", "),
         });
     };
-    if let Some(unknown) = args.keys().find(|arg| !known.contains(&arg.as_str())) {
+    let is_known =
+        |arg: &str| known.contains(&arg) || [settings::HEADER, settings::PLAN].contains(&arg);
+    if let Some(unknown) = args.keys().find(|arg| !is_known(arg)) {
         let reason = format!("it has no such argument; it has [{}]", known.join(", "));
         return Err(SpecError::argument(job, unknown, &reason));
     }

@@ -265,6 +265,13 @@ impl From<StorageError> for TaskError {
 }
 
 impl TaskError {
+    pub(crate) const fn user(source: UserError) -> Self {
+        Self::User {
+            record: None,
+            source,
+        }
+    }
+
     pub(crate) fn disk(path: &Path, action: &'static str, source: io::Error) -> Self {
         Self::Disk {
             path: path.to_path_buf(),

@@ -7,10 +7,11 @@ use core::fmt::Debug;
 use std::path::PathBuf;
 
 use crate::digest::key_hash;
-use crate::error::{SpecError, Stopped, TaskError, UserError};
+use crate::error::{InputError, SpecError, Stopped, TaskError, UserError};
 use crate::progress::Cancel;
 use crate::spec::Args;
 use crate::split::{Format, Split};
+use crate::table::{self, Header, ScanOptions};
 
 /// One record of an input.
 #[derive(Clone, Copy, Debug)]
@@ -183,6 +184,44 @@ pub struct TaskContext {
     pub cancel: Cancel,
 }
 
+/// A job's inputs as they were found, for [`Job::plan_inputs`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct InputPlan<'a> {
+    /// In the order of inputs and file names.
+    pub splits: &'a [Split],
+    /// What the user said about headers.
+    pub header: Header,
+    /// Whether the user chose the format, instead of leaving it to the file names.
+    pub is_format_chosen: bool,
+    /// Set when planning should stop.
+    pub cancel: &'a Cancel,
+}
+
+impl InputPlan<'_> {
+    /// The splits for a job that reads lines: without headers, if the user said that there are any.
+    ///
+    /// # Errors
+    ///
+    /// When an input can't be read.
+    pub fn lines(&self) -> Result<Vec<Split>, InputError> {
+        match self.header {
+            Header::Auto | Header::None => Ok(self.splits.to_vec()),
+            Header::Skip | Header::Repeat => table::skip_headers(self.splits),
+        }
+    }
+
+    /// The options for a job that reads a table.
+    #[must_use]
+    pub fn scan_options(&self) -> ScanOptions {
+        ScanOptions {
+            header: self.header,
+            is_format_chosen: self.is_format_chosen,
+            ..ScanOptions::default()
+        }
+    }
+}
+
 /// A job: makes the functions of its tasks.
 pub trait Job: Debug + Send + Sync {
     /// The mapper of one map task.
@@ -191,6 +230,21 @@ pub trait Job: Debug + Send + Sync {
     ///
     /// When it can't be made.
     fn mapper(&self, context: &TaskContext) -> Result<Box<dyn Mapper>, UserError>;
+
+    /// The mapper of one split. The engine calls this; override it if the mapper depends on the
+    /// split's file.
+    ///
+    /// # Errors
+    ///
+    /// When it can't be made.
+    fn split_mapper(
+        &self,
+        split: &Split,
+        context: &TaskContext,
+    ) -> Result<Box<dyn Mapper>, TaskError> {
+        let _ = split;
+        self.mapper(context).map_err(TaskError::user)
+    }
 
     /// The reducer of one reduce task.
     ///
@@ -226,6 +280,16 @@ pub trait Job: Debug + Send + Sync {
     fn block_mapper(&self, format: &Format) -> Option<Box<dyn BlockMapper>> {
         let _ = format;
         None
+    }
+
+    /// Called once, before [`Job::prepare`]. Returns the splits that the map tasks read, and
+    /// arguments to add to the job's own. Table jobs detect layouts and their schema here.
+    ///
+    /// # Errors
+    ///
+    /// When the inputs can't be read, or do not suit the job.
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        Ok((plan.lines()?, Args::new()))
     }
 
     /// Called once, before the first task, where a job has to look at its inputs (a total order

@@ -2,6 +2,7 @@
 
 mod blocks;
 mod encoding;
+mod hive;
 mod lz4;
 mod numbers;
 #[cfg(feature = "objects")]
@@ -17,12 +18,14 @@ mod together;
 
 pub use blocks::{Block, Reader};
 pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
+pub(crate) use hive::partitions;
 pub use numbers::{NumberGroup, NumberTable, Table, TableColumn};
 pub(crate) use packing::unpack;
 pub use plan::{Found, find_inputs, len_now};
-pub(crate) use plan::{is_url, plan};
+pub(crate) use plan::{cut_text, is_url, plan};
 pub(crate) use records::start as record_start;
 pub use source::open_range;
+pub(crate) use source::parquet_columns;
 pub(crate) use together::position_of;
 pub use together::{Contents, Place, find_record, group_splits, input_digest, read_contents};
 

@@ -40,10 +40,12 @@ mod prefetch;
 mod progress;
 mod reduce;
 mod run;
+pub mod settings;
 mod spec;
 mod split;
 pub mod storage;
 mod streaming;
+pub mod table;
 mod task;
 pub mod typed;
 
@@ -52,8 +54,8 @@ pub use counters::Counters;
 pub use digest::{Digest, StreamDigest, key_hash};
 pub use error::{CorruptError, InputError, SourceError, SpecError, Stopped, TaskError, UserError};
 pub use function::{
-    BlockMapper, Combiner, Emit, HashPartitioner, Job, Mapper, Output, Partitioner, Record,
-    Reducer, TaskContext, Values,
+    BlockMapper, Combiner, Emit, HashPartitioner, InputPlan, Job, Mapper, Output, Partitioner,
+    Record, Reducer, TaskContext, Values,
 };
 pub use input::{
     Block, CodePage, Contents, Encoding, Found, NumberGroup, NumberTable, Place, Reader, Table,
@@ -61,7 +63,7 @@ pub use input::{
     len_now, open_range, read_contents,
 };
 pub use progress::{Cancel, Progress, ProgressSnapshot};
-pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec, prepare};
+pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec, plan_job, prepare};
 pub use split::{Compression, CsvOptions, Format, InputOptions, Split, plan_splits};
 pub use task::{
     Body, Consumed, Durability, Extent, Fetched, MapOutput, MapTask, OutputOptions, ReduceOutput,

@@ -22,6 +22,8 @@ pub const COUNTERS_MAX: usize = 1_000;
 pub const NAME_BYTES_MAX: usize = 256;
 /// How much of a failed program's standard error is kept.
 pub const STDERR_TAIL_BYTES: usize = 8 << 10;
+/// How much of the standard error of an attempt's programs is saved, from its start.
+pub const STDERR_SAVED_BYTES: usize = 1 << 20;
 /// What a block of a run file holds before compression; a longer record has its own block.
 pub const BLOCK_BYTES: usize = 64 << 10;
 /// The most runs that are merged at once.

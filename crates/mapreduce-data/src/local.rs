@@ -15,8 +15,8 @@ use std::thread;
 use crate::error::{SourceError, TaskError};
 use crate::function::Job;
 use crate::progress::{Cancel, Progress};
-use crate::spec::{FunctionSpec, Registry, prepare};
-use crate::split::Split;
+use crate::spec::{FunctionSpec, Registry, plan_job};
+use crate::split::{InputOptions, Split};
 use crate::task::{
     Body, Fetched, MapOutput, MapTask, OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression,
     ShuffleSource, run_map, run_reduce,
@@ -62,7 +62,8 @@ pub fn run(
     options: &LocalOptions,
     cancel: &Cancel,
 ) -> Result<LocalOutput, TaskError> {
-    let spec = prepare(spec, registry, splits, options.partitions, cancel)?;
+    let input = InputOptions::default();
+    let (spec, splits) = plan_job(spec, registry, splits, &input, options.partitions, cancel)?;
     let job = spec.resolve(registry)?;
     fs::create_dir_all(&options.output)
         .map_err(|error| TaskError::disk(&options.output, "make", error))?;

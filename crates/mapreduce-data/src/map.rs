@@ -10,7 +10,7 @@ use crate::guard;
 use crate::input::{self, Block, Reader};
 use crate::limits;
 use crate::progress::{Cancel, Progress};
-use crate::split::Split;
+use crate::split::{Format, Split};
 use crate::task::{MapOutput, MapTask};
 
 mod buffer;
@@ -108,7 +108,10 @@ fn read_all(
 }
 
 /// Says how files were read that aren't plain text.
-fn count_notes(reader: &Reader, out: &mut dyn Emit) {
+fn count_notes(split: &Split, reader: &Reader, out: &mut dyn Emit) {
+    if split.start == 0 && split.len > 0 && matches!(split.format, Format::Csv(csv) if csv.header) {
+        out.count("input", "files whose first row is a header", 1);
+    }
     for note in reader.notes() {
         out.count("input", &format!("files {note}"), 1);
     }
@@ -160,13 +163,6 @@ impl State {
     }
 }
 
-fn user(source: UserError) -> TaskError {
-    TaskError::User {
-        record: None,
-        source,
-    }
-}
-
 fn by_blocks(
     mut mapper: Box<dyn BlockMapper>,
     splits: &[&Split],
@@ -177,16 +173,16 @@ fn by_blocks(
 ) -> Result<(), TaskError> {
     for split in splits {
         let mut reader = state.open(split, progress)?;
-        count_notes(&reader, collector);
+        count_notes(split, &reader, collector);
         while let Some(block) = reader.next_block()? {
             context.cancel.check()?;
-            guard::call(|| mapper.map_block(block.bytes, collector)).map_err(user)?;
+            guard::call(|| mapper.map_block(block.bytes, collector)).map_err(TaskError::user)?;
             let records = block.count();
             state.after(&block, records, progress);
         }
         state.digests.push(reader.digest());
     }
-    guard::call(|| mapper.finish(collector)).map_err(user)
+    guard::call(|| mapper.finish(collector)).map_err(TaskError::user)
 }
 
 fn by_records(
@@ -198,9 +194,9 @@ fn by_records(
     state: &mut State,
 ) -> Result<(), TaskError> {
     let mut reader = state.open(split, progress)?;
-    count_notes(&reader, collector);
+    count_notes(split, &reader, collector);
     let number = state.digests.len();
-    let mut mapper = task.job.mapper(context).map_err(user)?;
+    let mut mapper = task.job.split_mapper(split, context)?;
     let mut emitted = collector.emitted;
     while let Some(block) = reader.next_block()? {
         context.cancel.check()?;
@@ -227,12 +223,12 @@ fn by_records(
             }
             Ok(())
         })
-        .map_err(user)?;
+        .map_err(TaskError::user)?;
         state.after(&block, records, progress);
         Progress::add(&progress.output_records, collector.emitted - emitted);
         emitted = collector.emitted;
     }
     state.position = None;
     state.digests.push(reader.digest());
-    guard::call(|| mapper.finish(collector)).map_err(user)
+    guard::call(|| mapper.finish(collector)).map_err(TaskError::user)
 }

@@ -4,12 +4,14 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{SpecError, TaskError};
-use crate::function::Job;
+use crate::function::{InputPlan, Job};
 use crate::progress::Cancel;
-use crate::split::Split;
+use crate::settings;
+use crate::split::{InputOptions, Split};
 
 /// Arguments of a job by name.
 pub type Args = BTreeMap<String, String>;
@@ -127,14 +129,69 @@ impl FunctionSpec {
         }
     }
 
+    /// The value of one of the [`settings`].
+    #[must_use]
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        let (Self::Builtin { args, .. }
+        | Self::Native { args, .. }
+        | Self::Streaming(StreamingSpec { env: args, .. })) = self;
+        args.get(name).map(String::as_str)
+    }
+
+    /// The same job with one of the [`settings`].
+    #[must_use]
+    pub fn with_setting(&self, name: &str, value: &str) -> Self {
+        self.with_args(Args::from([(name.to_owned(), value.to_owned())]))
+    }
+
     fn with_args(&self, more: Args) -> Self {
         let mut spec = self.clone();
-        match &mut spec {
-            Self::Builtin { args, .. } | Self::Native { args, .. } => args.extend(more),
-            Self::Streaming(_) => {}
-        }
+        let (Self::Builtin { args, .. }
+        | Self::Native { args, .. }
+        | Self::Streaming(StreamingSpec { env: args, .. })) = &mut spec;
+        args.extend(more);
         spec
     }
+}
+
+/// Plans a job: lets it settle how its inputs are read ([`Job::plan_inputs`]), then calls
+/// [`prepare`]. Returns the job and the splits that the tasks must be given.
+///
+/// # Errors
+///
+/// When there is no such job, or its inputs can't be read or do not suit it.
+pub fn plan_job(
+    spec: &FunctionSpec,
+    registry: &Registry,
+    splits: &[Split],
+    options: &InputOptions,
+    partitions: u32,
+    cancel: &Cancel,
+) -> Result<(FunctionSpec, Vec<Split>), TaskError> {
+    let plan = InputPlan {
+        splits,
+        header: spec.setting(settings::HEADER).unwrap_or("auto").parse()?,
+        is_format_chosen: options.format.is_some(),
+        cancel,
+    };
+    let (splits, more) = spec.resolve(registry)?.plan_inputs(&plan)?;
+    let spec = prepare(&spec.with_args(more), registry, &splits, partitions, cancel)?;
+    Ok((spec, splits))
+}
+
+/// The arguments that carry a table job's plan to its tasks.
+pub(crate) fn plan_args(plan: &impl Serialize) -> Args {
+    let json = serde_json::to_string(plan).expect("a plan is plain data");
+    Args::from([(settings::PLAN.to_owned(), json)])
+}
+
+/// The plan in a job's arguments, once it has been planned.
+pub(crate) fn read_plan<T: DeserializeOwned>(args: &Args) -> Result<Option<T>, SpecError> {
+    let plan = args
+        .get(settings::PLAN)
+        .map(|json| serde_json::from_str(json));
+    let invalid = |error| SpecError::Task(format!("the job's plan is invalid: {error}"));
+    plan.transpose().map_err(invalid)
 }
 
 /// Lets a job look at its inputs before its first task.

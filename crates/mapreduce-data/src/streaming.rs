@@ -8,16 +8,24 @@
 //! 0 is fine, as in a shell pipeline.
 //!
 //! The programs see `mapreduce_task_partition`, `mapreduce_job_reduces` and, in a map task,
-//! `mapreduce_map_input_file` in their environment, besides what the job adds.
+//! `mapreduce_map_input_file` and `mapreduce_map_input_columns` (the header line, if it is known)
+//! in their environment, besides what the job adds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::error::{SpecError, Stopped, UserError};
-use crate::function::{Emit, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
-use crate::spec::StreamingSpec;
+use crate::error::{SpecError, Stopped, TaskError, UserError};
+use crate::function::{
+    Emit, HashPartitioner, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer,
+    TaskContext, Values,
+};
+use crate::settings;
+use crate::spec::{Args, StreamingSpec};
+use crate::split::Split;
 
 mod command_line;
+mod input;
+mod map_only;
 mod program;
 mod report;
 
@@ -25,18 +33,38 @@ pub(crate) use command_line::split as split_command;
 pub(crate) use program::{Sink, lines, pass_on};
 pub(crate) use report::Errors;
 
+use crate::streaming::input::{Feed, Input};
 use crate::streaming::program::Program;
 
 /// So much input is gathered before the program gets it.
 const BATCH_BYTES: usize = 64 << 10;
 
+/// A longer header is not put in the environment. Linux limits one variable to 128 KiB.
+const COLUMNS_BYTES_MAX: usize = 64 << 10;
+
 pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     let words = |command: &Option<String>| command.as_deref().map(command_line::split).transpose();
+    let maps = spec
+        .env
+        .get(settings::MAP_ONLY)
+        .map(|text| text.parse::<u32>());
+    let maps = maps
+        .transpose()
+        .map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))?;
+    if maps.is_some() && (spec.reduce.is_some() || spec.combine.is_some()) {
+        return Err(SpecError::Task(
+            "a map-only job has no reducer or combiner".to_owned(),
+        ));
+    }
+    let mut env = spec.env.clone();
+    env.remove(settings::PLAN);
     Ok(Arc::new(Streaming {
+        input: Input::parse(&spec.env)?,
+        map_only: maps,
         map: command_line::split(&spec.map)?,
         reduce: words(&spec.reduce)?,
         combine: words(&spec.combine)?,
-        env: spec.env.clone(),
+        env,
     }))
 }
 
@@ -50,6 +78,9 @@ pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
 
 #[derive(Debug)]
 struct Streaming {
+    input: Input,
+    /// The number of map tasks, in a map-only job.
+    map_only: Option<u32>,
     map: Vec<String>,
     reduce: Option<Vec<String>>,
     combine: Option<Vec<String>>,
@@ -65,13 +96,15 @@ impl Streaming {
         );
         env.insert(
             "mapreduce_job_reduces".to_owned(),
-            context.partitions.to_string(),
+            self.map_only.map_or(context.partitions, |_| 0).to_string(),
         );
         Pipe {
             command: command.to_vec(),
             env,
             context: context.clone(),
             program: None,
+            feed: Feed::default(),
+            task_key: self.map_only.map(|_| context.task.to_be_bytes()),
         }
     }
 }
@@ -81,9 +114,37 @@ impl Job for Streaming {
         Ok(Box::new(self.pipe(&self.map, context)))
     }
 
+    fn split_mapper(
+        &self,
+        split: &Split,
+        context: &TaskContext,
+    ) -> Result<Box<dyn Mapper>, TaskError> {
+        let mut pipe = self.pipe(&self.map, context);
+        pipe.feed = self.input.feed(split)?;
+        let fits = |line: &&Vec<u8>| line.len() <= COLUMNS_BYTES_MAX && !line.contains(&0);
+        if let Some(line) = pipe.feed.columns.as_ref().filter(fits) {
+            let line = String::from_utf8_lossy(line).into_owned();
+            pipe.env
+                .insert("mapreduce_map_input_columns".to_owned(), line);
+        }
+        Ok(Box::new(pipe))
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        self.input.plan(plan)
+    }
+
+    fn partitioner(&self) -> Box<dyn Partitioner> {
+        match self.map_only {
+            Some(maps) => Box::new(map_only::TaskRanges(maps)),
+            None => Box::new(HashPartitioner),
+        }
+    }
+
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         Ok(match &self.reduce {
             Some(command) => Box::new(self.pipe(command, context)),
+            None if self.map_only.is_some() => Box::new(map_only::Verbatim),
             None => Box::new(Identity),
         })
     }
@@ -120,12 +181,18 @@ struct Pipe {
     env: BTreeMap<String, String>,
     context: TaskContext,
     program: Option<Program>,
+    feed: Feed,
+    /// The key of every line, in a map-only job.
+    task_key: Option<[u8; 4]>,
 }
 
 impl Pipe {
     fn program(&mut self) -> Result<&mut Program, UserError> {
         if self.program.is_none() {
-            let program = Program::start(&self.command, &self.env, &self.context.cancel)?;
+            let mut program = Program::start(&self.command, &self.env, &self.context)?;
+            if let Some(line) = self.feed.columns.as_ref().filter(|_| self.feed.is_repeated) {
+                program.input.extend(line.iter().chain(b"\n"));
+            }
             self.program = Some(program);
         }
         Ok(self.program.as_mut().expect("it was just started"))
@@ -156,11 +223,26 @@ impl Mapper for Pipe {
             let name = "mapreduce_map_input_file".to_owned();
             self.env.insert(name, record.location.to_owned());
         }
-        self.send(&[record.bytes, b"\n"], &mut Pairs(out))
+        let pairs = &mut Pairs(out, self.task_key);
+        let Some((decoder, dialect, schema)) = &self.feed.rows else {
+            return self.send(&[record.bytes, b"\n"], pairs);
+        };
+        let row = decoder.decode(record.position, record.bytes);
+        let Some(row) = row.map_err(UserError::Input)? else {
+            return Ok(());
+        };
+        let line = dialect
+            .row(schema.names(), &row)
+            .map_err(UserError::Input)?;
+        self.send(&[&line, b"\n"], pairs)
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        Self::finish(self, &mut Pairs(out))
+        if self.feed.is_unsplit {
+            let name = "files not split because they may have a header (see --header)";
+            out.count("input", name, 1);
+        }
+        Self::finish(self, &mut Pairs(out, self.task_key))
     }
 }
 
@@ -182,12 +264,15 @@ impl Reducer for Pipe {
     }
 }
 
-/// A mapper's lines are pairs.
-struct Pairs<'a>(&'a mut dyn Emit);
+/// A mapper's lines are pairs, or values of one key.
+struct Pairs<'a>(&'a mut dyn Emit, Option<[u8; 4]>);
 
 impl Sink for Pairs<'_> {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped> {
-        let (key, value) = split_pair(line);
+        let (key, value) = self
+            .1
+            .as_ref()
+            .map_or_else(|| split_pair(line), |key| (key, line));
         self.0.emit(key, value)
     }
 

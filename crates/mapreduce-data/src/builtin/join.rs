@@ -1,257 +1,269 @@
-//! `join`: pairs of a line of the first input and a line of the second with the same key field, as
-//! the key and the other fields of both.
+//! `join`: an equi-join of two tables, inner or outer, as a reduce-side join.
+//!
+//! The output has the key columns, then the other columns of the first input, then those of the
+//! second. As in SQL, a null key matches nothing. Mappers render their rows in the output dialect,
+//! so reducers only concatenate fragments.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
+use crate::builtin::tables::{HeaderLine, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
-use crate::fields;
-use crate::function::{Emit, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
-use crate::input::Reader;
+use crate::function::{Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
 use crate::limits;
 use crate::progress::Cancel;
-use crate::spec::Args;
+use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
+use crate::table::{Cell, Decoder, Header, Kind, Row};
 
-/// So many files of each input are looked at for what is between their fields.
-const FILES_LOOKED_AT: usize = 32;
-/// And so many lines of each.
-const LINES_LOOKED_AT: usize = 100;
+mod plan;
+
+use plan::{JoinArgs, JoinPlan};
+
+/// The first byte of a shuffled value: a row of the first or of the second input.
+const TAGS: [u8; 2] = [b'L', b'R'];
+/// The first byte of a shuffled value that is a finished line: a row with a null key.
+const FINISHED: u8 = b'N';
+const SIDES: [&str; 2] = ["first", "second"];
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
-    let delimiters = match arguments.value("delimiter") {
-        None => None,
-        Some(text) => Some(delimiters(text).ok_or_else(|| {
-            let reason = "must be one byte, or `tab`; or two with a blank between: of the first \
-                          input and of the second";
-            arguments.error("delimiter", reason)
-        })?),
-    };
-    let wrong = || {
-        let reason = "must be the number of the key field from 1, or two with a comma between: of \
-                      the first input and of the second";
-        arguments.error("key", reason)
-    };
-    let text = arguments.value("key").unwrap_or("1");
-    let numbers: Option<Vec<usize>> = text
-        .split(',')
-        .map(|number| number.trim().parse::<usize>().ok()?.checked_sub(1))
-        .collect();
-    let keys = match numbers.ok_or_else(wrong)?.as_slice() {
-        [both] => [*both, *both],
-        [left, right] => [*left, *right],
-        _ => return Err(wrong()),
-    };
-    Ok(Arc::new(Join {
-        delimiters: delimiters.unwrap_or([b'\t'; 2]),
-        is_chosen: delimiters.is_some(),
-        keys,
-        lines: [0; 2],
-    }))
+    let args = JoinArgs::parse(arguments)?;
+    let plan = read_plan(arguments.args)?.or_else(|| args.positional_plan());
+    let plan = plan.map(Arc::new);
+    Ok(Arc::new(Join { args, plan }))
 }
 
-/// Understands what is between fields, in both inputs or in each.
-fn delimiters(text: &str) -> Option<[u8; 2]> {
-    let one = |text: &str| match text.as_bytes() {
-        b"tab" | b"\\t" => Some(b'\t'),
-        [byte] => Some(*byte),
-        _ => None,
-    };
-    if let Some(both) = one(text) {
-        return Some([both; 2]);
-    }
-    let (left, right) = text.split_once(' ')?;
-    Some([one(left)?, one(right)?])
-}
-
-fn name(delimiter: u8) -> String {
-    match delimiter {
-        b'\t' => "tab".to_owned(),
-        other => char::from(other).to_string(),
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Join {
-    /// Between the fields of each input; the first also in the output.
-    delimiters: [u8; 2],
-    /// Else they are to be found.
-    is_chosen: bool,
-    /// The key field of each input.
-    keys: [usize; 2],
-    /// Read of each input.
-    lines: [i64; 2],
+    args: JoinArgs,
+    plan: Option<Arc<JoinPlan>>,
 }
 
-const SIDES: [&[u8]; 2] = [b"L", b"R"];
+impl Join {
+    fn mapper_with(&self, source: Source) -> Result<Box<dyn Mapper>, UserError> {
+        Ok(Box::new(JoinMapper {
+            plan: self.plan.clone().ok_or_else(unplanned)?,
+            source,
+            rows: [0; 2],
+            null_keys: [0; 2],
+        }))
+    }
+}
 
 impl Job for Join {
     fn mapper(&self, _: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
-        Ok(Box::new(*self))
+        let plan = self.plan.as_ref();
+        let delimiters = plan
+            .and_then(|plan| plan.delimiters)
+            .ok_or_else(unplanned)?;
+        self.mapper_with(Source::Fields(delimiters))
     }
 
-    fn reducer(&self, _: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
-        Ok(Box::new(*self))
+    fn split_mapper(
+        &self,
+        split: &Split,
+        context: &TaskContext,
+    ) -> Result<Box<dyn Mapper>, TaskError> {
+        let plan = self.plan.as_ref().filter(|plan| plan.delimiters.is_none());
+        let side = plan.and_then(|plan| plan.sides.get(split.input as usize));
+        let mapper = match (side.map(|side| &side.schema), &split.format) {
+            (Some(Some(schema)), _) => self.mapper_with(Source::Table(Decoder::open(
+                Arc::new(schema.clone()),
+                split,
+            )?)),
+            (Some(None), Format::Csv(csv)) => self.mapper_with(Source::Fields([csv.delimiter; 2])),
+            _ => self.mapper(context),
+        };
+        mapper.map_err(TaskError::user)
     }
 
-    fn prepare(&self, splits: &[Split], _: u32, _: &Cancel) -> Result<Args, TaskError> {
-        if self.is_chosen {
+    fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
+        let plan = self.plan.clone().ok_or_else(unplanned)?;
+        Ok(Box::new(JoinReducer {
+            header: HeaderLine::new(plan.header(), context),
+            nulls: [plan.nulls(0), plan.nulls(1)],
+            plan,
+            unmatched: [0; 2],
+        }))
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        let (splits, plan) = self.args.plan(plan)?;
+        Ok((splits, plan_args(&plan)))
+    }
+
+    /// Callers that skip `plan_inputs` keep their splits, and get a join of delimited lines.
+    fn prepare(&self, splits: &[Split], _: u32, cancel: &Cancel) -> Result<Args, TaskError> {
+        if self
+            .plan
+            .as_ref()
+            .is_some_and(|plan| plan.delimiters.is_none())
+        {
             return Ok(Args::new());
         }
-        let [left, right] = [find_delimiter(splits, 0)?, find_delimiter(splits, 1)?];
-        // An empty input has none.
-        let pair = match (left.or(right), right.or(left)) {
-            (Some(left), Some(right)) if left == right => name(left),
-            (Some(left), Some(right)) => format!("{} {}", name(left), name(right)),
-            _ => name(b'\t'),
+        let plan = InputPlan {
+            splits,
+            header: Header::None,
+            is_format_chosen: true,
+            cancel,
         };
-        Ok(Args::from([("delimiter".to_owned(), pair)]))
+        let delimiters = self.args.detect_delimiters(&plan)?;
+        Ok(Args::from([("delimiter".to_owned(), delimiters)]))
     }
 }
 
-/// What is between the fields of an input.
-fn find_delimiter(splits: &[Split], input: u32) -> Result<Option<u8>, TaskError> {
-    let starts = splits
-        .iter()
-        .filter(|split| split.input == input && split.start == 0 && split.len > 0);
-    let mut found: Option<(u8, &str)> = None;
-    for split in starts.take(FILES_LOOKED_AT) {
-        let by_format = match &split.format {
-            Format::Csv(csv) => csv.delimiter,
-            Format::Text | Format::JsonLines | Format::Parquet => b'\t',
-        };
-        let Some(delimiter) = delimiter_of(split, by_format)? else {
-            continue;
-        };
-        match found {
-            None => found = Some((delimiter, &split.location)),
-            Some((other, location)) if other != delimiter => {
-                let reason = format!(
-                    "must be given: the fields of {location} have `{}` between them, those of {} \
-                     `{}`",
-                    name(other),
-                    split.location,
-                    name(delimiter)
-                );
-                return Err(SpecError::argument("join", "delimiter", &reason).into());
-            }
-            Some(_) => {}
-        }
-    }
-    Ok(found.map(|(delimiter, _)| delimiter))
+/// How records become rows.
+enum Source {
+    Table(Decoder),
+    /// Lines with any number of fields, and the delimiter of each input.
+    Fields([u8; 2]),
 }
 
-fn delimiter_of(split: &Split, by_format: u8) -> Result<Option<u8>, TaskError> {
-    let mut reader = Reader::open(split)?;
-    let Some(block) = reader.next_block()? else {
-        return Ok(None);
-    };
-    if !matches!(by_format, b',' | b'\t') {
-        return Ok(Some(by_format));
-    }
-    let lines: Vec<&[u8]> = block
-        .records()
-        .map(|(_, line)| line)
-        .take(LINES_LOOKED_AT)
-        .collect();
-    let found = fields::delimiter(lines.iter().copied());
-    Ok(Some(found.unwrap_or(by_format)))
+struct JoinMapper {
+    plan: Arc<JoinPlan>,
+    source: Source,
+    rows: [i64; 2],
+    null_keys: [i64; 2],
 }
 
-impl Mapper for Join {
+impl Mapper for JoinMapper {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        let side = usize::try_from(record.input).unwrap_or(usize::MAX);
-        let (Some(key), Some(name)) = (self.keys.get(side), SIDES.get(side)) else {
-            return Err(UserError::new(
-                "a join has two inputs, and this is of a third",
-            ));
+        let (plan, at) = (&*self.plan, record.input as usize);
+        let side = plan
+            .sides
+            .get(at)
+            .ok_or_else(|| UserError::new("a join has two inputs"))?;
+        let row = match &self.source {
+            Source::Table(decoder) => decoder.decode(record.position, record.bytes),
+            Source::Fields(delimiters) => {
+                let row = Row::of_fields(record.bytes, delimiters[at]);
+                let has_text = |cell: &Cell<'_>| !cell.text().trim_ascii().is_empty();
+                Ok(row.cells.iter().any(has_text).then_some(row))
+            }
         };
-        let [output, _] = self.delimiters;
-        let delimiter = self.delimiters[side];
-        let fields = fields::split(record.bytes, delimiter);
-        // Spreadsheets write rows of nothing, and editors a blank line at the end.
-        if fields.iter().all(|field| field.trim_ascii().is_empty()) {
+        let Some(row) = row.map_err(UserError::Failed)? else {
             return Ok(());
-        }
-        let Some(found) = fields.get(*key) else {
-            let text = format!(
-                "the line has {} fields with `{}` between them, and the key is field {}: see --arg \
-                 key and --arg delimiter",
-                fields.len(),
-                self::name(delimiter),
-                key + 1
-            );
-            return Err(UserError::Failed(text));
         };
-        let mut value = name.to_vec();
-        for (index, field) in fields.iter().enumerate() {
-            if index == *key {
-                continue;
-            }
-            value.push(output);
-            if output == delimiter {
-                value.extend_from_slice(field);
-            } else {
-                fields::quote(&fields::unquote(field), output, &mut value);
-            }
+        let (mut key, mut has_null) = (Vec::new(), false);
+        for (column, index) in plan.keys.iter().zip(&side.keys) {
+            let cell = row.cells.get(*index).ok_or_else(|| {
+                let (count, number) = (row.cells.len(), index + 1);
+                UserError::Failed(format!(
+                    "the line has {count} fields and the key is field {number}: see --arg key and \
+                     --arg delimiter"
+                ))
+            })?;
+            has_null |= cell.kind() == Kind::Null;
+            plan.dialect
+                .push(&column.name, &cell.key(column.kind), &mut key);
         }
-        self.lines[side] += 1;
-        let found: Cow<'_, [u8]> = fields::unquote(found);
-        out.emit(&found, &value)?;
+        let mut value = vec![TAGS[at]];
+        plan.push_others(at, &row, &mut value)
+            .map_err(UserError::Failed)?;
+        self.rows[at] += 1;
+        if !has_null {
+            return Ok(out.emit(&key, &value)?);
+        }
+        self.null_keys[at] += 1;
+        if side.is_kept {
+            let (own, other, mut line) = (&value[1..], plan.nulls(1 - at), Vec::new());
+            let [left, right] = if at == 0 {
+                [own, &other]
+            } else {
+                [&other, own]
+            };
+            plan.dialect.line(&[&key, left, right], &mut line);
+            line.insert(0, FINISHED);
+            // Any key will do. This one spreads the rows over the partitions.
+            out.emit(&record.position.to_be_bytes(), &line)?;
+        }
         Ok(())
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        for (side, input) in ["first", "second"].into_iter().enumerate() {
-            if self.lines[side] > 0 {
-                let between = name(self.delimiters[side]);
-                let text = format!("lines of the {input} input, with `{between}` between fields");
-                out.count("join", &text, self.lines[side]);
+        for (at, side) in SIDES.into_iter().enumerate() {
+            for (count, what) in [
+                (self.rows[at], ""),
+                (self.null_keys[at], " with an empty key"),
+            ] {
+                if count > 0 {
+                    out.count("join", &format!("rows of the {side} input{what}"), count);
+                }
             }
         }
         Ok(())
     }
 }
 
-impl Reducer for Join {
+struct JoinReducer {
+    plan: Arc<JoinPlan>,
+    header: HeaderLine,
+    /// For each side, the fragment that stands for a missing row.
+    nulls: [Vec<u8>; 2],
+    unmatched: [usize; 2],
+}
+
+impl Reducer for JoinReducer {
     fn reduce(
         &mut self,
         key: &[u8],
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
-        // Map tasks come in the order of inputs, so the first input's lines are all here before
-        // the first of the second's.
-        let mut left: Vec<Vec<u8>> = Vec::new();
-        let (mut bytes, mut line, mut seen_right) = (0, Vec::new(), false);
+        self.header.write(out)?;
+        let (dialect, sides, mut line) = (self.plan.dialect, &self.plan.sides, Vec::new());
+        let mut write = |left: &[u8], right: &[u8], out: &mut dyn Output| {
+            dialect.line(&[key, left, right], &mut line);
+            out.write_line(&line)
+        };
+        // Values come in the order of map tasks, so all rows of the first input come first.
+        let (mut left, mut bytes, mut has_right) = (Vec::<Vec<u8>>::new(), 0, false);
         while let Some(value) = values.next()? {
-            let Some((side, fields)) = value.split_first() else {
-                return Err(UserError::new("a value without a side"));
-            };
-            if [*side] == SIDES[0] {
-                if seen_right {
+            match value.split_first() {
+                Some((&FINISHED, line)) => out.write_line(line)?,
+                Some((tag, fragment)) if *tag == TAGS[0] && !has_right => {
+                    bytes += fragment.len() + 1;
+                    if bytes > limits::RECORD_BYTES_MAX {
+                        let text = "a key has too many rows in the first input: swap the inputs";
+                        return Err(UserError::new(text));
+                    }
+                    left.push(fragment.to_vec());
+                }
+                Some((tag, right)) if *tag == TAGS[1] => {
+                    has_right = true;
+                    self.unmatched[1] += usize::from(left.is_empty());
+                    if left.is_empty() && sides[1].is_kept {
+                        write(&self.nulls[0], right, out)?;
+                    }
+                    for left in &left {
+                        write(left, right, out)?;
+                    }
+                }
+                _ => {
                     return Err(UserError::new(
-                        "the inputs' splits are not in the inputs' order",
+                        "the splits are not in the order of the inputs",
                     ));
                 }
-                bytes += fields.len();
-                if bytes > limits::RECORD_BYTES_MAX {
-                    let text = "a key has too many lines in the first input: swap the inputs";
-                    return Err(UserError::new(text));
-                }
-                left.push(fields.to_vec());
-                continue;
             }
-            seen_right = true;
-            for left in &left {
-                line.clear();
-                fields::quote(key, self.delimiters[0], &mut line);
-                line.extend_from_slice(left);
-                line.extend_from_slice(fields);
-                out.write_line(&line)?;
+        }
+        if !has_right {
+            self.unmatched[0] += left.len();
+            for left in left.iter().filter(|_| sides[0].is_kept) {
+                write(left, &self.nulls[1], out)?;
             }
         }
         Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        for (side, count) in SIDES
+            .into_iter()
+            .zip(self.unmatched)
+            .filter(|(_, count)| *count > 0)
+        {
+            let name = format!("rows of the {side} input whose key has no match");
+            out.count("join", &name, i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        Ok(self.header.write(out)?)
     }
 }

@@ -36,13 +36,17 @@ pub(super) fn open(
     let failed = |error| InputError::io(location, error);
     let (mut head, mut source) = peek(file).map_err(failed)?;
     let found = packing::recognise(&head, named);
-    let compression = found.map_err(|reason| InputError::Unsupported {
+    let unsupported = |reason| InputError::Unsupported {
         location: location.to_owned(),
         reason,
-    })?;
+    };
+    let compression = found.map_err(unsupported)?;
     if compression != Compression::None {
         source = packing::unpack(compression, source).map_err(failed)?;
         (head, source) = peek(source).map_err(failed)?;
+    }
+    if let Some(reason) = packing::unsupported(&head, location) {
+        return Err(unsupported(reason.to_owned()));
     }
     let look = Look::at(&head, (head.len() as u64) < HEAD_BYTES, encoding);
     io::copy(&mut source.by_ref().take(look.mark as u64), &mut io::sink()).map_err(failed)?;

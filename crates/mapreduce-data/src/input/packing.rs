@@ -19,7 +19,7 @@ const MARKS: [(&[u8], Compression); 6] = [
 ];
 
 /// Files that can't be read as text, and what to do about them.
-const OTHERS: [(&[u8], &str); 7] = [
+const OTHERS: [(&[u8], &str); 14] = [
     (
         b"\xfd7zXZ\0",
         "it is packed with xz: unpack it first (xz -dk)",
@@ -45,7 +45,79 @@ const OTHERS: [(&[u8], &str); 7] = [
         b"\x93NUMPY",
         "it is a matrix of NumPy: give it a name that ends with .npy for k-means, or save text",
     ),
+    (b"ARROW1\0", FEATHER),
+    (b"Obj\x01", "it is Avro: convert it to Parquet or CSV"),
+    (
+        b"SEQ\x06",
+        "it is a Hadoop SequenceFile: convert it to text",
+    ),
+    (
+        b"SQLite format 3\0",
+        "it is an SQLite database: export a table as CSV",
+    ),
+    (b"\x89HDF\r\n", "it is HDF5: convert it to Parquet or CSV"),
+    (b"\xff\x06\0\0sNaPpY", SNAPPY),
+    (b"\x82SNAPPY\0", SNAPPY),
 ];
+
+/// Formats without a distinctive magic number, by extension. They count only for binary data.
+const EXTENSIONS: [(&str, &str); 11] = [
+    ("arrow", FEATHER),
+    ("arrows", FEATHER),
+    ("feather", FEATHER),
+    ("snappy", SNAPPY),
+    ("sz", SNAPPY),
+    ("deflate", ZLIB),
+    ("zz", ZLIB),
+    ("br", "it is compressed with Brotli: decompress it first"),
+    ("lzma", "it is compressed with LZMA: decompress it first"),
+    ("lzo", "it is compressed with LZO: decompress it first"),
+    ("lz", "it is compressed with lzip: decompress it first"),
+];
+
+const FEATHER: &str = "it is Arrow IPC (Feather): convert it to Parquet or CSV";
+const SNAPPY: &str = "it is compressed with Snappy: decompress it, or use gzip, zstd, lz4 or bzip2";
+const ZLIB: &str =
+    "it is compressed with zlib (deflate): decompress it, or use gzip, zstd, lz4 or bzip2";
+/// The position of the magic number in a tar header.
+const TAR_MAGIC_AT: usize = 257;
+
+/// Why decompressed data that starts with `head` is not text, if it is a known binary format.
+pub(super) fn unsupported(head: &[u8], location: &str) -> Option<&'static str> {
+    if let Some((_, what)) = OTHERS.iter().find(|(mark, _)| head.starts_with(mark)) {
+        return Some(what);
+    }
+    // The remaining marks could also start a text.
+    let has_controls = head.iter().any(|byte| *byte < b'\t');
+    let extension = location.rsplit_once('.').map_or("", |(_, end)| end);
+    let by_name = EXTENSIONS
+        .iter()
+        .find(|(known, _)| extension.eq_ignore_ascii_case(known));
+    let is_utf8 = core::str::from_utf8(head)
+        .err()
+        .is_none_or(|e| e.error_len().is_none());
+    if let Some((_, what)) = by_name.filter(|_| has_controls || !is_utf8) {
+        return Some(what);
+    }
+    if !has_controls {
+        return None;
+    }
+    if head
+        .get(TAR_MAGIC_AT..)
+        .is_some_and(|rest| rest.starts_with(b"ustar"))
+    {
+        return Some("it is a tar archive: extract it first (tar -xf)");
+    }
+    match head {
+        [b'O', b'R', b'C', ..] => Some("it is ORC: convert it to Parquet or CSV"),
+        [b'F', b'E', b'A', b'1', ..] => Some(FEATHER),
+        [0x78, 0x01 | 0x5e | 0x9c | 0xda, ..] if !is_utf8 => Some(ZLIB),
+        _ if MARKS.iter().any(|(mark, _)| head.starts_with(mark)) => {
+            Some("it is compressed twice: decompress it first")
+        }
+        _ => None,
+    }
+}
 
 /// How a file is packed that starts with `head`; `named` is what its name says. An error says what
 /// it is instead of text.

@@ -2,14 +2,15 @@
 
 use std::io::{self, Read};
 
-use parquet::basic::Type;
 use parquet::errors::ParquetError;
 use parquet::file::reader::FileReader as _;
 use parquet::record::reader::RowIter;
 
 use crate::error::InputError;
 use crate::guard;
+use crate::input::hive;
 use crate::split::Split;
+use crate::table::Column;
 
 mod chunks;
 mod file;
@@ -17,11 +18,12 @@ mod footer;
 mod fuzz;
 mod json;
 mod numbers;
+mod time;
 
 pub(crate) use chunks::Chunks;
 use file::TableFile;
 pub(crate) use fuzz::{run as fuzz, samples as fuzz_samples};
-use json::Moments;
+use json::RowWriter;
 pub(crate) use numbers::{inspect as inspect_numbers, read_group as read_numbers};
 
 /// So many bytes of lines are made at once.
@@ -40,12 +42,27 @@ pub(super) fn row_groups(location: &str, len: u64) -> Result<Vec<u64>, InputErro
     groups.map_err(|error| InputError::io(location, error))
 }
 
+/// The top-level columns of a file.
+pub(super) fn columns(split: &Split) -> Result<Vec<Column>, InputError> {
+    let chunks = Chunks::open(&split.location, split.file_len)?;
+    let columns = guarded(|| {
+        let reader = TableFile::open(chunks, |_| false)?;
+        let fields = reader.metadata().file_metadata().schema().get_fields();
+        let columns = fields.iter().map(|field| Column {
+            name: field.name().to_owned(),
+            kind: json::kind(field),
+        });
+        Ok(columns.collect())
+    });
+    columns.map_err(|error| InputError::io(&split.location, error))
+}
+
 /// The rows of a split's row groups as lines.
 pub(super) fn open(split: &Split) -> Result<Box<dyn Read>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
     let (start, end) = (split.start, split.start.saturating_add(split.len));
     let chosen = move |index: usize| (start..end).contains(&(index as u64));
-    let rows = Rows::open(chunks, chosen);
+    let rows = Rows::open(chunks, &split.location, chosen);
     Ok(Box::new(
         rows.map_err(|error| InputError::io(&split.location, error))?,
     ))
@@ -69,30 +86,23 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
 
 struct Rows {
     rows: RowIter<'static>,
-    moments: Moments,
+    writer: RowWriter,
     lines: Vec<u8>,
     at: usize,
 }
 
 impl Rows {
     /// The rows of the row groups that are chosen.
-    fn open(chunks: Chunks, chosen: impl Fn(usize) -> bool) -> io::Result<Self> {
-        let (rows, moments) = guarded(|| {
+    fn open(chunks: Chunks, location: &str, chosen: impl Fn(usize) -> bool) -> io::Result<Self> {
+        let (rows, writer) = guarded(|| {
             let reader = TableFile::open(chunks, chosen)?;
-            let columns = reader.metadata().file_metadata().schema_descr().columns();
-            let has_days = columns
-                .iter()
-                .any(|column| column.physical_type() == Type::INT96);
-            let moments = if has_days {
-                Moments::Days
-            } else {
-                Moments::Millis
-            };
-            Ok((RowIter::from_file_into(Box::new(reader)), moments))
+            let schema = reader.metadata().file_metadata().schema_descr();
+            let writer = RowWriter::new(schema.root_schema_ptr(), hive::partitions(location));
+            Ok((RowIter::from_file_into(Box::new(reader)), writer))
         })?;
         Ok(Self {
             rows,
-            moments,
+            writer,
             lines: Vec::new(),
             at: 0,
         })
@@ -104,13 +114,15 @@ impl Rows {
         self.at = 0;
         while self.lines.len() < LINES_BYTES {
             let next = || {
-                let row = self.rows.next().transpose()?;
-                Ok(row.map(|row| json::row(&row, self.moments)))
+                let Some(row) = self.rows.next().transpose()? else {
+                    return Ok(false);
+                };
+                self.writer.write(&row, &mut self.lines)?;
+                Ok(true)
             };
-            let Some(row) = guarded(next)? else {
+            if !guarded(next)? {
                 break;
-            };
-            serde_json::to_writer(&mut self.lines, &row)?;
+            }
             self.lines.push(b'\n');
         }
         Ok(())

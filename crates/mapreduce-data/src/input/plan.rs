@@ -1,5 +1,6 @@
 //! Finding inputs and cutting them into splits.
 
+use std::io::Read as _;
 use std::path::Path;
 use std::{fs, io};
 
@@ -7,6 +8,15 @@ use crate::error::InputError;
 use crate::input::{Encoding, Reader, records};
 use crate::limits;
 use crate::split::{Compression, CsvOptions, Format, InputOptions, Split};
+
+/// Names that Kontiki, Hadoop and Spark write next to a job's output. They are never data.
+const METADATA: [&str; 5] = [
+    "_kontiki",
+    "_SUCCESS",
+    "_temporary",
+    "_metadata",
+    "_common_metadata",
+];
 
 /// A file or object that an input names.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -35,7 +45,12 @@ impl Found {
 /// When an input names nothing, or can't be looked at.
 pub fn find_inputs(inputs: &[String]) -> Result<Vec<Found>, InputError> {
     let mut found = Vec::new();
-    for (input, location) in (0_u32..).zip(inputs) {
+    // The shell expands `out/*` to these too.
+    let is_data = |location: &&String| {
+        let name = Path::new(location).file_name().unwrap_or_default();
+        inputs.len() == 1 || !METADATA.iter().any(|known| name == *known)
+    };
+    for (input, location) in (0_u32..).zip(inputs.iter().filter(is_data)) {
         find(input, location, &mut found)?;
     }
     Ok(found)
@@ -101,7 +116,10 @@ fn find(input: u32, location: &str, found: &mut Vec<Found>) -> Result<(), InputE
             let shown = error.path().display().to_string();
             InputError::io(&shown, error.into())
         })?;
-        if path.is_file() {
+        let is_metadata = METADATA
+            .iter()
+            .any(|name| !location.contains(name) && path.iter().any(|part| part == *name));
+        if path.is_file() && !is_metadata {
             add(input, &path, found)?;
         }
     }
@@ -156,12 +174,30 @@ fn add(input: u32, path: &Path, found: &mut Vec<Found>) -> Result<(), InputError
         reason: "its name is not UTF-8".to_owned(),
     })?;
     let metadata = fs::metadata(path).map_err(|error| InputError::io(text, error))?;
+    if is_stream(path, &metadata) {
+        return Err(InputError::Unsupported {
+            location,
+            reason: "it is a pipe or device, not a regular file, and inputs must be readable more \
+                     than once: save it to a file first"
+                .to_owned(),
+        });
+    }
     found.push(Found {
         input,
         location,
         len: metadata.len(),
     });
     Ok(())
+}
+
+/// Whether a file's size says nothing about its contents, so that it would be read as empty.
+fn is_stream(path: &Path, metadata: &fs::Metadata) -> bool {
+    if !metadata.is_file() {
+        return path != Path::new("/dev/null");
+    }
+    // Files under /proc report a size of 0. An unreadable file fails later, in its map task.
+    let has_bytes = |mut file: fs::File| file.read(&mut [0]).is_ok_and(|count| count > 0);
+    metadata.len() == 0 && fs::File::open(path).is_ok_and(has_bytes)
 }
 
 /// All files under a directory, in the order of their names.
@@ -279,7 +315,11 @@ fn cut(
 }
 
 /// Cuts a file of lines into so many parts, if it can be read from its middle.
-fn cut_text(whole: &Split, count: u64, splits: &mut Vec<Split>) -> Result<(), InputError> {
+pub(crate) fn cut_text(
+    whole: &Split,
+    count: u64,
+    splits: &mut Vec<Split>,
+) -> Result<(), InputError> {
     let reader = Reader::open(whole)?;
     if !reader.is_cuttable() {
         splits.push(whole.clone());
@@ -315,7 +355,11 @@ fn cut_text(whole: &Split, count: u64, splits: &mut Vec<Split>) -> Result<(), In
 /// Neighbouring row groups, as many as make a split.
 #[cfg(feature = "parquet")]
 fn cut_parquet(found: &Found, split_bytes: u64, splits: &mut Vec<Split>) -> Result<(), InputError> {
-    let groups = super::parquet::row_groups(&found.location, found.len)?;
+    let mut groups = super::parquet::row_groups(&found.location, found.len)?;
+    if groups.is_empty() {
+        // A file without rows still has columns.
+        groups.push(0);
+    }
     let (mut start, mut bytes) = (0, 0);
     for (group, len) in (0_u64..).zip(&groups) {
         bytes += len;

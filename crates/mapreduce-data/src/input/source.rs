@@ -8,6 +8,7 @@ use crate::error::InputError;
 use crate::input::packing::unpack;
 use crate::input::plan::is_url;
 use crate::split::{Format, Split};
+use crate::table::Column;
 
 /// Opens the bytes of a split from `start` on to the end of the file, unpacked as the split says.
 pub(crate) fn open(split: &Split, start: u64) -> Result<Box<dyn Read>, InputError> {
@@ -68,6 +69,17 @@ fn open_rows(split: &Split) -> Result<Box<dyn Read>, InputError> {
 
 #[cfg(not(feature = "parquet"))]
 fn open_rows(split: &Split) -> Result<Box<dyn Read>, InputError> {
+    Err(no_parquet(&split.location))
+}
+
+/// The top-level columns of a Parquet file, without its partition columns.
+#[cfg(feature = "parquet")]
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Column>, InputError> {
+    super::parquet::columns(split)
+}
+
+#[cfg(not(feature = "parquet"))]
+pub(crate) fn parquet_columns(split: &Split) -> Result<Vec<Column>, InputError> {
     Err(no_parquet(&split.location))
 }
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Read, Write as _};
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::PathBuf;
 use std::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -13,8 +15,10 @@ use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::error::{Stopped, UserError};
+use crate::function::TaskContext;
 use crate::limits;
 use crate::progress::Cancel;
+use crate::settings;
 use crate::streaming::report::{Errors, Report};
 
 /// Larger pipes mean fewer changes between the processes; the system may refuse.
@@ -47,6 +51,8 @@ pub(crate) struct Program {
     /// A line whose end has not come yet.
     partial: Vec<u8>,
     errors: Errors,
+    /// Where standard error is saved.
+    log: PathBuf,
     buffer: Vec<u8>,
     cancel: Cancel,
 }
@@ -72,12 +78,21 @@ impl Program {
     pub(crate) fn start(
         words: &[String],
         env: &BTreeMap<String, String>,
-        cancel: &Cancel,
+        context: &TaskContext,
     ) -> Result<Self, UserError> {
         let command = words.join(" ");
         let (program, args) = words.split_first().expect("a command line has a word");
         let start = || -> io::Result<(Child, ChildStdin, ChildStdout, ChildStderr)> {
-            let mut child = Command::new(program)
+            let mut command = Command::new(program);
+            if let Some(files) = env.get(settings::FILES) {
+                let directory = std::path::absolute(context.dir.join(settings::FILES_DIRECTORY))?;
+                let name = program.strip_prefix("./").unwrap_or(program);
+                if files.split('/').any(|file| file == name) {
+                    command = Command::new(directory.join(name));
+                }
+                command.current_dir(directory);
+            }
+            let mut child = command
                 .args(args)
                 .envs(env)
                 .stdin(Stdio::piped())
@@ -109,7 +124,8 @@ impl Program {
             partial: Vec::new(),
             errors: Errors::default(),
             buffer: vec![0; READ_BYTES],
-            cancel: cancel.clone(),
+            log: context.dir.join(settings::STDERR_FILE),
+            cancel: context.cancel.clone(),
         })
     }
 
@@ -127,6 +143,9 @@ impl Program {
             sink.line(&line)?;
         }
         self.errors.finish(&mut |report| pass_on(report, sink));
+        self.save_errors().map_err(|error| {
+            UserError::Failed(format!("cannot write {}: {error}", self.log.display()))
+        })?;
         let status = self.wait()?;
         if !status.success() {
             return Err(UserError::Exit {
@@ -136,6 +155,21 @@ impl Program {
             });
         }
         Ok(())
+    }
+
+    /// Appends standard error to the attempt's log, which all its programs share.
+    fn save_errors(&self) -> io::Result<()> {
+        let text = &self.errors.head;
+        if text.is_empty() {
+            return Ok(());
+        }
+        let mut log = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&self.log)?;
+        let used = usize::try_from(log.metadata()?.len()).unwrap_or(usize::MAX);
+        let room = limits::STDERR_SAVED_BYTES.saturating_sub(used);
+        log.write_all(&text[..text.len().min(room)])
     }
 
     /// The outputs have ended, so the program is about to; one that lingers is looked at now and

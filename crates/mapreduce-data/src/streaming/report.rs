@@ -47,6 +47,8 @@ pub(crate) fn parse(line: &[u8]) -> Report<'_> {
 pub(crate) struct Errors {
     partial: Vec<u8>,
     tail: Vec<u8>,
+    /// The start of the text that was no report.
+    pub(crate) head: Vec<u8>,
 }
 
 impl Errors {
@@ -72,6 +74,8 @@ impl Errors {
         let line = self.partial.strip_suffix(b"\n").unwrap_or(&self.partial);
         match parse(line) {
             Report::Text => {
+                let room = limits::STDERR_SAVED_BYTES - self.head.len();
+                self.head.extend(self.partial.iter().take(room));
                 self.tail.extend_from_slice(&self.partial);
                 if self.tail.len() > 2 * limits::STDERR_TAIL_BYTES {
                     self.tail

@@ -12,8 +12,12 @@ mod native;
 mod objects;
 #[cfg(feature = "parquet")]
 mod parquet;
+#[cfg(feature = "parquet")]
+mod parquet_types;
 mod saved;
 #[cfg(feature = "objects")]
 mod stores;
 mod streaming;
+mod tables;
+mod unsupported;
 mod world;

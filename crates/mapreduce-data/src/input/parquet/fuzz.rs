@@ -19,7 +19,7 @@ const ROWS_MAX: u32 = 100_000;
 
 pub(crate) fn run(bytes: &[u8]) {
     let chunks = || Chunks::Memory(Bytes::copy_from_slice(bytes));
-    if let Ok(rows) = Rows::open(chunks(), |_| true) {
+    if let Ok(rows) = Rows::open(chunks(), "", |_| true) {
         let mut lines = Vec::new();
         let _damaged = rows.take(LINES_BYTES_MAX).read_to_end(&mut lines);
     }

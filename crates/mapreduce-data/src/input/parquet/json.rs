@@ -1,101 +1,231 @@
-//! Rows as JSON. The library does the same and panics at dates that are centuries of centuries away.
+//! Parquet rows as JSON.
+//!
+//! The library's row reader drops logical types that have no legacy equivalent, so each value is
+//! written together with its node of the schema. Keys are sorted by name.
 
+use std::io::{self, Write as _};
+
+use parquet::basic::{ConvertedType, LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::record::{Field, Row};
-use serde_json::{Map, Value};
+use parquet::schema::types::{Type, TypePtr};
+use serde_json::Value;
 
-/// What moments in milliseconds were before the library made these of them.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Moments {
-    /// The same.
-    Millis,
-    /// Some were days and nanoseconds (INT96). Their writers count microseconds in 64 bits, which
-    /// begin again from the other end: so year 290000 is in the file as one before the first.
-    Days,
+use crate::input::parquet::time::{date, time_of_day, timestamp};
+use crate::table::Kind;
+
+/// Writes the rows of one file.
+pub(super) struct RowWriter {
+    schema: TypePtr,
+    /// Hive partition columns that the file itself does not have.
+    partitions: Vec<(String, Field)>,
 }
 
-pub(super) fn row(row: &Row, moments: Moments) -> Value {
-    let fields = row.get_column_iter();
-    let fields = fields.map(|(name, field)| (name.clone(), value(field, moments)));
-    Value::Object(fields.collect())
+impl RowWriter {
+    pub(super) fn new(schema: TypePtr, mut partitions: Vec<(String, Option<String>)>) -> Self {
+        partitions.retain(|(name, _)| schema.get_fields().iter().all(|own| own.name() != name));
+        let field = |text: String| match text.parse::<i64>() {
+            // `007` stays text.
+            Ok(number) if number.to_string() == text => Field::Long(number),
+            _ => Field::Str(text),
+        };
+        let partitions = partitions.into_iter();
+        let partitions = partitions.map(|(name, text)| (name, text.map_or(Field::Null, field)));
+        let partitions = partitions.collect();
+        Self { schema, partitions }
+    }
+
+    pub(super) fn write(&self, row: &Row, out: &mut Vec<u8>) -> io::Result<()> {
+        let partitions = self.partitions.iter();
+        let partitions = partitions.map(|(name, field)| (name.as_str(), field, None));
+        let members = members(row, Some(&self.schema)).chain(partitions);
+        write_object(members.collect(), out)
+    }
 }
 
-fn value(field: &Field, moments: Moments) -> Value {
+/// The type of a top-level column in a table.
+pub(super) fn kind(node: &Type) -> Kind {
+    let info = node.get_basic_info();
+    if node.is_group() || info.repetition() == Repetition::REPEATED {
+        return Kind::Nested;
+    }
+    let is_time = matches!(
+        info.logical_type_ref(),
+        Some(LogicalType::Timestamp(_) | LogicalType::Time(_))
+    ) || matches!(
+        info.converted_type(),
+        ConvertedType::DATE
+            | ConvertedType::TIME_MILLIS
+            | ConvertedType::TIME_MICROS
+            | ConvertedType::TIMESTAMP_MILLIS
+            | ConvertedType::TIMESTAMP_MICROS
+    );
+    let is_number = info.converted_type() == ConvertedType::DECIMAL
+        || info.logical_type_ref() == Some(&LogicalType::Float16);
+    match node.get_physical_type() {
+        _ if is_time => Kind::Text,
+        _ if is_number => Kind::Number,
+        Physical::BOOLEAN => Kind::Boolean,
+        Physical::INT32 | Physical::INT64 | Physical::FLOAT | Physical::DOUBLE => Kind::Number,
+        _ => Kind::Text,
+    }
+}
+
+/// A key of an object, its value, and the value's node of the schema.
+type Member<'a> = (&'a str, &'a Field, Option<&'a Type>);
+
+/// Skips the single-child groups that wrap the elements of lists and maps.
+fn descend(node: Option<&Type>, is_wanted: impl Fn(&Type) -> bool) -> Option<&Type> {
+    let mut node = node?;
+    while !is_wanted(node) {
+        let [only] = children(node) else {
+            return None;
+        };
+        node = only;
+    }
+    Some(node)
+}
+
+fn children(node: &Type) -> &[TypePtr] {
+    if node.is_group() {
+        node.get_fields()
+    } else {
+        &[]
+    }
+}
+
+fn child(node: Option<&Type>, at: usize) -> Option<&Type> {
+    children(node?).get(at).map(AsRef::as_ref)
+}
+
+fn members<'a>(row: &'a Row, node: Option<&'a Type>) -> impl Iterator<Item = Member<'a>> {
+    let node = descend(node, |node| {
+        let names = children(node).iter().map(|child| child.name());
+        names.eq(row.get_column_iter().map(|(name, _)| name.as_str()))
+    });
+    let fields = row.get_column_iter().enumerate();
+    fields.map(move |(at, (name, field))| (name.as_str(), field, child(node, at)))
+}
+
+fn write_object(mut members: Vec<Member<'_>>, out: &mut Vec<u8>) -> io::Result<()> {
+    members.sort_by_key(|(name, ..)| *name);
+    out.push(b'{');
+    for (at, (name, field, node)) in members.into_iter().enumerate() {
+        out.extend((at > 0).then_some(b','));
+        serde_json::to_writer(&mut *out, name)?;
+        out.push(b':');
+        write_value(field, node, out)?;
+    }
+    out.push(b'}');
+    Ok(())
+}
+
+fn write_value(field: &Field, node: Option<&Type>, out: &mut Vec<u8>) -> io::Result<()> {
     match field {
-        Field::Date(days) => Value::String(date(i64::from(*days))),
-        Field::TimestampMillis(time)
-            if moments == Moments::Days && time.checked_mul(1_000).is_none() =>
-        {
-            let micros = time.wrapping_mul(1_000);
-            Value::String(timestamp(micros.div_euclid(1_000), 1_000))
-        }
-        Field::TimestampMillis(time) => Value::String(timestamp(*time, 1_000)),
-        Field::TimestampMicros(time) => Value::String(timestamp(*time, 1_000_000)),
-        Field::Group(inner) => row(inner, moments),
+        Field::Group(row) => write_object(members(row, node).collect(), out)?,
         Field::ListInternal(list) => {
-            let elements = list.elements().iter();
-            elements.map(|element| value(element, moments)).collect()
+            out.push(b'[');
+            for (at, element) in list.elements().iter().enumerate() {
+                out.extend((at > 0).then_some(b','));
+                write_value(element, node, out)?;
+            }
+            out.push(b']');
         }
         Field::MapInternal(map) => {
-            let entries = map.entries().iter().map(|(key, inner)| {
-                let key = match value(key, moments) {
-                    Value::String(text) => text,
-                    other => other.to_string(),
-                };
-                (key, value(inner, moments))
-            });
-            Value::Object(entries.collect::<Map<_, _>>())
+            let pair = descend(node, |node| children(node).len() == 2);
+            let name = |(key, _): &(Field, Field)| match scalar(key, child(pair, 0)) {
+                Value::String(text) => text,
+                other => other.to_string(),
+            };
+            let names: Vec<String> = map.entries().iter().map(name).collect();
+            let entries = names.iter().zip(map.entries());
+            let members = entries.map(|(name, (_, value))| (name.as_str(), value, child(pair, 1)));
+            write_object(members.collect(), out)?;
         }
-        other => other.to_json_value(),
+        Field::Str(text) => serde_json::to_writer(out, text)?,
+        // A whole decimal is an integer of any size. Other decimals are strings, because JSON
+        // parsers would round them.
+        Field::Decimal(decimal) if decimal.scale() == 0 => {
+            write!(out, "{}", field.to_string().trim_end_matches('.'))?;
+        }
+        _ => serde_json::to_writer(out, &scalar(field, node))?,
     }
+    Ok(())
 }
 
-/// A moment, counted from 1970 in parts of a second.
-fn timestamp(value: i64, parts: i64) -> String {
-    const DAY_SECONDS: i64 = 86_400;
-    let (seconds, part) = (value.div_euclid(parts), value.rem_euclid(parts));
-    let (day, second) = (
-        seconds.div_euclid(DAY_SECONDS),
-        seconds.rem_euclid(DAY_SECONDS),
-    );
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    let digits = if parts == 1_000 { 3 } else { 6 };
-    format!(
-        "{} {hour:02}:{minute:02}:{second:02}.{part:0digits$} +00:00",
-        date(day)
-    )
-}
-
-/// A day, counted from 1970, in the Gregorian calendar. Years of more than four digits have a sign, as
-/// in ISO 8601.
-fn date(day: i64) -> String {
-    /// The calendar repeats itself after so many days: 400 years.
-    const CYCLE_DAYS: i64 = 146_097;
-    // Years that begin in March have their leap day at the end.
-    let day = day + 719_468;
-    let (cycle, day) = (day.div_euclid(CYCLE_DAYS), day.rem_euclid(CYCLE_DAYS));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
+fn scalar(field: &Field, node: Option<&Type>) -> Value {
+    let node = descend(node, Type::is_primitive);
+    let logical = node.and_then(|node| node.get_basic_info().logical_type_ref());
+    let is_int96 = node.is_some_and(|node| node.get_physical_type() == Physical::INT96);
+    let moment = |value: i64, digits: u32| match logical {
+        Some(LogicalType::Timestamp(time)) if !time.is_adjusted_to_u_t_c => {
+            timestamp(value, digits)
+        }
+        _ => timestamp(value, digits) + " +00:00",
     };
-    let year = 400 * cycle + year + next;
-    if (0..=9_999).contains(&year) {
-        format!("{year:04}-{month:02}-{day:02}")
-    } else {
-        format!("{year:+05}-{month:02}-{day:02}")
+    Value::String(match (field, logical) {
+        (Field::Date(days), _) => date(i64::from(*days)),
+        // INT96 writers count microseconds in 64 bits, which wrap around: the year 290000 is
+        // stored as a date long before year 1.
+        (Field::TimestampMillis(time), _) if is_int96 && time.checked_mul(1_000).is_none() => {
+            moment(time.wrapping_mul(1_000).div_euclid(1_000), 3)
+        }
+        (Field::TimestampMillis(time), _) => moment(*time, 3),
+        (Field::TimestampMicros(time), _) => moment(*time, 6),
+        (Field::Long(value), Some(LogicalType::Timestamp(time))) => {
+            moment(*value, digits(time.unit))
+        }
+        (Field::Long(value), Some(LogicalType::Time(time))) => {
+            time_of_day(*value, digits(time.unit))
+        }
+        (Field::Bytes(bytes), Some(LogicalType::Uuid)) if bytes.len() == 16 => uuid(bytes.data()),
+        (Field::Float16(value), _) if !value.is_finite() => not_finite(value.to_f64()),
+        (Field::Float(value), _) if !value.is_finite() => not_finite(f64::from(*value)),
+        (Field::Double(value), _) if !value.is_finite() => not_finite(*value),
+        _ => return field.to_json_value(),
+    })
+}
+
+const fn digits(unit: TimeUnit) -> u32 {
+    match unit {
+        TimeUnit::MILLIS => 3,
+        TimeUnit::MICROS => 6,
+        TimeUnit::NANOS => 9,
     }
+}
+
+fn uuid(bytes: &[u8]) -> String {
+    let number = bytes
+        .iter()
+        .fold(0, |all, byte| all << 8 | u128::from(*byte));
+    let mut text = format!("{number:032x}");
+    for at in [20, 16, 12, 8] {
+        text.insert(at, '-');
+    }
+    text
+}
+
+/// JSON has no literal for these. The strings are those of Spark and of the protobuf JSON mapping.
+fn not_finite(value: f64) -> String {
+    let text = match value {
+        f64::INFINITY => "Infinity",
+        f64::NEG_INFINITY => "-Infinity",
+        _ => "NaN",
+    };
+    text.to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn typed(field: &Field, node: Option<&Type>) -> Value {
+        let mut text = Vec::new();
+        write_value(field, node, &mut text).unwrap();
+        serde_json::from_slice(&text).unwrap()
+    }
+
     fn value(field: &Field) -> Value {
-        super::value(field, Moments::Millis)
+        typed(field, None)
     }
 
     #[test]
@@ -116,8 +246,11 @@ mod tests {
         // As Spark writes it.
         let far = Field::TimestampMillis(-9_357_363_680_509_551);
         assert_eq!(value(&far), "-294554-12-13 14:58:10.449 +00:00");
+        let int96 = Type::primitive_type_builder("t", Physical::INT96)
+            .build()
+            .unwrap();
         assert_eq!(
-            super::value(&far, Moments::Days),
+            typed(&far, Some(&int96)),
             "+290000-12-30 23:00:00.000 +00:00"
         );
         for extreme in [i64::MIN, i64::MAX] {

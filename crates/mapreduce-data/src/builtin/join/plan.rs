@@ -1,0 +1,323 @@
+//! The arguments of a join, and the columns of its output.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::builtin::Arguments;
+use crate::builtin::tables::{self, TableArgs};
+use crate::error::{SpecError, TaskError};
+use crate::function::InputPlan;
+use crate::split::Split;
+use crate::table::{Cell, Column, Dialect, Kind, Row, Scan, Schema};
+
+/// Appended to a column of the second input whose name is taken.
+const SUFFIX: &str = "_right";
+
+#[derive(Debug)]
+pub(super) struct JoinArgs {
+    table: TableArgs,
+    /// The key columns of each input, by name or position; `None` means the first column.
+    keys: Option<[Vec<String>; 2]>,
+    /// The argument that gave the keys.
+    key_argument: &'static str,
+    /// For each input, whether its rows without a match are kept.
+    kept: [bool; 2],
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct JoinPlan {
+    pub(super) dialect: Dialect,
+    /// The key columns of the output.
+    pub(super) keys: Vec<Column>,
+    pub(super) sides: [Side; 2],
+    has_header: bool,
+    /// Of a job whose splits do not record their layout.
+    pub(super) delimiters: Option<[u8; 2]>,
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct Side {
+    /// `None` where no column names are needed, and lines may have any number of fields.
+    pub(super) schema: Option<Schema>,
+    pub(super) keys: Vec<usize>,
+    /// The output names of the other columns.
+    names: Vec<String>,
+    pub(super) is_kept: bool,
+}
+
+impl JoinArgs {
+    pub(super) fn parse(arguments: &Arguments<'_>) -> Result<Self, SpecError> {
+        let key_argument = if arguments.value("on").is_some() {
+            "on"
+        } else {
+            "key"
+        };
+        let wrong = |reason| arguments.error(key_argument, reason);
+        let keys = match (arguments.value("key"), arguments.value("on")) {
+            (None, None) => None,
+            (Some(_), Some(_)) => return Err(wrong("cannot be combined with `key`")),
+            (Some(text), None) => Some(match tables::list(text).as_slice() {
+                [both] => [vec![both.clone()], vec![both.clone()]],
+                [left, right] => [vec![left.clone()], vec![right.clone()]],
+                _ => return Err(wrong("must be one column, or one for each input; see `on`")),
+            }),
+            (None, Some(text)) => {
+                let pairs = tables::list(text).into_iter().map(|item| {
+                    let (left, right) = item.split_once('=').unwrap_or((&item, &item));
+                    (left.trim().to_owned(), right.trim().to_owned())
+                });
+                Some(<[Vec<String>; 2]>::from(
+                    pairs.collect::<(Vec<_>, Vec<_>)>(),
+                ))
+            }
+        };
+        if keys
+            .iter()
+            .flatten()
+            .flatten()
+            .any(|name| name.is_empty() || name == "0")
+        {
+            return Err(wrong("must be a column name, or a position counted from 1"));
+        }
+        let kept = match arguments.value("how").unwrap_or("inner") {
+            "inner" => [false, false],
+            "left" => [true, false],
+            "right" => [false, true],
+            "full" | "outer" => [true, true],
+            _ => return Err(arguments.error("how", "must be inner, left, right or full")),
+        };
+        let table = TableArgs::parse(arguments)?;
+        Ok(Self {
+            table,
+            keys,
+            key_argument,
+            kept,
+        })
+    }
+
+    /// The plan of an inner join of delimited lines by position, which needs no schema. Jobs that
+    /// were stored without a plan are of this kind.
+    pub(super) fn positional_plan(&self) -> Option<JoinPlan> {
+        if self.kept != [false; 2] || self.key_argument != "key" || self.table.output.is_some() {
+            return None;
+        }
+        let delimiters = self.table.delimiters.unwrap_or([b'\t'; 2]);
+        let side = |at| {
+            Some(Side {
+                keys: vec![self.position(at)?],
+                ..Side::default()
+            })
+        };
+        Some(JoinPlan {
+            dialect: Dialect::Csv(delimiters[0]),
+            keys: vec![Column {
+                name: String::new(),
+                kind: Kind::Text,
+            }],
+            sides: [side(0)?, side(1)?],
+            has_header: false,
+            delimiters: Some(delimiters),
+        })
+    }
+
+    /// The value of the argument `delimiter` for these inputs.
+    pub(super) fn detect_delimiters(&self, plan: &InputPlan<'_>) -> Result<String, TaskError> {
+        let [left, right] = self.scan(plan)?.map(|scan| scan.dialect());
+        let name = |dialect| match dialect {
+            Some(Dialect::Csv(byte)) if byte != b'\t' => char::from(byte).to_string(),
+            _ => "tab".to_owned(),
+        };
+        let (left, right) = (name(left.or(right)), name(right.or(left)));
+        Ok(if left == right {
+            left
+        } else {
+            format!("{left} {right}")
+        })
+    }
+
+    pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, JoinPlan), TaskError> {
+        let [mut left, mut right] = self.scan(plan)?;
+        let key_name =
+            |scan: &Scan<'_>, at| Some(scan.possible_name(self.position(at)?)?.to_owned());
+        let shared = key_name(&left, 0).filter(|name| Some(name) == key_name(&right, 1).as_ref());
+        let mut names = [left.names(), right.names()].concat();
+        names.extend(shared);
+        left.suggest_names(&names);
+        right.suggest_names(&names);
+        let dialect = self
+            .table
+            .output
+            .or_else(|| left.dialect())
+            .or_else(|| right.dialect());
+        let ((left, mut splits), (right, more)) = (left.finish()?, right.finish()?);
+        splits.extend(more);
+        let plan = self.bind([left, right], dialect.unwrap_or(Dialect::Csv(b'\t')))?;
+        Ok((splits, plan))
+    }
+
+    /// The position of an input's first key column, unless it is given by name.
+    fn position(&self, side: usize) -> Option<usize> {
+        let Some(keys) = &self.keys else {
+            return Some(0);
+        };
+        keys[side].first()?.parse::<usize>().ok()?.checked_sub(1)
+    }
+
+    fn scan<'a>(&self, plan: &InputPlan<'a>) -> Result<[Scan<'a>; 2], TaskError> {
+        let inputs: Vec<&[Split]> = plan.splits.chunk_by(|a, b| a.input == b.input).collect();
+        let ([left, right], Some(1)) = (inputs.as_slice(), plan.splits.last().map(|s| s.input))
+        else {
+            return Err(SpecError::Task(format!(
+                "a join needs exactly two inputs that contain files, and has {}: pass one --input \
+                 for each side, and quote patterns so that the shell does not expand them",
+                inputs.len()
+            ))
+            .into());
+        };
+        let scan = |side: usize, splits| {
+            let names = self.keys.as_ref().map_or(&[][..], |keys| &keys[side]);
+            Scan::read(splits, self.table.options(plan, side, names), plan.cancel)
+        };
+        Ok([scan(0, left)?, scan(1, right)?])
+    }
+
+    /// The indexes of each input's key columns.
+    fn find_keys(&self, schemas: &[Schema; 2]) -> Result<[Vec<usize>; 2], SpecError> {
+        // By default, the second input's column with the name of the first input's first column.
+        let first = schemas[0].names().next().filter(|_| schemas[0].is_named());
+        let same = first.filter(|first| schemas[1].names().any(|name| name == *first));
+        let default = [
+            vec![first.unwrap_or("1").to_owned()],
+            vec![same.unwrap_or("1").to_owned()],
+        ];
+        let find = |side: usize, input: &str| {
+            let names = self.keys.as_ref().unwrap_or(&default)[side].iter();
+            let found: Result<Vec<usize>, String> = names
+                .map(|name| tables::column(&schemas[side], name, true))
+                .collect();
+            found.map_err(|reason| {
+                let reason = format!("in the {input} input, {reason}");
+                SpecError::argument("join", self.key_argument, &reason)
+            })
+        };
+        Ok([find(0, "first")?, find(1, "second")?])
+    }
+
+    fn bind(&self, schemas: [Schema; 2], dialect: Dialect) -> Result<JoinPlan, SpecError> {
+        let [left_keys, right_keys] = self.find_keys(&schemas)?;
+        let is_named = schemas.each_ref().map(Schema::is_named);
+        let key = |(left, right): (&usize, &usize)| {
+            let both = [
+                schemas[0].columns().get(*left),
+                schemas[1].columns().get(*right),
+            ];
+            let kinds = both.iter().flatten().map(|column| column.kind);
+            let named = both[usize::from(!is_named[0] && is_named[1])].or(both[1]);
+            Column {
+                name: named.map(|column| column.name.clone()).unwrap_or_default(),
+                // Lines without any names are joined by their text.
+                kind: match (is_named, dialect) {
+                    ([false, false], Dialect::Csv(_)) => Kind::Text,
+                    _ => kinds.fold(Kind::Null, Kind::unify),
+                },
+            }
+        };
+        let keys: Vec<Column> = left_keys.iter().zip(&right_keys).map(key).collect();
+        let mut taken: BTreeSet<String> = keys.iter().map(|key| key.name.clone()).collect();
+        let needs_columns =
+            dialect == Dialect::Json || self.kept != [false; 2] || self.table.null.is_some();
+        let has_header = is_named.contains(&true)
+            && schemas
+                .iter()
+                .all(|schema| schema.is_named() || schema.columns().is_empty());
+        let mut side = |schema: Schema, keys: Vec<usize>, is_kept| {
+            let others = schema
+                .names()
+                .enumerate()
+                .filter(|(at, _)| !keys.contains(at));
+            let names = others.map(|(_, name)| {
+                let mut name = name.to_owned();
+                while !taken.insert(name.clone()) {
+                    name.push_str(SUFFIX);
+                }
+                name
+            });
+            let names = names.collect();
+            let schema =
+                (schema.is_named() || schema.has_partitions() || needs_columns).then_some(schema);
+            Side {
+                schema,
+                keys,
+                names,
+                is_kept,
+            }
+        };
+        let [left, right] = schemas;
+        Ok(JoinPlan {
+            dialect,
+            sides: [
+                side(left, left_keys, self.kept[0]),
+                side(right, right_keys, self.kept[1]),
+            ],
+            keys,
+            has_header,
+            delimiters: None,
+        })
+    }
+}
+
+impl JoinPlan {
+    pub(super) fn header(&self) -> Option<Vec<u8>> {
+        self.dialect
+            .header(self.names())
+            .filter(|_| self.has_header)
+    }
+
+    /// The fragment that stands for a missing row of one input.
+    pub(super) fn nulls(&self, side: usize) -> Vec<u8> {
+        let mut fragment = Vec::new();
+        for name in &self.sides[side].names {
+            self.dialect.push(name, &Cell::NULL, &mut fragment);
+        }
+        fragment
+    }
+
+    /// Appends the values of a row that are not keys.
+    pub(super) fn push_others(
+        &self,
+        at: usize,
+        row: &Row<'_>,
+        fragment: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        let side = &self.sides[at];
+        let cells = row.cells.iter().enumerate();
+        let cells = cells.filter(|(index, _)| !side.keys.contains(index));
+        // Lines without a schema may be longer than the first; they are written as CSV.
+        let names = side
+            .names
+            .iter()
+            .map(String::as_str)
+            .chain(core::iter::repeat(""));
+        for (name, (_, cell)) in names.zip(cells) {
+            self.dialect.push(name, cell, fragment);
+        }
+        for (name, cell) in &row.extra {
+            let mut name = name.clone();
+            while self.names().any(|taken| taken == name) {
+                name.to_mut().push_str(["_left", SUFFIX][at]);
+            }
+            self.dialect.push_extra(&name, cell, fragment)?;
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let others = self.sides.iter().flat_map(|side| &side.names);
+        self.keys
+            .iter()
+            .map(|key| &key.name)
+            .chain(others)
+            .map(String::as_str)
+    }
+}

@@ -1,0 +1,158 @@
+//! Arguments and planning that the table jobs share.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::builtin::Arguments;
+use crate::error::{SpecError, Stopped, TaskError, UserError};
+use crate::fields;
+use crate::function::{InputPlan, Output, TaskContext};
+use crate::spec::{Args, plan_args, read_plan};
+use crate::split::Split;
+use crate::table::number::Number;
+use crate::table::{Cell, Column, Dialect, Kind, Scan, ScanOptions, Schema};
+
+/// The arguments `delimiter`, `null` and `output`.
+#[derive(Clone, Debug)]
+pub(super) struct TableArgs {
+    /// For the first and the second input of a join.
+    pub(super) delimiters: Option<[u8; 2]>,
+    pub(super) null: Option<String>,
+    pub(super) output: Option<Dialect>,
+}
+
+/// The plan of a job that reads all its inputs as one table.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(super) struct TablePlan {
+    pub(super) schema: Schema,
+    pub(super) dialect: Dialect,
+}
+
+impl TableArgs {
+    pub(super) fn parse(arguments: &Arguments<'_>) -> Result<Self, SpecError> {
+        let delimiter = |text| {
+            let reason = "must be one byte or `tab`; join also takes two, separated by a space";
+            delimiters(text).ok_or_else(|| arguments.error("delimiter", reason))
+        };
+        let output = |text: &str| {
+            let wrong = |_| arguments.error("output", "must be csv, tsv or jsonl");
+            text.parse().map_err(wrong)
+        };
+        Ok(Self {
+            delimiters: arguments.value("delimiter").map(delimiter).transpose()?,
+            null: arguments.value("null").map(str::to_owned),
+            output: arguments.value("output").map(output).transpose()?,
+        })
+    }
+
+    /// How to scan the table on this side of a join, given the names that the job refers to.
+    pub(super) fn options(
+        &self,
+        plan: &InputPlan<'_>,
+        side: usize,
+        names: &[String],
+    ) -> ScanOptions {
+        ScanOptions {
+            delimiter: self.delimiters.map(|delimiters| delimiters[side]),
+            null: self.null.clone(),
+            names: names.to_vec(),
+            ..plan.scan_options()
+        }
+    }
+
+    /// Plans all inputs as one table. `check` rejects a schema that lacks the job's columns.
+    pub(super) fn plan(
+        &self,
+        plan: &InputPlan<'_>,
+        names: &[String],
+        check: impl FnOnce(&Schema) -> Result<(), SpecError>,
+    ) -> Result<(Vec<Split>, Args), TaskError> {
+        let scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
+        let dialect = self
+            .output
+            .or_else(|| scan.dialect())
+            .unwrap_or(Dialect::Csv(b','));
+        let (schema, splits) = scan.finish()?;
+        check(&schema)?;
+        Ok((splits, plan_args(&TablePlan { schema, dialect })))
+    }
+}
+
+impl TablePlan {
+    pub(super) fn read(arguments: &Arguments<'_>) -> Result<Option<Arc<Self>>, SpecError> {
+        Ok(read_plan(arguments.args)?.map(Arc::new))
+    }
+}
+
+/// The error of a table job that is run without [`crate::plan_job`].
+pub(super) fn unplanned() -> UserError {
+    UserError::new("the job's inputs were not planned as tables: call plan_job first")
+}
+
+/// The index of a column. A table without columns has no rows either, so any name is accepted.
+pub(super) fn column(schema: &Schema, name: &str, is_key: bool) -> Result<usize, String> {
+    match (schema.columns().is_empty(), is_key) {
+        (true, _) => Ok(0),
+        (false, true) => schema.find_key(name),
+        (false, false) => schema.find(name),
+    }
+}
+
+/// Rejects text in a column of numbers. It would sort above every number.
+pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserError> {
+    if column.kind == Kind::Number
+        && cell.kind() == Kind::Text
+        && Number::parse(cell.text()).is_none()
+    {
+        return Err(not_a_number(&column.name, cell));
+    }
+    Ok(())
+}
+
+pub(super) fn not_a_number(what: &str, cell: &Cell<'_>) -> UserError {
+    let text = String::from_utf8_lossy(cell.text());
+    UserError::Failed(format!(
+        "{what}: `{text:.80}` is not a number (if it marks a missing value in CSV, pass it as \
+         --arg null=TEXT)"
+    ))
+}
+
+/// A comma-separated list. An item that contains a comma is quoted as in CSV.
+pub(super) fn list(text: &str) -> Vec<String> {
+    let items = fields::split(text.as_bytes(), b',').into_iter();
+    let items = items.map(|item| {
+        String::from_utf8_lossy(&fields::unquote(item))
+            .trim()
+            .to_owned()
+    });
+    items.collect()
+}
+
+fn delimiters(text: &str) -> Option<[u8; 2]> {
+    let one = |text: &str| match text.as_bytes() {
+        b"tab" | b"\\t" => Some(b'\t'),
+        [byte] => Some(*byte),
+        _ => None,
+    };
+    if let Some(both) = one(text) {
+        return Some([both; 2]);
+    }
+    let (left, right) = text.split_once(' ')?;
+    Some([one(left)?, one(right)?])
+}
+
+/// The header of a job's output. Only the first partition writes it, so that the concatenated
+/// output files are one CSV file.
+pub(super) struct HeaderLine(Option<Vec<u8>>);
+
+impl HeaderLine {
+    pub(super) fn new(line: Option<Vec<u8>>, context: &TaskContext) -> Self {
+        Self(line.filter(|_| context.task == 0))
+    }
+
+    /// Writes the header if it is still due.
+    pub(super) fn write(&mut self, out: &mut dyn Output) -> Result<(), Stopped> {
+        self.0.take().map_or(Ok(()), |line| out.write_line(&line))
+    }
+}

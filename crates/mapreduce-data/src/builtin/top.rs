@@ -1,0 +1,188 @@
+//! `top`: the rows with the largest or smallest values of a column, in order, in the first output
+//! file. Nulls come last, and ties are ordered by the text of the row.
+
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+use crate::builtin::Arguments;
+use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
+use crate::error::{SpecError, TaskError, UserError};
+use crate::function::{
+    Emit, InputPlan, Job, Mapper, Output, Partitioner, Record, Reducer, TaskContext, Values,
+};
+use crate::spec::Args;
+use crate::split::Split;
+use crate::table::{Cell, Decoder, Kind, Schema};
+
+/// The largest `n`. Each mapper holds that many rows in memory.
+const ROWS_MAX: usize = 100_000;
+
+pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
+    let by = arguments.value("by");
+    let by = by.ok_or_else(|| arguments.error("by", "it is missing: add --arg by=COLUMN"))?;
+    let count = arguments.value("n").unwrap_or("10").parse().ok();
+    let count = count.filter(|count| (1..=ROWS_MAX).contains(count));
+    let is_descending = match arguments.value("order").unwrap_or("desc") {
+        "desc" => true,
+        "asc" => false,
+        _ => return Err(arguments.error("order", "must be desc or asc")),
+    };
+    Ok(Arc::new(Top {
+        table: TableArgs::parse(arguments)?,
+        by: by.to_owned(),
+        count: count.ok_or_else(|| arguments.error("n", &format!("must be 1 to {ROWS_MAX}")))?,
+        is_descending,
+        plan: TablePlan::read(arguments)?,
+    }))
+}
+
+#[derive(Debug)]
+struct Top {
+    table: TableArgs,
+    by: String,
+    count: usize,
+    is_descending: bool,
+    plan: Option<Arc<TablePlan>>,
+}
+
+impl Top {
+    fn bind(&self, schema: &Schema) -> Result<usize, SpecError> {
+        let found = tables::column(schema, &self.by, true);
+        found.map_err(|reason| SpecError::argument("top", "by", &reason))
+    }
+}
+
+impl Job for Top {
+    fn mapper(&self, _: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
+        Err(unplanned())
+    }
+
+    fn split_mapper(&self, split: &Split, _: &TaskContext) -> Result<Box<dyn Mapper>, TaskError> {
+        let plan = self
+            .plan
+            .clone()
+            .ok_or_else(|| TaskError::user(unplanned()))?;
+        Ok(Box::new(TopMapper {
+            column: self.bind(&plan.schema)?,
+            decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
+            plan,
+            count: self.count,
+            is_descending: self.is_descending,
+            best: BinaryHeap::new(),
+        }))
+    }
+
+    fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
+        let plan = self.plan.as_ref().ok_or_else(unplanned)?;
+        let header = plan.dialect.header(plan.schema.names());
+        Ok(Box::new(TopReducer {
+            header: HeaderLine::new(header.filter(|_| plan.schema.is_named()), context),
+            left: self.count,
+        }))
+    }
+
+    fn partitioner(&self) -> Box<dyn Partitioner> {
+        Box::new(First)
+    }
+
+    fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        let names = core::slice::from_ref(&self.by);
+        self.table
+            .plan(plan, names, |schema| self.bind(schema).map(drop))
+    }
+}
+
+struct First;
+
+impl Partitioner for First {
+    fn partition(&self, _: &[u8], _: u32) -> u32 {
+        0
+    }
+}
+
+/// Bytes that sort in output order. No rank is a prefix of another, so a row can be appended.
+fn rank(cell: &Cell<'_>, column: Kind, is_descending: bool) -> Vec<u8> {
+    if cell.kind() == Kind::Null {
+        return vec![1];
+    }
+    let (mut key, mut rank) = (Vec::new(), vec![0]);
+    cell.write_sort_key(column, &mut key);
+    for byte in key {
+        rank.push(byte);
+        rank.extend((byte == 0).then_some(0xff));
+    }
+    rank.extend([0, 0]);
+    if is_descending {
+        rank[1..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    rank
+}
+
+struct TopMapper {
+    plan: Arc<TablePlan>,
+    decoder: Decoder,
+    column: usize,
+    count: usize,
+    is_descending: bool,
+    /// The ranks and lines of the best rows, with the worst of them on top.
+    best: BinaryHeap<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Mapper for TopMapper {
+    fn map(&mut self, record: &Record<'_>, _: &mut dyn Emit) -> Result<(), UserError> {
+        let row = self.decoder.decode(record.position, record.bytes);
+        let Some(row) = row.map_err(UserError::Failed)? else {
+            return Ok(());
+        };
+        let columns = self.plan.schema.columns();
+        let Some((column, cell)) = columns.get(self.column).zip(row.cells.get(self.column)) else {
+            return Ok(());
+        };
+        tables::check_order(column, cell)?;
+        let rank = rank(cell, column.kind, self.is_descending);
+        if self.best.len() == self.count && self.best.peek().is_some_and(|worst| worst.0 < rank) {
+            return Ok(());
+        }
+        let line = self.plan.dialect.row(self.plan.schema.names(), &row);
+        self.best.push((rank, line.map_err(UserError::Failed)?));
+        if self.best.len() > self.count {
+            self.best.pop();
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        for (mut key, line) in self.best.drain() {
+            key.extend_from_slice(&line);
+            out.emit(&key, &line)?;
+        }
+        Ok(())
+    }
+}
+
+struct TopReducer {
+    header: HeaderLine,
+    left: usize,
+}
+
+impl Reducer for TopReducer {
+    fn reduce(
+        &mut self,
+        _: &[u8],
+        values: &mut dyn Values,
+        out: &mut dyn Output,
+    ) -> Result<(), UserError> {
+        self.header.write(out)?;
+        while self.left > 0
+            && let Some(line) = values.next()?
+        {
+            out.write_line(line)?;
+            self.left -= 1;
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        Ok(self.header.write(out)?)
+    }
+}

@@ -1,0 +1,44 @@
+//! Dates and times as text. The library's own formatting panics on very distant dates.
+
+const DAY_SECONDS: i64 = 86_400;
+
+/// A timestamp without a time zone, counted from 1970 in units of 10^-`digits` seconds.
+pub(super) fn timestamp(value: i64, digits: u32) -> String {
+    let day = DAY_SECONDS * 10_i64.pow(digits);
+    let time = time_of_day(value.rem_euclid(day), digits);
+    format!("{} {time}", date(value.div_euclid(day)))
+}
+
+/// A time counted from midnight in units of 10^-`digits` seconds.
+pub(super) fn time_of_day(value: i64, digits: u32) -> String {
+    let parts = 10_i64.pow(digits);
+    let (second, part) = (value.div_euclid(parts), value.rem_euclid(parts));
+    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+    let digits = digits as usize;
+    format!("{hour:02}:{minute:02}:{second:02}.{part:0digits$}")
+}
+
+/// A day, counted from 1970, in the Gregorian calendar. Years of more than four digits have a sign, as
+/// in ISO 8601.
+pub(super) fn date(day: i64) -> String {
+    /// The calendar repeats itself after so many days: 400 years.
+    const CYCLE_DAYS: i64 = 146_097;
+    // Years that begin in March have their leap day at the end.
+    let day = day + 719_468;
+    let (cycle, day) = (day.div_euclid(CYCLE_DAYS), day.rem_euclid(CYCLE_DAYS));
+    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let day = day - (153 * month + 2) / 5 + 1;
+    let (month, next) = if month < 10 {
+        (month + 3, 0)
+    } else {
+        (month - 9, 1)
+    };
+    let year = 400 * cycle + year + next;
+    if (0..=9_999).contains(&year) {
+        format!("{year:04}-{month:02}-{day:02}")
+    } else {
+        format!("{year:+05}-{month:02}-{day:02}")
+    }
+}

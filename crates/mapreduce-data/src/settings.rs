@@ -1,0 +1,19 @@
+//! Job settings that the engine interprets. As in Hadoop, they travel with the job's own arguments
+//! and appear in the environment of streaming programs. See [`crate::FunctionSpec::setting`].
+
+/// How the first row of CSV files is treated: a [`Header`](crate::table::Header).
+pub const HEADER: &str = "mapreduce_input_header";
+/// The [`Dialect`](crate::table::Dialect) in which a streaming mapper receives table rows.
+pub const ROWS: &str = "mapreduce_input_rows";
+/// The names of a streaming job's side files, separated by `/`. Programs then run in the
+/// directory [`FILES_DIRECTORY`], which the caller fills.
+pub const FILES: &str = "mapreduce_job_files";
+/// Makes a streaming job map-only. The value is its number of map tasks.
+pub const MAP_ONLY: &str = "mapreduce_job_map_only";
+/// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
+pub(crate) const PLAN: &str = "mapreduce_input_plan";
+
+/// The directory for side files, inside an attempt's directory.
+pub const FILES_DIRECTORY: &str = "files";
+/// The file that collects the standard error of streaming programs, inside an attempt's directory.
+pub const STDERR_FILE: &str = "stderr";

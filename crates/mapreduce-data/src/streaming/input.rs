@@ -1,0 +1,91 @@
+//! What a streaming mapper reads: records as they are, or table rows in one dialect.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::error::{SpecError, TaskError};
+use crate::function::InputPlan;
+use crate::settings;
+use crate::spec::{Args, plan_args, read_plan};
+use crate::split::{Format, Split};
+use crate::table::{self, Decoder, Dialect, Header, Scan, Schema};
+
+/// A file of this size would usually be split, so users are told why it was not.
+const NOTABLE_BYTES: u64 = 1 << 20;
+
+/// The input settings of a job.
+#[derive(Debug)]
+pub(super) struct Input {
+    header: Header,
+    rows: Option<Dialect>,
+    schema: Option<Arc<Schema>>,
+}
+
+/// The input of one mapper.
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    /// The file's or the table's header line.
+    pub(super) columns: Option<Vec<u8>>,
+    /// Whether the program receives that line first.
+    pub(super) is_repeated: bool,
+    /// Whether a large file was kept in one split because of its header.
+    pub(super) is_unsplit: bool,
+    pub(super) rows: Option<(Decoder, Dialect, Arc<Schema>)>,
+}
+
+impl Input {
+    pub(super) fn parse(env: &BTreeMap<String, String>) -> Result<Self, SpecError> {
+        Ok(Self {
+            header: env
+                .get(settings::HEADER)
+                .map_or(Ok(Header::Auto), |text| text.parse())?,
+            rows: env
+                .get(settings::ROWS)
+                .map(|text| text.parse())
+                .transpose()?,
+            schema: read_plan(env)?.map(Arc::new),
+        })
+    }
+
+    pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
+        if self.rows.is_some() {
+            let scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
+            let (schema, splits) = scan.finish()?;
+            return Ok((splits, plan_args(&schema)));
+        }
+        let splits = match plan.header {
+            Header::Auto => table::keep_headers_whole(plan.splits)?,
+            _ => plan.lines()?,
+        };
+        Ok((splits, Args::new()))
+    }
+
+    pub(super) fn feed(&self, split: &Split) -> Result<Feed, TaskError> {
+        let mut feed = Feed::default();
+        if let Some(dialect) = self.rows {
+            let unplanned = || SpecError::Task("table rows need plan_job".to_owned());
+            let schema = self.schema.clone().ok_or_else(unplanned)?;
+            let named = if dialect == Dialect::Json {
+                Dialect::Csv(b',')
+            } else {
+                dialect
+            };
+            feed.columns = named.header(schema.names());
+            feed.is_repeated = self.header == Header::Repeat && dialect != Dialect::Json;
+            feed.rows = Some((Decoder::open(Arc::clone(&schema), split)?, dialect, schema));
+        } else if matches!(split.format, Format::Csv(csv) if csv.header) {
+            feed.columns = table::first_record(split)?.map(|(_, record)| record);
+            feed.is_repeated = self.header == Header::Repeat;
+        } else if self.header == Header::Repeat && matches!(split.format, Format::Csv(_)) {
+            // A later part of a job's output: its header is in the first part.
+            feed.columns = table::first_record(&table::first_part(split)?)?.map(|(_, line)| line);
+            feed.is_repeated = true;
+        } else if self.header == Header::Auto
+            && split.len == split.file_len
+            && split.len >= NOTABLE_BYTES
+        {
+            feed.is_unsplit = table::may_have_header(split)?;
+        }
+        Ok(feed)
+    }
+}

@@ -1,0 +1,184 @@
+//! Tables: named, typed columns from CSV, JSON Lines and Parquet.
+//!
+//! A table is read in two steps. When a job is planned, [`Scan`] samples the start of every file,
+//! records each file's layout (format, delimiter, header) in its splits and unifies the files'
+//! columns by name into a [`Schema`]. In a map task, a [`Decoder`] turns the records of one split
+//! into [`Row`]s in the schema's column order. [`Dialect`] writes rows as CSV or JSON Lines.
+//!
+//! Values keep their text. A column's type decides how they compare and how they are written as
+//! JSON, so `007` and a 30-digit identifier come out as they went in.
+
+mod cell;
+mod decoder;
+mod json;
+pub(crate) mod number;
+mod sample;
+mod scan;
+
+use core::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::SpecError;
+
+pub use cell::{Cell, Dialect, Row};
+pub use decoder::Decoder;
+pub(crate) use sample::{
+    first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
+};
+pub use scan::{Scan, ScanOptions};
+
+/// The type of a column or of a value.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// A missing value, or a column of which only missing values were sampled.
+    #[default]
+    Null,
+    /// `true` or `false`.
+    Boolean,
+    /// A decimal number of any precision, NaN or an infinity.
+    Number,
+    /// A string. Dates and times are strings.
+    Text,
+    /// A JSON array or object.
+    Nested,
+}
+
+impl Kind {
+    /// The type of a column that has values of both types.
+    #[must_use]
+    pub fn unify(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Null, kind) | (kind, Self::Null) => kind,
+            _ if self == other => self,
+            _ => Self::Text,
+        }
+    }
+}
+
+/// A column of a table.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Column {
+    /// Unique within the table; `column1`, `column2` and so on if the files have no names.
+    pub name: String,
+    /// From the Parquet schema, or inferred from the first rows of each file.
+    pub kind: Kind,
+}
+
+/// The columns of a table: those of all its files by first appearance, then partition columns.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Schema {
+    columns: Vec<Column>,
+    /// Whether the names come from the files.
+    is_named: bool,
+    /// A CSV file without a header holds this many leading columns.
+    positional: usize,
+    /// CSV text that means null, besides an empty field.
+    null: Option<String>,
+    /// Columns that a file with a fixed set of columns lacks, and the first such file. Only needed
+    /// during planning.
+    #[serde(skip)]
+    gaps: Vec<(usize, String)>,
+}
+
+impl Schema {
+    /// The columns, in order.
+    #[must_use]
+    pub fn columns(&self) -> &[Column] {
+        &self.columns
+    }
+
+    /// Whether the column names come from the files.
+    #[must_use]
+    pub const fn is_named(&self) -> bool {
+        self.is_named
+    }
+
+    /// The index of a column given by name or by position from 1. An exact name wins over one that
+    /// differs in case, and a name wins over a position.
+    ///
+    /// # Errors
+    ///
+    /// A message that lists the columns.
+    pub fn find(&self, wanted: &str) -> Result<usize, String> {
+        let names = || self.columns.iter().map(|column| column.name.as_str());
+        let position = wanted.parse::<usize>().ok().and_then(|n| n.checked_sub(1));
+        let found = names()
+            .position(|name| name == wanted)
+            .or_else(|| names().position(|name| name.eq_ignore_ascii_case(wanted)))
+            .or_else(|| position.filter(|at| *at < self.columns.len()));
+        found.ok_or_else(|| {
+            let names: Vec<&str> = names().collect();
+            let hint = match self.is_named {
+                true => "",
+                false => " (no header row was found; if there is one, pass --header skip)",
+            };
+            format!(
+                "there is no column `{wanted}`; the columns are [{}]{hint}",
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Like [`Self::find`], for a key column: every CSV and Parquet file must have it.
+    ///
+    /// # Errors
+    ///
+    /// A message that lists the columns, or names the file that lacks this one.
+    pub fn find_key(&self, wanted: &str) -> Result<usize, String> {
+        let index = self.find(wanted)?;
+        match self.gaps.iter().find(|(column, _)| *column == index) {
+            Some((_, file)) => Err(format!(
+                "{file} has no column `{}`",
+                self.columns[index].name
+            )),
+            None => Ok(index),
+        }
+    }
+
+    /// Whether a table without names has columns beyond those in its files.
+    pub(crate) const fn has_partitions(&self) -> bool {
+        self.columns.len() > self.positional
+    }
+
+    /// The column names.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|column| column.name.as_str())
+    }
+}
+
+/// How the first row of CSV files is treated.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Header {
+    /// Table jobs detect a header. Line-oriented jobs read it as a record.
+    #[default]
+    Auto,
+    /// The first row is data.
+    None,
+    /// The first row is a header and is not a record.
+    Skip,
+    /// Like [`Self::Skip`], and every streaming mapper receives the header as its first line.
+    Repeat,
+}
+
+impl FromStr for Header {
+    type Err = SpecError;
+
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "none" => Ok(Self::None),
+            "skip" => Ok(Self::Skip),
+            "repeat" => Ok(Self::Repeat),
+            _ => Err(SpecError::Task(format!(
+                "unknown header mode `{text}`: use auto, none, skip or repeat"
+            ))),
+        }
+    }
+}
+
+/// The name of a column that has none.
+fn positional_name(index: usize) -> String {
+    format!("column{}", index + 1)
+}

@@ -1,0 +1,261 @@
+//! Values and rows, and how they are written.
+
+use std::borrow::Cow;
+use std::str::FromStr;
+
+use serde::de::IgnoredAny;
+
+use crate::error::SpecError;
+use crate::fields;
+use crate::table::Kind;
+use crate::table::number::Number;
+
+/// One value of a row.
+#[derive(Clone, Debug)]
+pub struct Cell<'a> {
+    kind: Kind,
+    text: Cow<'a, [u8]>,
+    /// The delimiter and the field as it was in a CSV file, so that it can be copied unchanged.
+    source: Option<(u8, &'a [u8])>,
+}
+
+/// One row of a table.
+#[derive(Clone, Debug)]
+pub struct Row<'a> {
+    /// The values, in the order of the schema's columns.
+    pub cells: Vec<Cell<'a>>,
+    /// JSON members that are not in the schema because they did not occur in the sampled rows.
+    pub extra: Vec<(Cow<'a, str>, Cell<'a>)>,
+}
+
+impl<'a> Cell<'a> {
+    /// A missing value.
+    pub const NULL: Self = Self {
+        kind: Kind::Null,
+        text: Cow::Borrowed(&[]),
+        source: None,
+    };
+
+    pub(crate) fn new(kind: Kind, text: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self {
+            kind,
+            text: text.into(),
+            source: None,
+        }
+    }
+
+    /// A CSV field, as text or null.
+    pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
+        let text = fields::unquote(field);
+        let is_null = text.is_empty() || null.is_some_and(|null| null.as_bytes() == field);
+        let is_unclosed = field.first() == Some(&b'"') && text.len() == field.len();
+        let cell = if is_null {
+            Self::NULL
+        } else {
+            Self::new(Kind::Text, text)
+        };
+        Self {
+            source: (!is_unclosed).then_some((delimiter, field)),
+            ..cell
+        }
+    }
+
+    /// The type of the value.
+    #[must_use]
+    pub const fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    /// The value without quotes or escapes; JSON text for a nested value; empty for null.
+    #[must_use]
+    pub fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// The type that a value from an untyped source looks like.
+    pub(super) fn inferred(&self) -> Kind {
+        match (self.kind, self.text()) {
+            (Kind::Text, b"true" | b"false") => Kind::Boolean,
+            (Kind::Text, text) if Number::is_inferred(text) => Kind::Number,
+            (kind, _) => kind,
+        }
+    }
+
+    /// Gives text the type of its column, if it has the form of that type.
+    pub(super) fn typed(mut self, column: Kind) -> Self {
+        if self.kind == Kind::Text && column != Kind::Text {
+            let inferred = self.inferred();
+            if column.unify(inferred) == inferred {
+                self.kind = inferred;
+            }
+        }
+        self
+    }
+
+    /// The value as a key in a column of this type: equal values become equal text.
+    pub(crate) fn key(&self, column: Kind) -> Cell<'_> {
+        if self.kind == Kind::Null {
+            return Cell::NULL;
+        }
+        let text = Cell::new(Kind::Text, self.text());
+        match (column, text.inferred()) {
+            (Kind::Text, _) => text,
+            (Kind::Number | Kind::Null, Kind::Number) => {
+                let mut canonical = Vec::with_capacity(self.text.len());
+                let number = Number::parse(&self.text).expect("it was inferred to be a number");
+                number.write(&mut canonical);
+                Cell::new(Kind::Number, canonical)
+            }
+            _ => Cell::new(self.kind, self.text()),
+        }
+    }
+
+    /// Writes bytes that sort as the values of a column of this type do: numbers by value, then
+    /// other values by their bytes.
+    pub(crate) fn write_sort_key(&self, column: Kind, out: &mut Vec<u8>) {
+        let is_number = self.kind == Kind::Number || column == Kind::Number;
+        if let Some(number) = is_number.then(|| Number::parse(&self.text)).flatten() {
+            out.push(1);
+            number.write_sort_key(out);
+        } else {
+            out.push(2);
+            out.extend_from_slice(&self.text);
+        }
+    }
+
+    fn write_field(&self, delimiter: u8, out: &mut Vec<u8>) {
+        match self.source {
+            Some((own, field)) if own == delimiter => out.extend_from_slice(field),
+            _ if self.kind == Kind::Text && self.text.is_empty() => out.extend_from_slice(b"\"\""),
+            _ => fields::quote(&self.text, delimiter, out),
+        }
+    }
+
+    fn write_json(&self, out: &mut Vec<u8>) {
+        match self.kind {
+            Kind::Null => out.extend_from_slice(b"null"),
+            Kind::Boolean | Kind::Nested => out.extend_from_slice(&self.text),
+            Kind::Number if serde_json::from_slice::<IgnoredAny>(&self.text).is_ok() => {
+                out.extend_from_slice(self.text.trim_ascii());
+            }
+            Kind::Number | Kind::Text => match Number::parse(&self.text) {
+                // CSV allows `.5` and `5.`, and JSON does not.
+                Some(number @ Number::Finite(_)) if self.kind == Kind::Number => number.write(out),
+                _ => write_string(&String::from_utf8_lossy(&self.text), out),
+            },
+        }
+    }
+}
+
+fn write_string(text: &str, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, text).expect("writing a string to memory cannot fail");
+}
+
+/// A text format for rows.
+///
+/// A line is built from *fragments*: runs of values, each preceded by its separator. Fragments can
+/// be concatenated, so a join can render its two sides in different tasks.
+#[derive(Clone, Copy, Debug, serde::Deserialize, Eq, PartialEq, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dialect {
+    /// CSV with this delimiter.
+    Csv(u8),
+    /// One JSON object per line.
+    Json,
+}
+
+impl Dialect {
+    /// Appends a value to a fragment.
+    pub fn push(self, name: &str, cell: &Cell<'_>, fragment: &mut Vec<u8>) {
+        match self {
+            Self::Csv(delimiter) => {
+                fragment.push(delimiter);
+                cell.write_field(delimiter, fragment);
+            }
+            Self::Json => {
+                fragment.push(b',');
+                write_string(name, fragment);
+                fragment.push(b':');
+                cell.write_json(fragment);
+            }
+        }
+    }
+
+    /// Appends a value that has no column in the schema.
+    ///
+    /// # Errors
+    ///
+    /// In CSV, whose columns are fixed.
+    pub fn push_extra(
+        self,
+        name: &str,
+        cell: &Cell<'_>,
+        fragment: &mut Vec<u8>,
+    ) -> Result<(), String> {
+        if self != Self::Json {
+            return Err(format!(
+                "the key `{name}` does not occur in the first rows of any file, so it has no CSV \
+                 column: use jsonl as the row format"
+            ));
+        }
+        self.push(name, cell, fragment);
+        Ok(())
+    }
+
+    /// Replaces `line` with the line that these fragments form.
+    pub fn line(self, fragments: &[&[u8]], line: &mut Vec<u8>) {
+        line.clear();
+        line.extend((self == Self::Json).then_some(b'{'));
+        let fragments = fragments.iter().filter(|fragment| !fragment.is_empty());
+        for (at, fragment) in fragments.enumerate() {
+            line.extend_from_slice(&fragment[usize::from(at == 0)..]);
+        }
+        line.extend((self == Self::Json).then_some(b'}'));
+    }
+
+    /// A whole row as a line.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::push_extra`].
+    pub fn row<'n>(
+        self,
+        names: impl Iterator<Item = &'n str>,
+        row: &Row<'_>,
+    ) -> Result<Vec<u8>, String> {
+        let (mut fragment, mut line) = (Vec::new(), Vec::new());
+        for (name, cell) in names.zip(&row.cells) {
+            self.push(name, cell, &mut fragment);
+        }
+        for (name, cell) in &row.extra {
+            self.push_extra(name, cell, &mut fragment)?;
+        }
+        self.line(&[&fragment], &mut line);
+        Ok(line)
+    }
+
+    /// The header line, in a dialect that has one.
+    pub fn header<'n>(self, names: impl Iterator<Item = &'n str>) -> Option<Vec<u8>> {
+        let (mut fragment, mut line) = (Vec::new(), Vec::new());
+        for name in names {
+            self.push(name, &Cell::new(Kind::Text, name.as_bytes()), &mut fragment);
+        }
+        self.line(&[&fragment], &mut line);
+        (self != Self::Json && !line.is_empty()).then_some(line)
+    }
+}
+
+impl FromStr for Dialect {
+    type Err = SpecError;
+
+    fn from_str(text: &str) -> Result<Self, SpecError> {
+        match text {
+            "csv" => Ok(Self::Csv(b',')),
+            "tsv" => Ok(Self::Csv(b'\t')),
+            "jsonl" => Ok(Self::Json),
+            _ => Err(SpecError::Task(format!(
+                "unknown row format `{text}`: use csv, tsv or jsonl"
+            ))),
+        }
+    }
+}

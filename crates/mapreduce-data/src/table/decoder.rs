@@ -1,0 +1,156 @@
+//! Records of one split as rows of a table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::error::InputError;
+use crate::input;
+use crate::split::{Format, Split};
+use crate::table::{Cell, Kind, Row, Schema, json, sample};
+
+/// Turns the records of one split into rows.
+#[derive(Debug)]
+pub struct Decoder {
+    schema: Arc<Schema>,
+    layout: Layout,
+    /// The file's partition values, by column.
+    partitions: Vec<(usize, String)>,
+}
+
+#[derive(Debug)]
+enum Layout {
+    Csv {
+        delimiter: u8,
+        /// The table's column for each field.
+        targets: Vec<usize>,
+        /// The position of the header. Records up to it are not rows.
+        header: Option<u64>,
+    },
+    Json {
+        index: BTreeMap<String, usize>,
+        /// Parquet decimals and NaN arrive as JSON strings.
+        is_parquet: bool,
+    },
+}
+
+impl Decoder {
+    /// For a split that [`Scan::finish`](super::Scan::finish) returned with this schema. Reads the
+    /// file's header, if it has one.
+    ///
+    /// # Errors
+    ///
+    /// When the header can't be read, or has changed since the scan.
+    pub fn open(schema: Arc<Schema>, split: &Split) -> Result<Self, InputError> {
+        let index: BTreeMap<String, usize> = schema.names().map(str::to_owned).zip(0..).collect();
+        let partitions = input::partitions(&split.location).into_iter();
+        let partitions = partitions.filter_map(|(name, value)| Some((*index.get(&name)?, value?)));
+        let partitions = partitions.collect();
+        let unsupported = |reason| InputError::Unsupported {
+            location: split.location.clone(),
+            reason,
+        };
+        let layout = match split.format {
+            Format::Csv(csv) => {
+                let first = csv.header.then(|| sample::first_record(split));
+                let first = first.transpose()?.flatten();
+                let find = |name: String| {
+                    let changed = || {
+                        unsupported(format!(
+                            "its column `{name}` is new since the job was planned"
+                        ))
+                    };
+                    index.get(&name).copied().ok_or_else(changed)
+                };
+                let targets = match &first {
+                    Some((_, header)) => {
+                        let names = sample::names(header, csv.delimiter).into_iter();
+                        names.map(find).collect::<Result<_, _>>()?
+                    }
+                    None => (0..schema.positional).collect(),
+                };
+                Layout::Csv {
+                    delimiter: csv.delimiter,
+                    targets,
+                    header: first.map(|(position, _)| position),
+                }
+            }
+            Format::JsonLines | Format::Parquet => Layout::Json {
+                index,
+                is_parquet: split.format == Format::Parquet,
+            },
+            Format::Text => return Err(unsupported("it was not planned as a table".to_owned())),
+        };
+        Ok(Self {
+            schema,
+            layout,
+            partitions,
+        })
+    }
+
+    /// The row in a record at this position of the file; `None` for a blank line or the header.
+    ///
+    /// # Errors
+    ///
+    /// A message that says why the record is not a row of the table.
+    pub fn decode<'a>(
+        &'a self,
+        position: u64,
+        record: &'a [u8],
+    ) -> Result<Option<Row<'a>>, String> {
+        let columns = self.schema.columns();
+        let mut row = Row {
+            cells: vec![Cell::NULL; columns.len()],
+            extra: Vec::new(),
+        };
+        for (at, value) in &self.partitions {
+            row.cells[*at] = Cell::new(Kind::Text, value.as_bytes()).typed(columns[*at].kind);
+        }
+        match &self.layout {
+            Layout::Csv {
+                delimiter,
+                targets,
+                header,
+            } => {
+                let is_blank = !record.contains(delimiter) && record.trim_ascii().is_empty();
+                if is_blank || header.is_some_and(|header| position <= header) {
+                    return Ok(None);
+                }
+                let cells = sample::cells(record, *delimiter, self.schema.null.as_deref());
+                // Spreadsheets write empty trailing fields and empty rows of any width.
+                let last = cells.iter().rposition(|cell| cell.kind() != Kind::Null);
+                if last.is_some_and(|last| last >= targets.len() || cells.len() < targets.len()) {
+                    return Err(format!(
+                        "expected {} fields delimited by {:?}, found {}",
+                        targets.len(),
+                        char::from(*delimiter),
+                        cells.len()
+                    ));
+                }
+                for (at, cell) in targets.iter().zip(cells) {
+                    row.cells[*at] = cell.typed(columns[*at].kind);
+                }
+            }
+            Layout::Json { index, is_parquet } => {
+                let members = json::members(record).ok_or("the line is not a JSON object")?;
+                for (name, cell) in members {
+                    match index.get(&*name) {
+                        Some(at) if *is_parquet => row.cells[*at] = cell.typed(columns[*at].kind),
+                        Some(at) => row.cells[*at] = cell,
+                        None => row.extra.push((name, cell)),
+                    }
+                }
+            }
+        }
+        Ok(Some(row))
+    }
+}
+
+impl<'a> Row<'a> {
+    /// The fields of a delimited record as text, however many there are.
+    pub(crate) fn of_fields(record: &'a [u8], delimiter: u8) -> Self {
+        Self {
+            cells: sample::cells(record, delimiter, None),
+            extra: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The members of a JSON object, in order and with numbers as written. `serde_json::Value` would
+//! sort the keys and round large numbers.
+
+use std::borrow::Cow;
+
+use serde::de::IgnoredAny;
+
+use crate::table::{Cell, Kind};
+
+/// The keys and values of an object; `None` if the text is anything else.
+pub(super) fn members(text: &[u8]) -> Option<Vec<(Cow<'_, str>, Cell<'_>)>> {
+    let inner = text.trim_ascii().strip_prefix(b"{")?.strip_suffix(b"}")?;
+    let mut rest = inner.trim_ascii();
+    let mut members = Vec::new();
+    while !rest.is_empty() {
+        let (key, after) = split_value(rest)?;
+        let (value, after) = split_value(after.strip_prefix(b":")?)?;
+        members.push((string(key)?, cell(value)?));
+        rest = if after.is_empty() {
+            after
+        } else {
+            after.strip_prefix(b",")?
+        };
+    }
+    Some(members)
+}
+
+/// The first JSON value and the text after it, without surrounding whitespace.
+fn split_value(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let text = text.trim_ascii_start();
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    let (value, rest) = text.split_at_checked(values.byte_offset())?;
+    Some((value, rest.trim_ascii_start()))
+}
+
+fn string(literal: &[u8]) -> Option<Cow<'_, str>> {
+    let inner = literal.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    if inner.contains(&b'\\') {
+        return serde_json::from_slice(literal).ok().map(Cow::Owned);
+    }
+    core::str::from_utf8(inner).ok().map(Cow::Borrowed)
+}
+
+fn cell(value: &[u8]) -> Option<Cell<'_>> {
+    Some(match value.first()? {
+        b'n' => Cell::NULL,
+        b't' | b'f' => Cell::new(Kind::Boolean, value),
+        b'[' | b'{' => Cell::new(Kind::Nested, value),
+        b'"' => match string(value)? {
+            Cow::Borrowed(text) => Cell::new(Kind::Text, text.as_bytes()),
+            Cow::Owned(text) => Cell::new(Kind::Text, text.into_bytes()),
+        },
+        _ => Cell::new(Kind::Number, value),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_keep_their_order_and_text() {
+        let text = br#" { "z" : 1.10, "a\"":"x\n" ,"m":[1,{"b":"}"}],"t":true,"n":null } "#;
+        let found = members(text).unwrap();
+        let found: Vec<_> = found
+            .iter()
+            .map(|(k, v)| (&**k, v.kind(), v.text()))
+            .collect();
+        let expected: [(&str, Kind, &[u8]); 5] = [
+            ("z", Kind::Number, b"1.10"),
+            ("a\"", Kind::Text, b"x\n"),
+            ("m", Kind::Nested, br#"[1,{"b":"}"}]"#),
+            ("t", Kind::Boolean, b"true"),
+            ("n", Kind::Null, b""),
+        ];
+        assert_eq!(found, expected);
+        for other in [
+            "[1]",
+            "{1:2}",
+            "{\"a\"}",
+            "{\"a\":1 \"b\":2}",
+            "{",
+            "{a},{b}",
+        ] {
+            assert!(members(other.as_bytes()).is_none(), "{other}");
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Decimal numbers as text: parsed, ordered and summed exactly.
+//!
+//! Floating-point sums depend on the order of additions, and so on how the input was split. Exact
+//! sums do not.
+
+use core::iter::repeat_n;
+
+use serde::{Deserialize, Serialize};
+
+/// The most digits of a number, and the largest exponent. Every `f64` fits.
+const DIGITS_MAX: usize = 400;
+/// Decimal digits in one limb of a [`Sum`]. An `i128` limb takes 10^20 additions without a carry.
+const LIMB_DIGITS: i32 = 18;
+const LIMB: i128 = 1_000_000_000_000_000_000;
+
+/// A parsed number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Number<'a> {
+    Finite(Decimal<'a>),
+    /// NaN or an infinity.
+    Special(f64),
+}
+
+/// The value is `0.DIGITS` times 10^`point`. The digits have no leading or trailing zeros, and are
+/// in two parts because the text may have a decimal point between them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Decimal<'a> {
+    is_negative: bool,
+    digits: [&'a [u8]; 2],
+    point: i32,
+}
+
+impl<'a> Number<'a> {
+    /// Accepts surrounding spaces, a sign, leading zeros and an exponent.
+    pub(crate) fn parse(text: &'a [u8]) -> Option<Self> {
+        let (is_negative, text) = match text.trim_ascii() {
+            [b'-', rest @ ..] => (true, rest),
+            [b'+', rest @ ..] | rest => (false, rest),
+        };
+        match (text, is_negative) {
+            (b"NaN" | b"nan", _) => return Some(Self::Special(f64::NAN)),
+            (b"Infinity" | b"Inf" | b"inf", false) => return Some(Self::Special(f64::INFINITY)),
+            (b"Infinity" | b"Inf" | b"inf", true) => return Some(Self::Special(f64::NEG_INFINITY)),
+            _ => {}
+        }
+        let (whole, rest) = leading_digits(text);
+        let (fraction, rest) = rest
+            .strip_prefix(b".")
+            .map_or((&[][..], rest), leading_digits);
+        let exponent: i32 = match rest {
+            [] => 0,
+            [b'e' | b'E', exponent @ ..] => core::str::from_utf8(exponent).ok()?.parse().ok()?,
+            _ => return None,
+        };
+        let count = whole.len() + fraction.len();
+        if count == 0 || count > DIGITS_MAX || exponent.unsigned_abs() as usize > DIGITS_MAX {
+            return None;
+        }
+        let mut digits = [trim_start(whole), fraction];
+        let mut point = exponent + i32::try_from(digits[0].len()).ok()?;
+        if digits[0].is_empty() {
+            digits[1] = trim_start(fraction);
+            point -= i32::try_from(fraction.len() - digits[1].len()).ok()?;
+        }
+        digits[1] = trim_end(digits[1]);
+        if digits[1].is_empty() {
+            digits[0] = trim_end(digits[0]);
+        }
+        Some(Self::Finite(Decimal {
+            is_negative,
+            digits,
+            point,
+        }))
+    }
+
+    /// Whether text of unknown type is a number. With a leading zero or plus sign it is not: postal
+    /// codes and phone numbers must keep them.
+    pub(crate) fn is_inferred(text: &[u8]) -> bool {
+        let is_code = matches!(text.trim_ascii(), [b'0', b'0'..=b'9', ..] | [b'+', ..]);
+        !is_code && Number::parse(text).is_some()
+    }
+
+    /// Writes the one spelling that equal numbers share: `1.50` and `15e-1` are `1.5`.
+    pub(crate) fn write(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Finite(decimal) => decimal.write(out),
+            Self::Special(f64::INFINITY) => out.extend_from_slice(b"Infinity"),
+            Self::Special(f64::NEG_INFINITY) => out.extend_from_slice(b"-Infinity"),
+            Self::Special(_) => out.extend_from_slice(b"NaN"),
+        }
+    }
+
+    /// Writes bytes that sort as the numbers do. NaN is the largest, as in SQL databases.
+    pub(crate) fn write_sort_key(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Special(f64::NEG_INFINITY) => out.push(0),
+            Self::Finite(decimal) if decimal.is_zero() => out.push(2),
+            Self::Finite(decimal) => {
+                let (class, mask) = if decimal.is_negative {
+                    (1, 0xff)
+                } else {
+                    (3, 0)
+                };
+                let point = (decimal.point.cast_unsigned() ^ (1 << 31)).to_be_bytes();
+                let bytes = point.into_iter().chain(decimal.digits()).chain([0]);
+                out.push(class);
+                out.extend(bytes.map(|byte| byte ^ mask));
+            }
+            Self::Special(f64::INFINITY) => out.push(4),
+            Self::Special(_) => out.push(5),
+        }
+    }
+}
+
+impl Decimal<'_> {
+    fn digits(&self) -> impl Iterator<Item = u8> {
+        self.digits[0].iter().chain(self.digits[1]).copied()
+    }
+
+    const fn len(&self) -> usize {
+        self.digits[0].len() + self.digits[1].len()
+    }
+
+    const fn is_zero(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        if self.is_zero() {
+            return out.push(b'0');
+        }
+        out.extend(self.is_negative.then_some(b'-'));
+        let places = self.point.unsigned_abs() as usize;
+        if self.point <= 0 {
+            out.extend_from_slice(b"0.");
+            out.extend(repeat_n(b'0', places).chain(self.digits()));
+            return;
+        }
+        out.extend(self.digits().chain(repeat_n(b'0', places)).take(places));
+        if self.len() > places {
+            out.push(b'.');
+            out.extend(self.digits().skip(places));
+        }
+    }
+}
+
+fn leading_digits(text: &[u8]) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
+}
+
+fn trim_start(digits: &[u8]) -> &[u8] {
+    &digits[digits.iter().take_while(|digit| **digit == b'0').count()..]
+}
+
+fn trim_end(digits: &[u8]) -> &[u8] {
+    let zeros = digits
+        .iter()
+        .rev()
+        .take_while(|digit| **digit == b'0')
+        .count();
+    &digits[..digits.len() - zeros]
+}
+
+/// An exact sum.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Sum(
+    /// Terms `(n, limb)` worth `limb` times 10^(18 n), sorted by `n`.
+    Vec<(i32, i128)>,
+    /// The bits of the `f64` sum of all NaNs and infinities.
+    u64,
+);
+
+impl Sum {
+    pub(crate) fn add(&mut self, number: Number<'_>) {
+        let decimal = match number {
+            Number::Finite(decimal) => decimal,
+            Number::Special(value) => return self.add_special(value),
+        };
+        let sign = if decimal.is_negative { -1 } else { 1 };
+        let (mut power, mut limb) = (decimal.point, 0_i64);
+        for digit in decimal.digits() {
+            power -= 1;
+            limb = limb * 10 + i64::from(digit - b'0');
+            if power % LIMB_DIGITS == 0 {
+                self.add_limb(power / LIMB_DIGITS, i128::from(sign * limb));
+                limb = 0;
+            }
+        }
+        if limb != 0 {
+            let scale = 10_i64.pow(power.rem_euclid(LIMB_DIGITS).unsigned_abs());
+            self.add_limb(
+                power.div_euclid(LIMB_DIGITS),
+                i128::from(sign * limb * scale),
+            );
+        }
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (place, limb) in &other.0 {
+            self.add_limb(*place, *limb);
+        }
+        self.add_special(f64::from_bits(other.1));
+    }
+
+    /// The sum in plain decimal notation.
+    pub(crate) fn text(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        let special = f64::from_bits(self.1);
+        if !special.is_finite() {
+            Number::Special(special).write(&mut out);
+            return out;
+        }
+        let (is_negative, limbs) = match self.carried(1) {
+            Some(limbs) => (false, limbs),
+            None => (
+                true,
+                self.carried(-1)
+                    .expect("the negation of a negative sum is positive"),
+            ),
+        };
+        let padded: Vec<String> = limbs
+            .iter()
+            .rev()
+            .map(|limb| format!("{limb:018}"))
+            .collect();
+        let padded = padded.concat();
+        let digits = trim_start(padded.as_bytes());
+        let lowest = self.0.first().map_or(0, |(place, _)| *place);
+        let len = i32::try_from(digits.len()).expect("exponents are bounded");
+        let decimal = Decimal {
+            is_negative,
+            digits: [trim_end(digits), &[]],
+            point: len + lowest * LIMB_DIGITS,
+        };
+        decimal.write(&mut out);
+        out
+    }
+
+    /// The limbs of `sign` times the sum, lowest first; `None` if that is negative.
+    fn carried(&self, sign: i128) -> Option<Vec<i128>> {
+        let (Some((lowest, _)), Some((highest, _))) = (self.0.first(), self.0.last()) else {
+            return Some(Vec::new());
+        };
+        let mut terms = self.0.iter().peekable();
+        let (mut limbs, mut carry) = (Vec::new(), 0);
+        // The carry out of an `i128` fits in two more limbs.
+        for place in *lowest..=highest + 2 {
+            carry += terms
+                .next_if(|term| term.0 == place)
+                .map_or(0, |term| sign * term.1);
+            limbs.push(carry.rem_euclid(LIMB));
+            carry = carry.div_euclid(LIMB);
+        }
+        (carry == 0).then_some(limbs)
+    }
+
+    fn add_limb(&mut self, place: i32, limb: i128) {
+        match self.0.binary_search_by_key(&place, |(place, _)| *place) {
+            Ok(at) => self.0[at].1 += limb,
+            Err(at) => self.0.insert(at, (place, limb)),
+        }
+    }
+
+    fn add_special(&mut self, value: f64) {
+        let sum = f64::from_bits(self.1) + value;
+        // The sign and payload of a computed NaN differ between CPUs.
+        self.1 = if sum.is_nan() { f64::NAN } else { sum }.to_bits();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Number<'_> {
+        Number::parse(text.as_bytes()).unwrap()
+    }
+
+    fn sum(terms: &[&str]) -> String {
+        let mut sum = Sum::default();
+        for term in terms {
+            sum.add(parse(term));
+        }
+        String::from_utf8(sum.text()).unwrap()
+    }
+
+    #[test]
+    fn equal_numbers_have_one_spelling() {
+        let cases = [
+            ("1.50", "1.5"),
+            (" +007 ", "7"),
+            ("-0.0", "0"),
+            ("12e2", "1200"),
+            ("100.01", "100.01"),
+            ("-.0250E-1", "-0.0025"),
+            ("5.", "5"),
+            ("-inf", "-Infinity"),
+        ];
+        for (text, expected) in cases {
+            let mut out = Vec::new();
+            parse(text).write(&mut out);
+            assert_eq!(out, expected.as_bytes(), "{text}");
+            assert_eq!(sum(&[text]), expected);
+        }
+        for text in [
+            "",
+            "-",
+            ".",
+            "1e",
+            "1,5",
+            "0x10",
+            "1e999",
+            "2024-01-01",
+            "e5",
+        ] {
+            assert!(Number::parse(text.as_bytes()).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn sort_keys_order_as_numbers() {
+        let sorted = "-inf -1e30 -10 -9.5 -9 -0.01 0 1e-30 0.5 0.51 9 10 9007199254740992 \
+                      9007199254740993 inf NaN";
+        let keys = sorted.split(' ').map(|text| {
+            let mut key = Vec::new();
+            parse(text).write_sort_key(&mut key);
+            key
+        });
+        assert!(keys.is_sorted_by(|a, b| a < b));
+    }
+
+    #[test]
+    fn sums_are_exact() {
+        assert_eq!(sum(&["0.1", "0.2"]), "0.3");
+        assert_eq!(sum(&["1e300", "1", "-1e300"]), "1");
+        assert_eq!(sum(&["1e-20", "-1"]), "-0.99999999999999999999");
+        assert_eq!(sum(&["inf", "-inf", "1"]), "NaN");
+        let mut prng = stdx::Prng::from_seed(1);
+        for _ in 0..200 {
+            let (mut expected, mut parts) = (0_i128, [Sum::default(), Sum::default()]);
+            for _ in 0..10 {
+                let term = (prng.index(2_000_001) as i128 - 1_000_000) << prng.index(90);
+                expected += term;
+                parts[prng.index(2)].add(parse(&format!("{term}e-7")));
+            }
+            let [mut all, other] = parts;
+            all.merge(&other);
+            let mut text = Vec::new();
+            parse(&format!("{expected}e-7")).write(&mut text);
+            assert_eq!(all.text(), text);
+        }
+    }
+}

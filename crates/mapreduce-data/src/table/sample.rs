@@ -1,0 +1,254 @@
+//! The first records of a file, and whether they start with a header.
+
+use std::collections::BTreeSet;
+
+use crate::error::InputError;
+use crate::fields;
+use crate::input::{self, Reader};
+use crate::split::{CsvOptions, Format, Split};
+use crate::table::{Cell, Kind, positional_name};
+
+/// The most records sampled from one file.
+pub(super) const ROWS_MAX: usize = 1_000;
+/// Sampling stops after this many bytes, once it has two records.
+const BYTES_MAX: usize = 256 << 10;
+/// Common spellings of a missing value. They are no evidence for or against a header.
+const NULLS: [&[u8]; 8] = [
+    b"NA", b"N/A", b"n/a", b"NULL", b"null", b"None", b"\\N", b"-",
+];
+
+/// A record and its position in the file.
+pub(super) type Record = (u64, Vec<u8>);
+
+/// Groups a plan's splits by file.
+pub(super) fn files(splits: &[Split]) -> impl Iterator<Item = &[Split]> {
+    splits.chunk_by(|a, b| a.input == b.input && a.location == b.location && a.start < b.start)
+}
+
+/// The whole text file that a split is part of.
+fn whole(split: &Split, format: Format) -> Split {
+    Split {
+        start: 0,
+        len: split.file_len,
+        format,
+        ..split.clone()
+    }
+}
+
+/// The first non-blank records of a split's file, including any header.
+pub(super) fn records(
+    split: &Split,
+    format: &Format,
+    max: usize,
+) -> Result<Vec<Record>, InputError> {
+    let format = match format {
+        Format::Csv(csv) => Format::Csv(CsvOptions {
+            header: false,
+            ..*csv
+        }),
+        other => other.clone(),
+    };
+    let mut reader = Reader::open(&whole(split, format))?;
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while let Some(block) = reader.next_block()? {
+        for (position, record) in block.records() {
+            // Excel writes and reads `sep=;` above the header.
+            let is_preamble = found.is_empty() && matches!(record, [b's', b'e', b'p', b'=', _]);
+            if is_preamble || record.trim_ascii().is_empty() {
+                continue;
+            }
+            found.push((position, record.to_vec()));
+            bytes += record.len();
+            if found.len() >= max || (bytes >= BYTES_MAX && found.len() > 1) {
+                return Ok(found);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The first non-blank record of a split's file, and its position.
+pub(crate) fn first_record(split: &Split) -> Result<Option<Record>, InputError> {
+    Ok(records(split, &split.format, 1)?.pop())
+}
+
+/// The fields of a record. A quote that is never closed is an ordinary character.
+pub(super) fn split_fields(record: &[u8], delimiter: u8) -> Vec<&[u8]> {
+    let mut found = fields::split(record, delimiter);
+    let is_unclosed = |last: &mut &[u8]| {
+        last.first() == Some(&b'"') && memchr::memchr_iter(b'"', last).count() % 2 == 1
+    };
+    if let Some(rest) = found.pop_if(is_unclosed) {
+        found.extend(rest.split(|byte| *byte == delimiter));
+    }
+    found
+}
+
+pub(super) fn cells<'a>(record: &'a [u8], delimiter: u8, null: Option<&str>) -> Vec<Cell<'a>> {
+    let fields = split_fields(record, delimiter).into_iter();
+    fields
+        .map(|field| Cell::of_field(field, delimiter, null))
+        .collect()
+}
+
+/// The column names in a header. Empty and repeated names are made unique.
+pub(super) fn names(header: &[u8], delimiter: u8) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let name = |(at, cell): (usize, &Cell<'_>)| {
+        let mut name = String::from_utf8_lossy(cell.text()).trim().to_owned();
+        if name.is_empty() {
+            name = positional_name(at);
+        }
+        while !seen.insert(name.clone()) {
+            name = format!("{name}_{}", at + 1);
+        }
+        name
+    };
+    cells(header, delimiter, None)
+        .iter()
+        .enumerate()
+        .map(name)
+        .collect()
+}
+
+/// What a file's own rows say about its first row.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Evidence {
+    /// It has text above a column of numbers or dates.
+    Header,
+    /// It has a number or date, or a value that occurs again in its column.
+    Data,
+    /// Every column is text.
+    None,
+}
+
+pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
+    let Some((first, rest)) = rows.split_first() else {
+        return Evidence::None;
+    };
+    let is_missing = |cell: &Cell<'_>| cell.kind() == Kind::Null || NULLS.contains(&cell.text());
+    let is_value = |cell: &Cell<'_>| {
+        let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.,:/ TZ%$".contains(byte);
+        let text = cell.text();
+        cell.inferred() != Kind::Text
+            || (text.iter().any(u8::is_ascii_digit)
+                && text.iter().all(is_numeric)
+                && !text[0].is_ascii_alphabetic())
+    };
+    let mut found = Evidence::None;
+    for (at, top) in first.iter().enumerate().filter(|(_, top)| !is_missing(top)) {
+        let below = rest.iter().filter_map(|row| row.get(at));
+        let mut below = below.filter(|cell| !is_missing(cell)).peekable();
+        if is_value(top) || below.clone().any(|cell| cell.text() == top.text()) {
+            return Evidence::Data;
+        }
+        if below.peek().is_some() && below.all(is_value) {
+            found = Evidence::Header;
+        }
+    }
+    found
+}
+
+/// Gives a file's splits another format, and cuts it again if that moves record boundaries.
+pub(super) fn reformat(
+    file: &[Split],
+    format: &Format,
+    out: &mut Vec<Split>,
+) -> Result<(), InputError> {
+    let quoting = |format: &Format| match format {
+        Format::Csv(csv) if csv.multiline => Some(csv.delimiter),
+        _ => None,
+    };
+    if file.len() > 1 && quoting(format).is_some() && quoting(format) != quoting(&file[0].format) {
+        return input::cut_text(&whole(&file[0], format.clone()), file.len() as u64, out);
+    }
+    out.extend(file.iter().map(|split| Split {
+        format: format.clone(),
+        ..split.clone()
+    }));
+    Ok(())
+}
+
+/// Whether a file is a job's output other than the first. Table jobs write their header only once.
+pub(super) fn is_later_part(location: &str) -> bool {
+    let name = location.rsplit('/').next().unwrap_or_default();
+    name.starts_with("mr-out-") && name != "mr-out-0"
+}
+
+/// The first part of the job output that a later part belongs to.
+pub(crate) fn first_part(split: &Split) -> Result<Split, InputError> {
+    let directory = split
+        .location
+        .rsplit_once('/')
+        .map_or(".", |(parent, _)| parent);
+    let location = format!("{directory}/mr-out-0");
+    let Some(file_len) = input::len_now(&location)? else {
+        return Err(InputError::Missing { location });
+    };
+    Ok(Split {
+        location,
+        file_len,
+        ..split.clone()
+    })
+}
+
+/// Marks the first record of every CSV or text file as a header, which is not read as a record.
+pub(crate) fn skip_headers(splits: &[Split]) -> Result<Vec<Split>, InputError> {
+    let (mut out, mut first_part) = (Vec::new(), None);
+    for file in files(splits) {
+        let split = &file[0];
+        let csv = match split.format {
+            Format::Csv(csv) => csv,
+            Format::Text => CsvOptions {
+                multiline: false,
+                ..CsvOptions::default()
+            },
+            Format::JsonLines | Format::Parquet => {
+                out.extend_from_slice(file);
+                continue;
+            }
+        };
+        if split.location.ends_with("/mr-out-0") {
+            first_part = first_record(split)?;
+        }
+        let header = !is_later_part(&split.location)
+            || first_part.is_none()
+            || first_record(split)? == first_part;
+        reformat(file, &Format::Csv(CsvOptions { header, ..csv }), &mut out)?;
+    }
+    Ok(out)
+}
+
+/// Whether a file starts with what may be a header and would be read as a record.
+pub(crate) fn may_have_header(split: &Split) -> Result<bool, InputError> {
+    let fallback = match split.format {
+        Format::Csv(csv) if !csv.header => Some(csv.delimiter),
+        Format::Text => None,
+        _ => return Ok(false),
+    };
+    let records = records(split, &split.format, ROWS_MAX)?;
+    let lines = records.iter().map(|(_, record)| record.as_slice());
+    let Some(delimiter) = fields::delimiter(lines.clone()).or(fallback) else {
+        return Ok(false);
+    };
+    let rows: Vec<_> = lines.map(|line| cells(line, delimiter, None)).collect();
+    Ok(match evidence(&rows) {
+        Evidence::Header => true,
+        Evidence::Data => false,
+        Evidence::None => fallback.is_some(),
+    })
+}
+
+/// Undoes the splitting of files that may have a header. A program that reads a header expects it
+/// on its first line, and would take a data row for it in every split but the first.
+pub(crate) fn keep_headers_whole(splits: &[Split]) -> Result<Vec<Split>, InputError> {
+    let mut out = Vec::new();
+    for file in files(splits) {
+        if file.len() > 1 && may_have_header(&file[0])? {
+            out.push(whole(&file[0], file[0].format.clone()));
+        } else {
+            out.extend_from_slice(file);
+        }
+    }
+    Ok(out)
+}

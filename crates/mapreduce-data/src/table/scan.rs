@@ -1,0 +1,391 @@
+//! Planning a table: the layout of each file, and the schema of all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::error::{InputError, SpecError, TaskError};
+use crate::fields;
+use crate::input;
+use crate::progress::Cancel;
+use crate::split::{CsvOptions, Format, Split};
+use crate::table::sample::{self, Evidence, Record};
+use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, json, positional_name};
+
+/// What the user said about a table's files.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ScanOptions {
+    /// Whether CSV files have a header.
+    pub header: Header,
+    /// The CSV delimiter; detected for each file if `None`.
+    pub delimiter: Option<u8>,
+    /// CSV text that means null, besides an empty field.
+    pub null: Option<String>,
+    /// Column names that the job refers to. A first row that has one of them is a header.
+    pub names: Vec<String>,
+    /// The splits' format was chosen explicitly, so text has exactly one record per line.
+    pub is_format_chosen: bool,
+}
+
+/// The sampled files of one table.
+#[derive(Debug)]
+pub struct Scan<'a> {
+    options: ScanOptions,
+    files: Vec<File<'a>>,
+}
+
+#[derive(Debug)]
+struct File<'a> {
+    splits: &'a [Split],
+    /// In CSV, `header` is set as soon as a header is known to be there.
+    format: Format,
+    /// In CSV, the first row as names, with the types of the rows below it.
+    columns: Vec<Column>,
+    /// Of CSV files that have a row.
+    first: Option<FirstRow>,
+}
+
+#[derive(Debug)]
+struct FirstRow {
+    kinds: Vec<Kind>,
+    evidence: Evidence,
+}
+
+impl<'a> Scan<'a> {
+    /// Samples the start of every file.
+    ///
+    /// # Errors
+    ///
+    /// When a file can't be read, or the job is cancelled.
+    pub fn read(
+        splits: &'a [Split],
+        options: ScanOptions,
+        cancel: &Cancel,
+    ) -> Result<Self, TaskError> {
+        let mut files: Vec<File<'a>> = Vec::new();
+        // The delimiter and width of the first file with a header.
+        let mut lead = None;
+        for splits in sample::files(splits) {
+            cancel.check()?;
+            let file = File::read(splits, &options, lead)?;
+            if let (None, Format::Csv(csv)) = (lead, &file.format) {
+                lead = csv.header.then_some((csv.delimiter, file.columns.len()));
+            }
+            files.push(file);
+        }
+        let mut scan = Self { options, files };
+        // Two files of a table that start with the same names both have a header.
+        let mut seen = BTreeSet::new();
+        let undecided = scan.files.iter().filter(|file| file.is_undecided());
+        let sets = undecided.map(|file| file.names().map(str::to_owned).collect::<BTreeSet<_>>());
+        let repeated = sets.filter(|set| set.len() > 1 && !seen.insert(set.clone()));
+        let repeated: Vec<String> = repeated.flatten().collect();
+        scan.suggest_names(&repeated);
+        Ok(scan)
+    }
+
+    /// The column names of the files that are known to have names.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        let named = self.files.iter().filter(|file| file.is_named());
+        let names: BTreeSet<&str> = named.flat_map(File::names).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
+    /// A field of the first row of the first file, if that is CSV by name and may have a header.
+    #[must_use]
+    pub fn possible_name(&self, position: usize) -> Option<&str> {
+        let file = self.files.first().filter(|file| file.is_undecided())?;
+        let is_csv = matches!(file.splits[0].format, Format::Csv(_));
+        file.names().nth(position).filter(|_| is_csv)
+    }
+
+    /// Takes a first row for a header if it has one of these names and nothing speaks against it.
+    pub fn suggest_names(&mut self, names: &[String]) {
+        for file in &mut self.files {
+            if self.options.header == Header::Auto
+                && file.is_undecided()
+                && file.names().any(|own| names.iter().any(|name| name == own))
+            {
+                file.set_header();
+            }
+        }
+    }
+
+    /// The dialect of the first file that has rows or columns.
+    #[must_use]
+    pub fn dialect(&self) -> Option<Dialect> {
+        let file = self.files.iter().find(|file| !file.columns.is_empty())?;
+        Some(match file.format {
+            Format::Csv(csv) => Dialect::Csv(csv.delimiter),
+            _ => Dialect::Json,
+        })
+    }
+
+    /// The schema, and the splits with each file's layout as their format.
+    ///
+    /// # Errors
+    ///
+    /// When files without a header differ in their delimiter, or a file can't be cut again.
+    pub fn finish(mut self) -> Result<(Schema, Vec<Split>), TaskError> {
+        let known: BTreeSet<String> = self.names().into_iter().collect();
+        for file in &mut self.files {
+            let shared = file.names().filter(|name| known.contains(*name)).count();
+            if self.options.header != Header::None && shared * 2 > file.columns.len() {
+                file.set_header();
+            }
+        }
+        self.check_delimiters()?;
+        let mut splits = Vec::new();
+        for file in &self.files {
+            sample::reformat(file.splits, &file.format, &mut splits)?;
+        }
+        Ok((self.schema(), splits))
+    }
+
+    /// Without names to compare, a second delimiter is more likely a wrong guess than a fact.
+    fn check_delimiters(&self) -> Result<(), SpecError> {
+        let unnamed = self
+            .files
+            .iter()
+            .filter(|file| !file.is_named() && file.columns.len() > 1);
+        let mut found = unnamed.filter_map(|file| match file.format {
+            Format::Csv(csv) => Some((&file.splits[0].location, char::from(csv.delimiter))),
+            _ => None,
+        });
+        let Some((first, one)) = found.next() else {
+            return Ok(());
+        };
+        found
+            .find(|(_, other)| *other != one)
+            .map_or(Ok(()), |(second, other)| {
+                let reason =
+                    format!("must be given: {first} uses {one:?} and {second} uses {other:?}");
+                Err(SpecError::argument("table", "delimiter", &reason))
+            })
+    }
+
+    fn schema(&self) -> Schema {
+        let mut columns = Columns::default();
+        let named = || {
+            self.files
+                .iter()
+                .filter(|file| file.is_named() && !file.columns.is_empty())
+        };
+        for column in named().flat_map(|file| &file.columns) {
+            columns.add(&column.name, column.kind);
+        }
+        let lead = named().next().map(|file| file.columns.len());
+        for file in self.files.iter().filter(|file| !file.is_named()) {
+            let top = file.first.iter().flat_map(|first| &first.kinds);
+            let kinds = file
+                .columns
+                .iter()
+                .zip(top)
+                .map(|(column, top)| column.kind.unify(*top));
+            for (at, kind) in kinds.enumerate().take(lead.unwrap_or(usize::MAX)) {
+                let known = columns.all.get(at).map(|column| column.name.clone());
+                columns.add(&known.unwrap_or_else(|| positional_name(at)), kind);
+            }
+        }
+        let positional = lead.unwrap_or(columns.all.len());
+        for file in &self.files {
+            for (name, value) in input::partitions(&file.splits[0].location) {
+                let value = value.map(|text| Cell::new(Kind::Text, text.into_bytes()));
+                columns.add(&name, value.map_or(Kind::Null, |cell| cell.inferred()));
+            }
+        }
+        let mut gaps = BTreeMap::new();
+        for file in named().filter(|file| file.format != Format::JsonLines) {
+            let location = &file.splits[0].location;
+            let partitions = input::partitions(location);
+            let partitions = partitions.iter().map(|(name, _)| name.as_str());
+            let own: BTreeSet<&str> = file.names().chain(partitions).collect();
+            for (_, at) in columns
+                .index
+                .iter()
+                .filter(|(name, _)| !own.contains(name.as_str()))
+            {
+                gaps.entry(*at).or_insert_with(|| location.clone());
+            }
+        }
+        Schema {
+            columns: columns.all,
+            is_named: lead.is_some(),
+            positional,
+            null: self.options.null.clone(),
+            gaps: gaps.into_iter().collect(),
+        }
+    }
+}
+
+/// Columns in order of first appearance.
+#[derive(Default)]
+struct Columns {
+    all: Vec<Column>,
+    index: BTreeMap<String, usize>,
+}
+
+impl Columns {
+    fn add(&mut self, name: &str, kind: Kind) {
+        if let Some(at) = self.index.get(name) {
+            self.all[*at].kind = self.all[*at].kind.unify(kind);
+            return;
+        }
+        self.index.insert(name.to_owned(), self.all.len());
+        let name = name.to_owned();
+        self.all.push(Column { name, kind });
+    }
+}
+
+impl<'a> File<'a> {
+    fn read(
+        splits: &'a [Split],
+        options: &ScanOptions,
+        lead: Option<(u8, usize)>,
+    ) -> Result<Self, InputError> {
+        let split = &splits[0];
+        let mut file = Self {
+            splits,
+            format: split.format.clone(),
+            columns: Vec::new(),
+            first: None,
+        };
+        if split.format == Format::Parquet {
+            file.columns = input::parquet_columns(split)?;
+            return Ok(file);
+        }
+        let records = sample::records(split, &split.format, sample::ROWS_MAX)?;
+        let is_object = |(_, record): &Record| json::members(record).is_some();
+        let may_be_json = split.format == Format::Text && !options.is_format_chosen;
+        if split.format == Format::JsonLines
+            || (may_be_json && records.first().is_some_and(is_object))
+        {
+            let mut columns = Columns::default();
+            for (name, cell) in records
+                .iter()
+                .filter_map(|(_, text)| json::members(text))
+                .flatten()
+            {
+                columns.add(&name, cell.kind());
+            }
+            (file.format, file.columns) = (Format::JsonLines, columns.all);
+            return Ok(file);
+        }
+        let (csv, records) = layout(split, records, options, lead)?;
+        file.format = Format::Csv(csv);
+        file.read_csv(csv.delimiter, &records, options);
+        Ok(file)
+    }
+
+    fn read_csv(&mut self, delimiter: u8, records: &[Record], options: &ScanOptions) {
+        let Some((_, record)) = records.first() else {
+            return;
+        };
+        let null = options.null.as_deref();
+        let rows = records
+            .iter()
+            .map(|(_, record)| sample::cells(record, delimiter, null));
+        let rows: Vec<Vec<Cell<'_>>> = rows.collect();
+        let column = |(at, name)| {
+            let below = rows[1..].iter().filter_map(|row| row.get(at));
+            let kind = below.map(Cell::inferred).fold(Kind::Null, Kind::unify);
+            Column { name, kind }
+        };
+        let names = sample::names(record, delimiter).into_iter();
+        self.columns = names.enumerate().map(column).collect();
+        let evidence = sample::evidence(&rows);
+        self.first = Some(FirstRow {
+            kinds: rows[0].iter().map(Cell::inferred).collect(),
+            evidence,
+        });
+        let is_wanted = |own: &str| {
+            let mut names = options.names.iter();
+            names.any(|name| name.eq_ignore_ascii_case(own) && name.parse::<usize>().is_err())
+        };
+        // A later part of a job's output has a header only if it repeats known names.
+        let has_header = !sample::is_later_part(&self.splits[0].location)
+            && match options.header {
+                Header::None => false,
+                Header::Skip | Header::Repeat => true,
+                Header::Auto => evidence == Evidence::Header || self.names().any(is_wanted),
+            };
+        if has_header {
+            self.set_header();
+        }
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.columns.iter().map(|column| column.name.as_str())
+    }
+
+    fn is_named(&self) -> bool {
+        !matches!(self.format, Format::Csv(csv) if !csv.header)
+    }
+
+    fn is_undecided(&self) -> bool {
+        let is_open = |first: &FirstRow| first.evidence == Evidence::None;
+        !self.is_named()
+            && self.first.as_ref().is_some_and(is_open)
+            && !sample::is_later_part(&self.splits[0].location)
+    }
+
+    fn set_header(&mut self) {
+        if let Format::Csv(csv) = &mut self.format {
+            csv.header = true;
+        }
+    }
+}
+
+/// Detects a delimited file's delimiter and whether its quoted fields may span lines. Returns the
+/// sampled records as they are under that layout.
+fn layout(
+    split: &Split,
+    records: Vec<Record>,
+    options: &ScanOptions,
+    lead: Option<(u8, usize)>,
+) -> Result<(CsvOptions, Vec<Record>), InputError> {
+    let width = |records: &[Record], delimiter: u8| {
+        let mut widths = records
+            .iter()
+            .map(|(_, text)| sample::split_fields(text, delimiter).len());
+        let first = widths.next()?;
+        (first > 1 && widths.all(|width| width == first)).then_some(first)
+    };
+    let detect = |records: &[Record]| {
+        let like_lead = lead.filter(|(delimiter, len)| width(records, *delimiter) == Some(*len));
+        let lines = records.iter().map(|(_, text)| text.as_slice());
+        let known = options
+            .delimiter
+            .or_else(|| like_lead.map(|(delimiter, _)| delimiter));
+        known
+            .or_else(|| width(records, b'\t').map(|_| b'\t'))
+            .or_else(|| fields::delimiter(lines))
+    };
+    if let Format::Csv(csv) = split.format {
+        let is_usual = matches!(csv.delimiter, b',' | b'\t') || options.delimiter.is_some();
+        let delimiter = detect(&records)
+            .filter(|_| is_usual)
+            .unwrap_or(csv.delimiter);
+        return Ok((CsvOptions { delimiter, ..csv }, records));
+    }
+    let text = |delimiter: Option<u8>, multiline| CsvOptions {
+        delimiter: delimiter.unwrap_or(b'\t'),
+        header: false,
+        multiline,
+    };
+    let delimiter = detect(&records);
+    // Tab-separated output of other jobs is not quoted, so a quote there may never be closed.
+    let is_plain = delimiter == Some(b'\t') && width(&records, b'\t').is_some();
+    let has_quotes = records.iter().any(|(_, text)| text.contains(&b'"'));
+    if options.is_format_chosen || is_plain || !has_quotes {
+        let multiline = !options.is_format_chosen && delimiter.is_some_and(|byte| byte != b'\t');
+        return Ok((text(delimiter, multiline), records));
+    }
+    let quoted = sample::records(split, &Format::Csv(text(delimiter, true)), sample::ROWS_MAX)?;
+    Ok(match detect(&quoted) {
+        Some(found) if found != b'\t' || width(&quoted, found).is_some() => {
+            (text(Some(found), true), quoted)
+        }
+        _ => (text(delimiter, false), records),
+    })
+}
