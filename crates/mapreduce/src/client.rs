@@ -12,7 +12,9 @@ use crate::error::{Context as _, Error};
 use crate::limits;
 use crate::spec::{JobRequest, State, Status, Summary};
 use crate::wire::v1::coordinator_client::CoordinatorClient;
-use crate::wire::v1::{KillRequest, ListRequest, LogsRequest, SubmitRequest, WatchRequest};
+use crate::wire::v1::{
+    KillRequest, ListRequest, LogsRequest, SideFile, SubmitRequest, WatchRequest,
+};
 use crate::wire::{decode, encode};
 
 /// A client. It finds the coordinator that leads among several addresses, and finds it again.
@@ -50,7 +52,17 @@ impl Client {
     ///
     /// When the job can't be run as it is, or no coordinator answers.
     pub async fn submit(&mut self, request: &JobRequest) -> Result<String, Error> {
+        self.submit_with(request, Vec::new()).await
+    }
+
+    /// Submits a job with side files.
+    pub(crate) async fn submit_with(
+        &mut self,
+        request: &JobRequest,
+        files: Vec<SideFile>,
+    ) -> Result<String, Error> {
         let message = SubmitRequest {
+            files,
             format: limits::FORMAT,
             request: encode(request)?,
         };

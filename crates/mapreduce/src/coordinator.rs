@@ -8,6 +8,7 @@
 mod driver;
 pub(crate) mod history;
 mod leader;
+mod peer;
 mod plan;
 pub(crate) mod publish;
 mod service;

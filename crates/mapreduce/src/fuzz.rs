@@ -255,6 +255,7 @@ fn hello(attempt: mapreduce_core::AttemptId) -> Vec<u8> {
         name: "a worker".to_owned(),
         held: encode(&held).expect("it has a form in JSON"),
         draining: false,
+        ..Hello::default()
     };
     let kind = Some(worker_message::Kind::Hello(hello));
     WorkerMessage { kind }.encode_to_vec()

@@ -19,6 +19,7 @@ mod error;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod limits;
+mod side_files;
 mod spec;
 mod timeline;
 pub mod verify;

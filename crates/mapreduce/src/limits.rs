@@ -15,6 +15,10 @@ pub const INPUTS_MAX: usize = 4_096;
 pub const RESULTS_MAX: usize = 1_024;
 /// The largest message between processes: the report of a reduce names every map.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The most side files of a job.
+pub const SIDE_FILES_MAX: usize = 256;
+/// The total size of a job's side files. Every attempt copies them.
+pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// How often a worker tells what it does.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
 /// A report that nobody acknowledged for so long is sent again.

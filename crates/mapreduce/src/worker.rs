@@ -4,6 +4,7 @@
 //! breaks, with a list of what this worker has. Reports are repeated until they are
 //! acknowledged, so that a lost connection or a new coordinator loses none.
 
+mod address;
 mod attempt;
 mod fetch;
 mod outputs;
@@ -30,6 +31,7 @@ use crate::limits;
 use crate::spec::random;
 use crate::wire::v1::coordinator_client::CoordinatorClient;
 use crate::wire::v1::shuffle_server::ShuffleServer;
+use address::ShuffleAddress;
 use session::{End, Worker};
 
 /// How a worker runs.
@@ -62,11 +64,7 @@ pub struct WorkerConfig {
 /// When it can't listen, or finds no coordinator for too long.
 pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
     let arrivals = config.door.open(&config.listen.to_string())?;
-    let local = arrivals.local_addr();
-    let address = config
-        .advertise
-        .clone()
-        .unwrap_or_else(|| local.to_string());
+    let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
     let id = WorkerId(random());
     let dir = config.dir.join(format!("worker-{:x}", id.0));
     std::fs::create_dir_all(&dir).context(format!("cannot create {}", dir.display()))?;
@@ -105,6 +103,12 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
         let mut client = connected;
         match worker.session(&mut client, leave.as_mut()).await {
             Ok(End::Left) => return Ok(()),
+            Ok(End::Rejected(reason)) => {
+                return Err(Error::new(format!("the coordinator rejected this worker: {reason}")).hint(
+                    "start every worker with --listen ADDR, an address that the other hosts can \
+                     reach, and with --tls-dir or --insecure-listen",
+                ));
+            }
             Ok(End::Disconnected) => tracing::info!("the connection to the coordinator ended"),
             Err(error) => {
                 tracing::info!("the connection to the coordinator: {}", error.line());

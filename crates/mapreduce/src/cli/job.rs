@@ -1,12 +1,13 @@
 //! What a job is, from the command line.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use mapreduce_core::Config;
 use mapreduce_data::{
     CsvOptions, Durability, Encoding, Format, FunctionSpec, InputOptions, OutputOptions, Registry,
-    ShuffleCompression, StreamingSpec,
+    ShuffleCompression, StreamingSpec, settings,
 };
 use stdx::ByteSize;
 
@@ -17,7 +18,7 @@ use crate::spec::{JobRequest, TaskOptions};
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct JobArgs {
-    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join), or one of this
+    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join, groupby, top), or one of this
     /// binary
     #[arg(required_unless_present = "map", conflicts_with = "map")]
     job: Option<String>,
@@ -34,6 +35,17 @@ pub(crate) struct JobArgs {
     /// For the programs' environment
     #[arg(long, value_name = "NAME=VALUE", requires = "map")]
     env: Vec<String>,
+    /// Copy this file into the programs' working directory on every worker; may be repeated
+    #[arg(long = "file", value_name = "PATH", requires = "map")]
+    pub(super) files: Vec<PathBuf>,
+    /// Read the inputs as one table and pass its rows to the mapper in this format
+    #[arg(long, value_name = "FORMAT", requires = "map", value_parser = ["csv", "tsv", "jsonl"])]
+    rows: Option<String>,
+    /// The first row of CSV inputs: `none` if it is data, `skip` if it is a header, `repeat` to
+    /// also pass the header to every mapper [default: auto, which detects a header for table jobs
+    /// and gives a file with a header to a single mapper]
+    #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "skip", "repeat"])]
+    header: Option<String>,
     /// An argument of the job, such as --arg pattern=error
     #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
     arguments: Vec<String>,
@@ -47,7 +59,7 @@ pub(crate) struct JobArgs {
     /// Replace the output of an earlier job
     #[arg(long)]
     overwrite: bool,
-    /// How many reduce tasks, and files of output [default: as many as slots]
+    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot]
     #[arg(long, short, value_name = "N")]
     reduces: Option<u32>,
     /// What the input consists of [default: by name: .csv, .jsonl, .parquet, else text]
@@ -129,9 +141,18 @@ enum FormatName {
 impl JobArgs {
     /// What a coordinator is asked for. `slots` is how much runs at once, if that is known.
     pub(crate) fn into_request(self, registry: &Registry, slots: u32) -> Result<JobRequest, Error> {
-        let function = self.function(registry)?;
+        let mut function = self.function(registry)?;
+        for (name, value) in [
+            (settings::HEADER, &self.header),
+            (settings::ROWS, &self.rows),
+        ] {
+            if let Some(value) = value {
+                function = function.with_setting(name, value);
+            }
+        }
         let output = located(&self.output)?;
-        let input: Result<Vec<String>, Error> = self.input.iter().map(|i| located(i)).collect();
+        let input: Result<Vec<String>, Error> =
+            self.input.iter().map(|i| locate_input(i)).collect();
         let format = self.format.map(|format| match format {
             FormatName::Text => Format::Text,
             FormatName::Csv => Format::Csv(CsvOptions::default()),
@@ -249,12 +270,25 @@ fn pairs(
     words.iter().map(pair).collect()
 }
 
+/// Rejects paths that name a different file in each process.
+fn locate_input(input: &str) -> Result<String, Error> {
+    let prefixes = ["/dev/stdin", "/dev/fd", "/proc/self"];
+    let path = Path::new(input);
+    if (input == "-" && !path.exists()) || prefixes.iter().any(|prefix| path.starts_with(prefix)) {
+        return Err(Error::new(format!(
+            "cannot use {input} as input: workers cannot read this process's pipes"
+        ))
+        .hint("save the data to a file first"));
+    }
+    located(input)
+}
+
 /// An input or output as every process finds it: paths become absolute, URLs stay.
 fn located(input: &str) -> Result<String, Error> {
     if input.contains("://") {
         return Ok(input.to_owned());
     }
-    let path = absolute(std::path::Path::new(input))?;
+    let path = absolute(Path::new(input))?;
     path.into_os_string()
         .into_string()
         .map_err(|_| Error::new(format!("{input} is not UTF-8")))

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use mapreduce_core::{Failure, JobError, Outcome};
 use mapreduce_data::FunctionSpec;
-use mapreduce_data::storage::{self, Storage, StorageError};
+use mapreduce_data::storage;
 use tokio::sync::watch;
 
 use crate::cli::children::{self, Kept};
@@ -20,7 +20,9 @@ use crate::cli::{Program, To, show};
 use crate::client::Client;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
+use crate::side_files;
 use crate::spec::{JobRequest, State, Status, new_id};
+use crate::wire::v1::SideFile;
 
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
@@ -52,9 +54,10 @@ pub(crate) struct SubmitArgs {
 }
 
 pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCode, Error> {
+    let files = side_files::read(&args.job.files)?;
     let request = args.job.into_request(&program.registry, processors())?;
     let mut client = args.to.client()?;
-    let job = client.submit(&request).await?;
+    let job = client.submit_with(&request, files).await?;
     if args.detach {
         say!("{job}");
         return Ok(ExitCode::SUCCESS);
@@ -70,6 +73,7 @@ pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Err
     let mut signals = Signals::listen()?;
     let workers = args.workers.unwrap_or_else(processors);
     let slots = args.slots;
+    let files = side_files::read(&args.job.files)?;
     let mut request = args
         .job
         .into_request(&program.registry, workers.saturating_mul(slots))?;
@@ -92,12 +96,12 @@ pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Err
     }
     let (ask, asked) = watch::channel(None);
     let job = async {
-        let result = with_children(&program, &request, workers, slots, &rooms, asked).await;
+        let result = with_children(&program, &request, files, workers, slots, &rooms, asked).await;
         tokio::task::spawn_blocking(move || {
             if result.is_err()
-                && let Err(error) = take_back(&*storage, &id)
+                && let Err(error) = publish::abandon(&*storage, &id)
             {
-                tracing::warn!(%error, "files of attempts stay behind");
+                tracing::warn!("cannot remove the files of attempts: {}", error.line());
             }
             rooms.leave();
             result
@@ -120,22 +124,11 @@ pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Err
     conclude(&status?, &request, started.elapsed())
 }
 
-/// Ends the claim of a job whose output hasn't come into being: nobody carries on with it, because its
-/// state is gone.
-fn take_back(storage: &dyn Storage, id: &str) -> Result<(), StorageError> {
-    let claimant = publish::claimant(storage)?;
-    if claimant.as_deref() == Some(id) && !publish::has_manifest(storage)? {
-        publish::release(storage)?;
-        // Nobody reads the history of what was given up.
-        storage.remove(&[publish::HISTORY, publish::TIMELINE])?;
-    }
-    Ok(())
-}
-
 /// Starts the processes, runs the job, stops the processes.
 async fn with_children(
     program: &Program,
     request: &JobRequest,
+    files: Vec<SideFile>,
     workers: u32,
     slots: u32,
     rooms: &Rooms,
@@ -155,7 +148,7 @@ async fn with_children(
     }
     let mut client = Client::new(vec![address], Duration::from_secs(30));
     let job = async {
-        let job = client.submit(request).await?;
+        let job = client.submit_with(request, files).await?;
         follow(&mut client, &job).await
     };
     let result = tokio::select! {
@@ -195,14 +188,14 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
         State::Ended(Outcome::Failed(why)) => {
             let error = Error::new(format!("job {} failed", status.summary.id))
                 .because(Error::new(why.to_string()));
-            let output = &request.output;
             Err(error.hint(match why {
                 JobError::NoWorkers { .. } => {
                     "start workers with `kontiki mr worker`, or see why they ended".to_owned()
                 }
                 JobError::NonDeterministic { .. } => {
                     "the job's code gives different results for the same input: look for \
-                     randomness, time, or the order of a hash table"
+                     randomness, time, or the order of a hash table. If that is intended, as \
+                     in sampling, pass --audit 0 --no-backups"
                         .to_owned()
                 }
                 JobError::TooManyBadRecords { .. } => {
@@ -226,15 +219,21 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                     "no shell reads the command: a pipe needs one, as in \"sh -c 'a | b'\""
                         .to_owned()
                 }
-                _ => format!(
-                    "what happened is in {output}/{} and {output}/{}",
-                    publish::HISTORY,
-                    publish::TIMELINE
-                ),
+                JobError::OutputLost { .. } => {
+                    "check that the workers can reach each other (--listen, --advertise)".to_owned()
+                }
+                _ => where_to_look(&request.output),
             }))
         }
         State::Queued | State::Running => Err(Error::new("the job did not end")),
     }
+}
+
+fn where_to_look(output: &str) -> String {
+    // The client may be unable to reach the output; the usual names are then the best guess.
+    let names = storage::open(output).and_then(|storage| publish::diagnostics(&*storage));
+    let [history, timeline] = names.unwrap_or([publish::HISTORY, publish::TIMELINE]);
+    format!("for details, see {output}/{history} and {output}/{timeline}")
 }
 
 /// Whether a program gets a `|` as a word, as nearly nobody means it.

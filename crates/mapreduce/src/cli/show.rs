@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use mapreduce_core::{Outcome, check_receipt};
+use mapreduce_data::storage;
 
 use crate::cli::To;
-use crate::coordinator::publish;
+use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
 use crate::verify;
@@ -229,6 +230,26 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
+    if let Err(error) = diagnostics(&status.summary.id, output) {
+        eprintln!("warning: {}", error.line());
+    }
+}
+
+/// Prints what the receipt does not say.
+fn diagnostics(job: &str, output: &str) -> Result<(), Error> {
+    let storage = storage::open(output)?;
+    let logs = publish::logs(job);
+    if !storage.entries(&logs, |_| true)?.is_empty() {
+        say!("  stderr {output}/{logs}");
+    }
+    let lost = history::lost_outputs(&*storage)?;
+    if lost > 0 {
+        eprintln!(
+            "warning: {lost} map outputs were lost; if no worker failed, check that the workers \
+             can reach each other (--listen, --advertise)"
+        );
+    }
+    Ok(())
 }
 
 fn state_words(state: &State) -> &'static str {

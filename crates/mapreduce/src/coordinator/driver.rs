@@ -17,16 +17,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::coordinator::history::{History, What};
+use crate::coordinator::peer::{self, Peer, ToWorkerSender};
 use crate::coordinator::state::{State as Kept, Written};
 use crate::coordinator::{plan, publish};
 use crate::error::{Context as _, Error};
 use crate::limits;
 use crate::spec::{Details, JobRequest, JobSpec, State, Status, Summary};
 use crate::wire::encode;
-use crate::wire::v1::{CoordinatorMessage, Envelope, Hello, coordinator_message};
-
-/// Where answers for one worker go.
-pub(crate) type ToWorkerSender = mpsc::Sender<Result<CoordinatorMessage, tonic::Status>>;
+use crate::wire::v1::{Envelope, Hello, SideFile, coordinator_message};
 
 /// What happens to a coordinator.
 #[derive(Debug)]
@@ -50,6 +48,7 @@ pub(crate) enum Input {
     },
     Submit {
         request: Box<JobRequest>,
+        files: Vec<SideFile>,
         reply: oneshot::Sender<Result<String, Error>>,
     },
     Planned {
@@ -90,18 +89,6 @@ impl From<Error> for End {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
-}
-
-/// A worker's connection.
-#[derive(Debug)]
-struct Peer {
-    connection: u64,
-    address: String,
-    name: String,
-    slots: u32,
-    draining: bool,
-    held: HashMap<String, Vec<Held>>,
-    sender: ToWorkerSender,
 }
 
 /// The job that runs.
@@ -240,9 +227,9 @@ impl Driver {
         let opened = tokio::task::spawn_blocking(move || History::open(place, scratch));
         let mut history = opened.await.context("the history can't be opened")?;
         history.add(What::Opened(job.epoch().0));
-        for (id, peer) in &mut self.peers {
-            history.add(What::Named(id.to_string(), peer.name.clone()));
-            register(&mut job, now, *id, peer, &spec.id);
+        for (id, peer) in &self.peers {
+            history.add(What::Named(id.to_string(), peer.hello.name.clone()));
+            peer.register(&mut job, now, &spec.id);
         }
         self.current = Some(Current {
             spec,
@@ -280,7 +267,11 @@ impl Driver {
                     }
                 }
             }
-            Input::Submit { request, reply } => self.plan(*request, reply),
+            Input::Submit {
+                request,
+                files,
+                reply,
+            } => self.plan(*request, files, reply),
             Input::Planned { spec, reply } => self.on_planned(*spec, reply).await,
             Input::List(reply) => {
                 let all = self.jobs.values().map(|job| job.borrow().summary.clone());
@@ -294,28 +285,37 @@ impl Driver {
                 let result = self.kill(&job, reason).await;
                 let _gone = reply.send(result);
             }
-            Input::Journaled { job, seq, result } => {
-                let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) else {
-                    return Ok(());
-                };
-                match result? {
-                    Written::Durable => current.job.on_journaled(now, seq),
-                    Written::Taken => match current.job.on_journal_taken(now, seq) {
-                        Taken::RecoverAgain => {
-                            if let Some(current) = self.current.take() {
-                                self.queue.push_front(current.spec.id);
-                            }
-                        }
-                        Taken::Fenced => return Err(End::Replaced),
-                    },
-                }
-            }
+            Input::Journaled { job, seq, result } => self.on_journaled(&job, seq, result)?,
             Input::Published { job, result } => {
                 if let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) {
                     let result = result.map_err(|error| error.line());
                     current.job.on_published(now, result);
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn on_journaled(
+        &mut self,
+        job: &str,
+        seq: u64,
+        result: Result<Written, Error>,
+    ) -> Result<(), End> {
+        let now = self.now();
+        let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) else {
+            return Ok(());
+        };
+        match result? {
+            Written::Durable => current.job.on_journaled(now, seq),
+            Written::Taken => match current.job.on_journal_taken(now, seq) {
+                Taken::RecoverAgain => {
+                    if let Some(current) = self.current.take() {
+                        self.queue.push_front(current.spec.id);
+                    }
+                }
+                Taken::Fenced => return Err(End::Replaced),
+            },
         }
         Ok(())
     }
@@ -331,18 +331,19 @@ impl Driver {
         let now = self.now();
         let peer = Peer {
             connection,
-            address: hello.address,
-            name: hello.name,
-            slots: hello.slots,
-            draining: hello.draining,
+            hello,
             held,
             sender,
         };
-        self.addresses.insert(id, peer.address.clone());
+        let conflict = |other: &Peer| peer::unreachable(&peer.hello, &other.hello);
+        if let Some(reason) = self.peers.values().find_map(conflict) {
+            return peer.reject(reason);
+        }
+        self.addresses.insert(id, peer.hello.address.clone());
         if let Some(current) = &mut self.current {
-            let named = What::Named(id.to_string(), peer.name.clone());
+            let named = What::Named(id.to_string(), peer.hello.name.clone());
             current.history.add(named);
-            register(&mut current.job, now, id, &peer, &current.spec.id);
+            peer.register(&mut current.job, now, &current.spec.id);
         }
         self.close_others(&peer);
         self.peers.insert(id, peer);
@@ -367,7 +368,7 @@ impl Driver {
                     body,
                     details: bytes::Bytes::new(),
                 };
-                send(peer, coordinator_message::Kind::Envelope(envelope));
+                peer.send(coordinator_message::Kind::Envelope(envelope));
             }
         }
     }
@@ -403,7 +404,12 @@ impl Driver {
     }
 
     /// Looks at the inputs, on another thread.
-    fn plan(&self, request: JobRequest, reply: oneshot::Sender<Result<String, Error>>) {
+    fn plan(
+        &self,
+        request: JobRequest,
+        files: Vec<SideFile>,
+        reply: oneshot::Sender<Result<String, Error>>,
+    ) {
         // Whoever names a job may ask again when the answer was lost.
         if let Some(id) = request.id.as_ref().filter(|id| self.jobs.contains_key(*id)) {
             let _gone = reply.send(Ok(id.clone()));
@@ -417,7 +423,7 @@ impl Driver {
         let registry = Arc::clone(&self.registry);
         let inputs = self.inputs.clone();
         tokio::task::spawn_blocking(move || {
-            let spec = Box::new(plan::plan(request, &registry));
+            let spec = Box::new(plan::plan(request, &files, &registry));
             // The loop is gone when the coordinator ends.
             let _gone = inputs.blocking_send(Input::Planned { spec, reply });
         });
@@ -447,7 +453,7 @@ impl Driver {
             kept = self.kept.put_summary(&summary).await;
         }
         if let Err(error) = kept {
-            give_back(&spec.request.output).await;
+            give_back(&spec).await;
             let splits = spec.splits.len();
             return Err(
                 Error::new(format!("a job with {splits} splits can't be kept"))
@@ -506,7 +512,7 @@ impl Driver {
         }
     }
 
-    fn send_to(&mut self, worker: WorkerId, message: &ToWorker) {
+    fn send_to(&self, worker: WorkerId, message: &ToWorker) {
         let Some(current) = &self.current else {
             return;
         };
@@ -532,8 +538,8 @@ impl Driver {
             body,
             details,
         };
-        if let Some(peer) = self.peers.get_mut(&worker) {
-            send(peer, coordinator_message::Kind::Envelope(envelope));
+        if let Some(peer) = self.peers.get(&worker) {
+            peer.send(coordinator_message::Kind::Envelope(envelope));
         }
     }
 
@@ -619,9 +625,9 @@ impl Driver {
         };
         let is_failed = matches!(outcome, Outcome::Failed(_));
         let last_words = async {
-            current.history.close(words).await;
+            current.history.close(words, !is_failed).await;
             if is_failed {
-                give_back(&current.spec.request.output).await;
+                give_back(&current.spec).await;
             }
         };
         // An object store that is away must not keep the job from its end.
@@ -667,34 +673,20 @@ impl Driver {
     }
 }
 
-fn register(job: &mut Job, now: Instant, id: WorkerId, peer: &Peer, job_id: &str) {
-    let held = peer.held.get(job_id).cloned().unwrap_or_default();
-    let slots = peer.slots;
-    let epoch = job.epoch();
-    job.on_message(now, id, epoch, FromWorker::Register { slots, held });
-    if peer.draining {
-        job.on_message(now, id, epoch, FromWorker::Draining);
-    }
-}
-
-/// Ends a claim on an output that will not come into being.
-async fn give_back(output: &str) {
-    let output = output.to_owned();
+/// Ends a job's claim on an output that it will not publish.
+async fn give_back(spec: &JobSpec) {
+    let (job, output) = (spec.id.clone(), spec.request.output.clone());
     let released = tokio::task::spawn_blocking(move || {
         let storage = storage::open(&output)?;
+        // Another job may have taken over, and then the attempts are its own.
+        if publish::claimant(&*storage)?.is_some_and(|claimant| claimant != job) {
+            return Ok(());
+        }
         publish::release(&*storage)
     });
     match released.await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "files of attempts stay behind"),
-        Err(error) => tracing::warn!(%error, "files of attempts stay behind"),
-    }
-}
-
-/// Sends what there is room for: what is lost is sent again.
-fn send(peer: &Peer, kind: coordinator_message::Kind) {
-    let message = CoordinatorMessage { kind: Some(kind) };
-    if peer.sender.try_send(Ok(message)).is_err() {
-        tracing::debug!(worker = peer.name, "a message is dropped");
+        Ok(Err(error)) => tracing::warn!(%error, "cannot remove the files of attempts"),
+        Err(error) => tracing::warn!(%error, "cannot remove the files of attempts"),
     }
 }

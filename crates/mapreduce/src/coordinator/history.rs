@@ -45,6 +45,8 @@ pub(crate) enum What {
 #[derive(Debug)]
 pub(crate) struct History {
     storage: Arc<dyn Storage>,
+    /// The names of the history and of the timeline in the output.
+    names: [&'static str; 2],
     /// Where it is written: in its place, or in `scratch` if that is an object store.
     path: PathBuf,
     scratch: PathBuf,
@@ -57,8 +59,12 @@ pub(crate) struct History {
 impl History {
     /// Goes on where an earlier coordinator ended.
     pub(crate) fn open(storage: Arc<dyn Storage>, scratch: PathBuf) -> Self {
-        let path = storage.draft(publish::HISTORY, &scratch);
-        let file = match open_at_end(&*storage, &path, &scratch) {
+        let names = publish::diagnostics(&*storage).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot look for an earlier history");
+            [publish::HISTORY, publish::TIMELINE]
+        });
+        let path = storage.draft(names[0], &scratch);
+        let file = match open_at_end(&*storage, names[0], &path, &scratch) {
             Ok(file) => Some(file),
             Err(error) => {
                 tracing::warn!("there will be no history: {}", error.line());
@@ -67,6 +73,7 @@ impl History {
         };
         Self {
             storage,
+            names,
             path,
             scratch,
             file,
@@ -104,13 +111,14 @@ impl History {
         }
         self.behind = None;
         let (storage, path) = (Arc::clone(&self.storage), self.path.clone());
+        let [name, _] = self.names;
         self.delivery = Some(tokio::task::spawn_blocking(move || {
-            deliver(&*storage, publish::HISTORY, &path);
+            deliver(&*storage, name, &path);
         }));
     }
 
     /// Ends it: puts it in its place, with a picture.
-    pub(crate) async fn close(mut self, how: String) {
+    pub(crate) async fn close(mut self, how: String, is_published: bool) {
         self.add(What::Ended(how));
         if let Some(delivery) = self.delivery.take()
             && let Err(error) = delivery.await
@@ -118,11 +126,18 @@ impl History {
             tracing::warn!(%error, "the history was not sent");
         }
         let closed = tokio::task::spawn_blocking(move || {
-            deliver(&*self.storage, publish::HISTORY, &self.path);
-            let picture = self.storage.draft(publish::TIMELINE, &self.scratch);
+            let [history, timeline] = self.names;
+            deliver(&*self.storage, history, &self.path);
+            let picture = self.storage.draft(timeline, &self.scratch);
             match timeline::draw(&self.path, &picture) {
-                Ok(()) => deliver(&*self.storage, publish::TIMELINE, &picture),
+                Ok(()) => deliver(&*self.storage, timeline, &picture),
                 Err(error) => tracing::warn!("no timeline: {}", error.line()),
+            }
+            if is_published
+                && history == publish::PENDING_HISTORY
+                && let Err(error) = publish::promote_diagnostics(&*self.storage)
+            {
+                tracing::warn!(%error, "cannot replace the earlier job's history");
             }
             match fs::remove_dir_all(&self.scratch) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -137,11 +152,16 @@ impl History {
     }
 }
 
-fn open_at_end(storage: &dyn Storage, path: &Path, scratch: &Path) -> Result<File, Error> {
+fn open_at_end(
+    storage: &dyn Storage,
+    name: &str,
+    path: &Path,
+    scratch: &Path,
+) -> Result<File, Error> {
     let failed = || format!("cannot write {}", path.display());
     if path.starts_with(scratch) && !path.exists() {
         fs::create_dir_all(scratch).context(failed())?;
-        if let Some(mut earlier) = storage.open(publish::HISTORY)? {
+        if let Some(mut earlier) = storage.open(name)? {
             let mut file = File::create(path).context(failed())?;
             io::copy(&mut earlier, &mut file).context(failed())?;
         }
@@ -159,14 +179,25 @@ fn deliver(storage: &dyn Storage, name: &str, draft: &Path) {
 
 /// What happened in a job, whether it runs or not.
 pub(crate) fn find(storage: &dyn Storage, scratch: &Path) -> Result<Vec<Entry>, Error> {
-    let path = storage.draft(publish::HISTORY, scratch);
+    let [name, _] = publish::diagnostics(storage)?;
+    let path = storage.draft(name, scratch);
     if path.exists() {
         return read(&path).context(format!("cannot read {}", path.display()));
     }
     let location = storage.location();
     let missing = || Error::new(format!("{location} has no history"));
-    let file = storage.open(publish::HISTORY)?.ok_or_else(missing)?;
+    let file = storage.open(name)?.ok_or_else(missing)?;
     entries(BufReader::new(file)).context(format!("cannot read the history in {location}"))
+}
+
+/// How many map outputs the job that wrote this output lost.
+pub(crate) fn lost_outputs(storage: &dyn Storage) -> Result<usize, Error> {
+    let Some(file) = storage.open(publish::HISTORY)? else {
+        return Ok(0);
+    };
+    let entries = entries(BufReader::new(file)).context("cannot read the history")?;
+    let is_loss = |entry: &&Entry| matches!(entry.what, What::Event(Event::OutputLost { .. }));
+    Ok(entries.iter().filter(is_loss).count())
 }
 
 /// Reads a history.

@@ -6,28 +6,24 @@ use std::path::Path;
 use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Cancel, Registry, Split, group_splits, limits as data_limits, plan_splits, prepare,
+    Cancel, FunctionSpec, Registry, Split, group_splits, limits as data_limits, plan_job,
+    plan_splits, settings,
 };
 
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::limits;
 use crate::spec::{JobRequest, JobSpec, MapInput, new_id, wall_ms};
+use crate::wire::v1::SideFile;
+use crate::{limits, side_files};
 
 /// Looks at a job's inputs and makes its output directory ready.
-pub(crate) fn plan(mut request: JobRequest, registry: &Registry) -> Result<JobSpec, Error> {
-    if request.reduces == 0 || request.reduces > data_limits::PARTITIONS_MAX {
-        let max = data_limits::PARTITIONS_MAX;
-        return Err(Error::new(format!("--reduces must be 1 to {max}")));
-    }
-    let least = data_limits::MEMORY_BYTES_MIN;
-    if request.options.memory_bytes < least {
-        let least = stdx::ByteSize::bytes(least);
-        return Err(Error::new(format!("--memory must be {least} or more")));
-    }
-    if request.input.split_bytes == 0 {
-        return Err(Error::new("--split-size must be more than nothing"));
-    }
+pub(crate) fn plan(
+    mut request: JobRequest,
+    files: &[SideFile],
+    registry: &Registry,
+) -> Result<JobSpec, Error> {
+    check_limits(&request)?;
+    side_files::check(files)?;
     let id = request.id.take().unwrap_or_else(|| new_id("j"));
     if !publish::is_id(&id) {
         return Err(Error::new(
@@ -46,24 +42,32 @@ pub(crate) fn plan(mut request: JobRequest, registry: &Registry) -> Result<JobSp
     ))?;
     let splits = find_inputs(&request)?;
     refuse_own_output(&*storage, &splits)?;
-    publish::prepare(&*storage, &id, request.overwrite)?;
-    let prepared = prepare(
+    let (partitions, cancel) = (request.reduces.max(1), Cancel::new());
+    let planned = plan_job(
         &request.function,
         registry,
         &splits,
-        request.reduces,
-        &Cancel::new(),
+        &request.input,
+        partitions,
+        &cancel,
     );
-    if prepared.is_err()
-        && let Err(error) = publish::release(&*storage)
-    {
-        tracing::warn!(%error, "the claim on the output stays");
-    }
-    request.function = prepared.context("the job can't be prepared")?;
+    let (mut function, splits) = planned.context("cannot plan the job")?;
     let groups = group_splits(splits, &request.input).into_iter();
     let splits: Result<Vec<MapInput>, _> = groups.map(MapInput::try_from).collect();
     let splits = splits.context("the inputs can't be shared out")?;
     let maps = u32::try_from(splits.len()).context("too many splits")?;
+    if request.reduces == 0 {
+        function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
+        let slots = u32::try_from(request.input.splits_min).unwrap_or(u32::MAX);
+        request.reduces = maps.min(slots).clamp(1, data_limits::PARTITIONS_MAX);
+    }
+    // The output is touched last, when nothing about the job itself can fail any more.
+    publish::prepare(&*storage, &id, request.overwrite)?;
+    request.function = side_files::stage(&*storage, function, files).inspect_err(|_| {
+        if let Err(error) = publish::abandon(&*storage, &id) {
+            tracing::warn!("cannot release the output: {}", error.line());
+        }
+    })?;
     let is_plain = splits.iter().all(|input| input.single().is_some());
     let plan = Plan {
         maps,
@@ -82,6 +86,28 @@ pub(crate) fn plan(mut request: JobRequest, registry: &Registry) -> Result<JobSp
         plan,
         submitted_ms: wall_ms(),
     })
+}
+
+fn check_limits(request: &JobRequest) -> Result<(), Error> {
+    if request.reduces > data_limits::PARTITIONS_MAX {
+        let max = data_limits::PARTITIONS_MAX;
+        return Err(Error::new(format!("--reduces must be at most {max}")));
+    }
+    let is_map_only = matches!(&request.function, FunctionSpec::Streaming(spec) if spec.reduce.is_none() && spec.combine.is_none());
+    if request.reduces == 0 && !is_map_only {
+        return Err(Error::new(
+            "--reduces 0 runs a map-only job: use it with --map, and without --reduce or --combine",
+        ));
+    }
+    let least = data_limits::MEMORY_BYTES_MIN;
+    if request.options.memory_bytes < least {
+        let least = stdx::ByteSize::bytes(least);
+        return Err(Error::new(format!("--memory must be {least} or more")));
+    }
+    if request.input.split_bytes == 0 {
+        return Err(Error::new("--split-size must be more than nothing"));
+    }
+    Ok(())
 }
 
 fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {

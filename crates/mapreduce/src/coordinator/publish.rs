@@ -1,10 +1,12 @@
 //! Publishing a job's output: one protocol for directories and object stores.
 //!
-//! A job claims its output before it begins. Attempts write files of their own into
-//! `_kontiki/attempts`. The manifest names the winners' and is created only if there is none: that is
-//! the moment in which the job's output comes into being. What follows (giving the files their names,
-//! the receipt, the inputs' names, `_SUCCESS`) can be done again by whoever finds it unfinished.
+//! A job claims its output before it starts. Attempts write their own files into
+//! `_kontiki/attempts`. Writing the manifest, which names the winning files, is the commit point.
+//! The steps after it (renaming the files, the receipt, the list of inputs, `_SUCCESS`) are
+//! idempotent, so any coordinator can finish them. With `--overwrite`, the earlier output is not
+//! touched before the commit point.
 
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::thread::sleep;
 use std::time::Instant;
@@ -26,6 +28,12 @@ pub(crate) const RECEIPT: &str = "_kontiki/receipt.json";
 pub(crate) const INPUTS: &str = "_kontiki/inputs.json";
 pub(crate) const MANIFEST: &str = "_kontiki/manifest.json";
 pub(crate) const SUCCESS: &str = "_SUCCESS";
+/// Holds the history and timeline of a job that has not yet replaced the earlier output.
+const PENDING: &str = "_kontiki/pending";
+pub(crate) const PENDING_HISTORY: &str = "_kontiki/pending/history.jsonl";
+pub(crate) const PENDING_TIMELINE: &str = "_kontiki/pending/timeline.svg";
+/// Holds a folder for each job, with the standard error of its programs.
+const LOGS: &str = "_kontiki/logs";
 const ATTEMPTS: &str = "_kontiki/attempts";
 /// Holds the name of the job that may write here, for as long as it may.
 const CLAIM: &str = "_kontiki/attempts/job";
@@ -82,6 +90,37 @@ pub(crate) fn attempt_path(file: &str) -> String {
     format!("{ATTEMPTS}/{file}")
 }
 
+/// The folder with the standard error of a job's attempts.
+pub(crate) fn logs(job: &str) -> String {
+    format!("{LOGS}/{job}")
+}
+
+/// The names of the latest job's history and timeline.
+pub(crate) fn diagnostics(storage: &dyn Storage) -> Result<[&'static str; 2], StorageError> {
+    Ok(match storage.open(PENDING_HISTORY)? {
+        Some(_) => [PENDING_HISTORY, PENDING_TIMELINE],
+        None => [HISTORY, TIMELINE],
+    })
+}
+
+/// Replaces the earlier job's history and timeline with the pending ones.
+pub(crate) fn promote_diagnostics(storage: &dyn Storage) -> Result<(), StorageError> {
+    for (pending, name) in [(PENDING_HISTORY, HISTORY), (PENDING_TIMELINE, TIMELINE)] {
+        match read(storage, pending)? {
+            Some(content) => storage.replace(name, &content)?,
+            None => storage.remove(&[name])?,
+        }
+    }
+    storage.remove_folder(PENDING)
+}
+
+/// Removes the logs of all jobs but one.
+fn keep_logs_of(storage: &dyn Storage, job: Option<&str>) -> Result<(), StorageError> {
+    let others = storage.entries(LOGS, |_| false)?.into_iter();
+    let mut others = others.filter(|other| Some(other.as_str()) != job);
+    others.try_for_each(|other| storage.remove_folder(&logs(&other)))
+}
+
 /// Whether a name beside `_kontiki` is of a job's output.
 pub(crate) fn is_output(name: &str) -> bool {
     name.starts_with(OUTPUT_PREFIX)
@@ -111,10 +150,26 @@ pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Resu
         }
     }
     if has_output || claimant.is_some() {
-        clear(storage)?;
+        output_files(storage)?;
     }
-    // What a job that failed left to look at.
-    storage.remove(&[HISTORY, TIMELINE])?;
+    let earlier = publisher(storage)?;
+    if earlier.as_deref() == Some(job) {
+        return Err(Error::new(format!(
+            "{location} holds the output of an earlier job {job}"
+        ))
+        .hint("give the new job another ID"));
+    }
+    if claimant.is_some() {
+        release(storage)?;
+    }
+    // Remove what failed jobs left for diagnosis.
+    keep_logs_of(storage, earlier.as_deref())?;
+    storage.remove(&[PENDING_HISTORY, PENDING_TIMELINE])?;
+    if has_output {
+        storage.replace(PENDING_HISTORY, b"")?;
+    } else {
+        storage.remove(&[HISTORY, TIMELINE])?;
+    }
     claim(storage, job)
 }
 
@@ -127,13 +182,31 @@ pub(crate) fn is_id(id: &str) -> bool {
 /// Clears a directory that a `run` left unfinished, and says whether one had. Only for who holds the
 /// directory's lock: every `run` holds it as long as it lives, and its job ends with it.
 pub(crate) fn take_over(storage: &dyn Storage) -> Result<bool, Error> {
-    let is_runs = claimant(storage)?.is_some_and(|job| job.starts_with(RUN));
-    // It may have been killed after its very last step but one.
-    if !is_runs || storage.open(SUCCESS)?.is_some() {
+    let Some(job) = claimant(storage)?.filter(|job| job.starts_with(RUN)) else {
+        return Ok(false);
+    };
+    if publisher(storage)? != Some(job) {
+        // Any output here is an earlier job's.
+        release(storage)?;
+        return Ok(true);
+    }
+    // It may have been killed just before releasing its claim.
+    if storage.open(SUCCESS)?.is_some() {
         return Ok(false);
     }
     clear(storage)?;
     Ok(true)
+}
+
+/// Removes the traces of a job that nobody will resume, unless it has reached its commit point.
+pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
+    if claimant(storage)?.as_deref() != Some(job) || publisher(storage)?.as_deref() == Some(job) {
+        return Ok(());
+    }
+    storage.remove(&diagnostics(storage)?)?;
+    storage.remove_folder(PENDING)?;
+    storage.remove_folder(&logs(job))?;
+    Ok(release(storage)?)
 }
 
 /// Takes a place for a job, and makes sure that only one can.
@@ -174,25 +247,37 @@ pub(crate) fn release(storage: &dyn Storage) -> Result<(), StorageError> {
     storage.remove_folder(ATTEMPTS)
 }
 
-/// Whether a job's output has come into being here.
-pub(crate) fn has_manifest(storage: &dyn Storage) -> Result<bool, StorageError> {
+fn has_manifest(storage: &dyn Storage) -> Result<bool, StorageError> {
     Ok(storage.open(MANIFEST)?.is_some())
 }
 
-/// Removes what an earlier job left, and nothing else.
-fn clear(storage: &dyn Storage) -> Result<(), Error> {
+/// The job whose manifest is here. A damaged manifest has none, and can be overwritten.
+fn publisher(storage: &dyn Storage) -> Result<Option<String>, StorageError> {
+    let found = read(storage, MANIFEST)?;
+    let manifest = found.and_then(|json| serde_json::from_slice::<Manifest>(&json).ok());
+    Ok(manifest.map(|manifest| manifest.job))
+}
+
+/// The output files that are here. Fails if there is anything that no job wrote.
+fn output_files(storage: &dyn Storage) -> Result<Vec<String>, Error> {
     let is_foreign = |name: &str| ![META, SUCCESS].contains(&name) && !is_output(name);
-    let entries = storage.entries("", is_foreign)?;
+    let mut entries = storage.entries("", is_foreign)?;
     if let Some(foreign) = entries.iter().find(|name| is_foreign(name)) {
         let location = storage.location();
         return Err(Error::new(format!("{location}/{foreign} is not of a job"))
             .hint("--overwrite replaces the output of a job only: choose another --output"));
     }
+    entries.retain(|name| is_output(name));
+    Ok(entries)
+}
+
+/// Removes a partly published output, and nothing else.
+fn clear(storage: &dyn Storage) -> Result<(), Error> {
+    let files = output_files(storage)?;
     // First what says that the output is whole.
     storage.remove(&[SUCCESS])?;
     storage.remove(&[MANIFEST])?;
-    let files = entries.iter().map(String::as_str);
-    let files: Vec<&str> = files.filter(|name| is_output(name)).collect();
+    let files: Vec<&str> = files.iter().map(String::as_str).collect();
     storage.remove(&files)?;
     storage.remove(&[RECEIPT, INPUTS])?;
     Ok(release(storage)?)
@@ -237,7 +322,7 @@ fn publish_once(
     // Without the claim this is over: by an earlier call, or because another job took the place.
     if claimant(storage)?.as_deref() == Some(job) {
         let json = serde_json::to_vec_pretty(&manifest).context("cannot write the manifest")?;
-        storage.create(MANIFEST, &json)?;
+        commit(storage, job, &json)?;
     }
     // It may be another's; then it must say the same.
     let found: Option<Manifest> = read_json(storage, MANIFEST)?;
@@ -257,14 +342,48 @@ fn publish_once(
         bytes: file.bytes,
     };
     let moves: Vec<Move> = manifest.files.iter().map(place).collect();
+    // An earlier job may have had more files. Those with our names are replaced, never removed: a
+    // deposed coordinator that runs this late must not remove what its successor has published.
+    let own: BTreeSet<&str> = moves.iter().map(|file| file.to.as_str()).collect();
+    let entries = storage.entries("", |_| false)?;
+    let stale = entries.iter().map(String::as_str);
+    let stale: Vec<&str> = stale
+        .filter(|name| is_output(name) && !own.contains(name))
+        .collect();
+    storage.remove(&stale)?;
     storage.place(&moves)?;
     let json = serde_json::to_vec_pretty(receipt).context("cannot write the receipt")?;
     storage.replace(RECEIPT, &json)?;
     let json = write_inputs(inputs).context("cannot write what was read")?;
     storage.replace(INPUTS, &json)?;
     storage.replace(SUCCESS, b"")?;
-    if let Err(error) = release(storage) {
-        tracing::warn!(%error, "files of attempts stay behind");
+    if let Err(error) = keep_logs_of(storage, Some(job)).and_then(|()| release(storage)) {
+        tracing::warn!(%error, "cannot remove the files of attempts");
+    }
+    Ok(())
+}
+
+/// Writes the manifest unless the job already has one.
+fn commit(storage: &dyn Storage, job: &str, manifest: &[u8]) -> Result<(), StorageError> {
+    // In this order: our own `_SUCCESS` is written after our manifest.
+    let has_output = storage.open(SUCCESS)?.is_some() || has_manifest(storage)?;
+    if !has_output {
+        return storage.create(MANIFEST, manifest).map(drop);
+    }
+    if publisher(storage)?.as_deref() == Some(job) {
+        return Ok(());
+    }
+    // Replacing is unconditional, so the job's coordinators first agree on one manifest through a
+    // conditional write. That file is removed after the claim, so the claim is checked again.
+    let agreed = attempt_path(&format!("{job}-manifest"));
+    storage.create(&agreed, manifest)?;
+    let is_agreed = read(storage, &agreed)?.as_deref() == Some(manifest);
+    if claimant(storage)?.as_deref() != Some(job) {
+        return storage.remove(&[&agreed]);
+    }
+    if is_agreed {
+        storage.remove(&[SUCCESS])?;
+        storage.replace(MANIFEST, manifest)?;
     }
     Ok(())
 }

@@ -147,8 +147,17 @@ impl Coordinator for Service {
         let job: JobRequest =
             decode(&request.request).map_err(|e| Status::invalid_argument(e.line()))?;
         let (reply, answer) = oneshot::channel();
-        let request = Box::new(job);
-        let result = self.ask(Input::Submit { request, reply }, answer).await?;
+        let (files, request) = (request.files, Box::new(job));
+        let result = self
+            .ask(
+                Input::Submit {
+                    request,
+                    files,
+                    reply,
+                },
+                answer,
+            )
+            .await?;
         let job = result.map_err(|error| status_of(&error))?;
         Ok(Response::new(SubmitReply { job }))
     }

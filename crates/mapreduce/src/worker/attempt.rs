@@ -9,11 +9,12 @@ use mapreduce_core::{Assignment, Consumed, Digest, Failure, MapDone, ReduceDone,
 use mapreduce_data::storage::{self, StorageError};
 use mapreduce_data::{
     Cancel, Durability, FunctionSpec, Job, MapOutput, MapTask, Progress, ReduceOutput, ReduceTask,
-    SourceError, TaskError, UserError, find_record, run_map_of, run_reduce,
+    SourceError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
 };
 
 use crate::coordinator::publish;
-use crate::error::chain;
+use crate::error::{Context as _, Error, chain};
+use crate::side_files;
 use crate::spec::{Details, MapInput};
 use crate::worker::fetch::Extents;
 use crate::worker::outputs::Output;
@@ -47,10 +48,18 @@ pub(crate) enum Ended {
 /// Executes an attempt. Whatever the job's code does, this returns.
 pub(crate) fn execute(mut work: Work) -> Ended {
     let extents = work.extents.take();
-    let outcome = catch_unwind(AssertUnwindSafe(|| match extents {
-        None => map(&work),
-        Some(extents) => reduce(&work, extents),
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        if let Some(names) = work.details.function.setting(settings::FILES) {
+            side_files::fetch(&*storage::open(&work.details.output)?, names, &work.dir)?;
+        }
+        match extents {
+            None => map(&work),
+            Some(extents) => reduce(&work, extents),
+        }
     }));
+    if let Err(error) = save_stderr(&work) {
+        tracing::warn!("cannot save a program's standard error: {}", error.line());
+    }
     match outcome {
         Ok(Ok((report, output))) => Ended::Done(report, output),
         Ok(Err(TaskError::Cancelled)) => Ended::Cancelled,
@@ -61,6 +70,22 @@ pub(crate) fn execute(mut work: Work) -> Ended {
             certain: false,
         }),
     }
+}
+
+/// Copies the standard error of the attempt's programs to the job's logs.
+fn save_stderr(work: &Work) -> Result<(), Error> {
+    let text = match std::fs::read(work.dir.join(settings::STDERR_FILE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        other => other.context("cannot read it")?,
+    };
+    let storage = storage::open(&work.details.output)?;
+    // Without the claim the job has ended, or this worker cannot reach the output.
+    if publish::claimant(&*storage)?.as_ref() == Some(&work.job_id) {
+        let Assignment { task, attempt, .. } = &work.assignment;
+        let logs = publish::logs(&work.job_id);
+        storage.replace(&format!("{logs}/{task}-{attempt}.stderr"), &text)?;
+    }
+    Ok(())
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {

@@ -26,13 +26,16 @@ use crate::wire::v1::{
 };
 use crate::wire::{decode, encode};
 use crate::worker::WorkerConfig;
+use crate::worker::address::ShuffleAddress;
 use crate::worker::attempt::{Ended, Work, execute};
 use crate::worker::fetch::{Channels, Fetcher, Sources};
 use crate::worker::outputs::{Key, Outputs};
 
 /// How a connection ended.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum End {
+    /// The coordinator will not work with this worker, for this reason.
+    Rejected(String),
     /// It broke, or the coordinator closed it.
     Disconnected,
     /// The worker may go.
@@ -84,7 +87,7 @@ struct Unacked {
 #[derive(Debug)]
 pub(crate) struct Worker {
     id: WorkerId,
-    address: String,
+    address: ShuffleAddress,
     dir: PathBuf,
     pub(crate) config: WorkerConfig,
     pub(crate) outputs: Arc<Outputs>,
@@ -107,7 +110,12 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(id: WorkerId, address: String, dir: PathBuf, config: WorkerConfig) -> Self {
+    pub(crate) fn new(
+        id: WorkerId,
+        address: ShuffleAddress,
+        dir: PathBuf,
+        config: WorkerConfig,
+    ) -> Self {
         let channels = Arc::new(Channels::new(Dialer(config.door.tls.clone())));
         Self {
             id,
@@ -151,13 +159,17 @@ impl Worker {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                message = messages.message() => match message.context("the connection broke")? {
-                    Some(message) => {
+                message = messages.message() => match message {
+                    Ok(Some(message)) => {
                         if self.on_message(message)? == Next::Leave {
                             return Ok(End::Left);
                         }
                     }
-                    None => return Ok(End::Disconnected),
+                    Ok(None) => return Ok(End::Disconnected),
+                    Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+                        return Ok(End::Rejected(status.message().to_owned()));
+                    }
+                    Err(status) => return Err(status).context("the connection broke"),
                 },
                 Some(news) = self.news.1.recv() => self.on_news(news, &sender).await?,
                 _ = tick.tick() => self.heartbeat(&sender).await?,
@@ -208,7 +220,9 @@ impl Worker {
             format: limits::FORMAT,
             worker: self.id.0,
             slots: self.config.slots,
-            address: self.address.clone(),
+            address: self.address.address.clone(),
+            network: self.address.network.clone(),
+            is_local: self.address.is_local,
             name: self.config.name.clone(),
             held: encode(&held)?,
             draining: self.draining,

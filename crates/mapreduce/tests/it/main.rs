@@ -15,6 +15,7 @@ mod errors;
 mod faults;
 mod lab;
 mod objects;
+mod pipelines;
 mod receipts;
 mod small_files;
 mod stopping;

@@ -184,8 +184,50 @@ fn only_what_a_job_made_is_replaced() {
         assert_eq!(lab.text("mr-out-0").unwrap(), "a\n", "nothing was touched");
         lab.storage.remove(&["mine"]).unwrap();
         lab.prepare("j2", true).unwrap();
-        assert_eq!(lab.text("mr-out-0"), None);
-        assert_eq!(lab.text(RECEIPT), None);
-        assert_eq!(lab.text(INPUTS), None);
+        lab.write("b");
+        lab.publish("j2", "b").unwrap();
+        assert_eq!(lab.text("mr-out-0").unwrap(), "b\n");
+        assert!(lab.text(INPUTS).unwrap().contains("j2"));
+    });
+}
+
+#[test]
+fn an_earlier_output_stays_until_the_next_is_published() {
+    on_both(|lab| {
+        lab.prepare("j1", false).unwrap();
+        lab.write("a");
+        lab.publish("j1", "a").unwrap();
+        lab.storage.replace("mr-out-1", b"more").unwrap();
+        lab.storage.replace(HISTORY, b"of j1").unwrap();
+        let names = [
+            "mr-out-0", "mr-out-1", SUCCESS, MANIFEST, RECEIPT, INPUTS, HISTORY,
+        ];
+        let state = || names.map(|name| lab.text(name).unwrap());
+        let before = state();
+        lab.prepare("j2", true).unwrap();
+        lab.write("b");
+        abandon(&*lab.storage, "j2").unwrap();
+        assert_eq!(state(), before, "after an interrupt");
+        lab.prepare("run3", true).unwrap();
+        assert!(take_over(&*lab.storage).unwrap());
+        assert_eq!(state(), before, "after a kill");
+        assert!(lab.prepare("j1", true).is_err(), "the ID is taken");
+
+        lab.prepare("j4", true).unwrap();
+        lab.write("c");
+        lab.write("d");
+        // A coordinator died just after it had chosen the manifest.
+        let manifest = serde_json::to_vec_pretty(&manifest_of("j4", &receipt("c"))).unwrap();
+        lab.storage
+            .create(&attempt_path("j4-manifest"), &manifest)
+            .unwrap();
+        assert!(lab.publish("j4", "d").is_err());
+        assert_eq!(state(), before, "after a deposed coordinator's try");
+        for _ in 0..2 {
+            lab.publish("j4", "c").unwrap();
+            assert_eq!(lab.text("mr-out-0").unwrap(), "c\n");
+            assert_eq!(lab.text("mr-out-1"), None);
+            assert!(lab.text(SUCCESS).is_some());
+        }
     });
 }
