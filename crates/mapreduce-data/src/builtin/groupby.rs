@@ -3,6 +3,7 @@
 //! Mappers aggregate in a bounded hash table and emit partial states. Sums are exact, so the result
 //! does not depend on how the input was split.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -319,6 +320,16 @@ impl Mapper for GroupMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        let ordered = self
+            .aggregates
+            .iter()
+            .filter(|(aggregate, _)| matches!(aggregate.function, Function::Min | Function::Max));
+        for at in ordered
+            .filter_map(|(_, column)| *column)
+            .collect::<BTreeSet<_>>()
+        {
+            tables::note_text_order(self.plan.schema.columns().get(at), out);
+        }
         if self.keys.is_empty() {
             // Without keys there is one group, even in an empty table.
             let empty = vec![State::default(); self.aggregates.len()];

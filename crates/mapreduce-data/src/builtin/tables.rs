@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::builtin::Arguments;
 use crate::error::{SpecError, Stopped, TaskError, UserError};
 use crate::fields;
-use crate::function::{InputPlan, Output, TaskContext};
+use crate::function::{Emit, InputPlan, Output, TaskContext};
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::Split;
 use crate::table::number::Number;
@@ -108,6 +108,18 @@ pub(super) fn check_order(column: &Column, cell: &Cell<'_>) -> Result<(), UserEr
         return Err(not_a_number(&column.name, cell));
     }
     Ok(())
+}
+
+/// Tells the user that a column is not ordered as numbers, which is easy to overlook when its
+/// values have units or decimal commas.
+pub(super) fn note_text_order(column: Option<&Column>, out: &mut dyn Emit) {
+    if let Some(column) = column.filter(|column| column.kind == Kind::Text) {
+        out.count(
+            "table",
+            &format!("splits in which `{}` was compared as text", column.name),
+            1,
+        );
+    }
 }
 
 pub(super) fn not_a_number(what: &str, cell: &Cell<'_>) -> UserError {

@@ -152,6 +152,7 @@ impl Mapper for TopMapper {
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        tables::note_text_order(self.plan.schema.columns().get(self.column), out);
         for (mut key, line) in self.best.drain() {
             key.extend_from_slice(&line);
             out.emit(&key, &line)?;

@@ -12,9 +12,10 @@ use crate::table::{Cell, Kind, positional_name};
 pub(super) const ROWS_MAX: usize = 1_000;
 /// Sampling stops after this many bytes, once it has two records.
 const BYTES_MAX: usize = 256 << 10;
-/// Common spellings of a missing value. They are no evidence for or against a header.
-const NULLS: [&[u8]; 8] = [
-    b"NA", b"N/A", b"n/a", b"NULL", b"null", b"None", b"\\N", b"-",
+/// Common spellings of a missing value. They are not null unless the user says so, but they are no
+/// evidence about a header or about a column's type.
+const NULLS: [&[u8]; 10] = [
+    b"NA", b"N/A", b"n/a", b"#N/A", b"NULL", b"null", b"None", b"\\N", b"-", b"?",
 ];
 
 /// A record and its position in the file.
@@ -111,6 +112,19 @@ pub(super) fn names(header: &[u8], delimiter: u8) -> Vec<String> {
         .collect()
 }
 
+pub(super) fn is_missing(cell: &Cell<'_>) -> bool {
+    cell.kind() == Kind::Null || NULLS.contains(&cell.text())
+}
+
+/// The type that a sampled CSV value suggests for its column.
+pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
+    if is_missing(cell) {
+        Kind::Null
+    } else {
+        cell.inferred()
+    }
+}
+
 /// What a file's own rows say about its first row.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Evidence {
@@ -126,7 +140,6 @@ pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
     let Some((first, rest)) = rows.split_first() else {
         return Evidence::None;
     };
-    let is_missing = |cell: &Cell<'_>| cell.kind() == Kind::Null || NULLS.contains(&cell.text());
     let is_value = |cell: &Cell<'_>| {
         let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.,:/ TZ%$".contains(byte);
         let text = cell.text();

@@ -288,14 +288,16 @@ impl<'a> File<'a> {
         let rows: Vec<Vec<Cell<'_>>> = rows.collect();
         let column = |(at, name)| {
             let below = rows[1..].iter().filter_map(|row| row.get(at));
-            let kind = below.map(Cell::inferred).fold(Kind::Null, Kind::unify);
+            let kind = below
+                .map(sample::suggested_kind)
+                .fold(Kind::Null, Kind::unify);
             Column { name, kind }
         };
         let names = sample::names(record, delimiter).into_iter();
         self.columns = names.enumerate().map(column).collect();
         let evidence = sample::evidence(&rows);
         self.first = Some(FirstRow {
-            kinds: rows[0].iter().map(Cell::inferred).collect(),
+            kinds: rows[0].iter().map(sample::suggested_kind).collect(),
             evidence,
         });
         let is_wanted = |own: &str| {

@@ -397,6 +397,21 @@ fn groupby_and_top_agree_with_a_plain_loop() {
 }
 
 #[test]
+fn numbers_are_not_silently_ordered_as_text() {
+    let world = &mut World::new();
+    let input = [world.write("a.csv", "n,price\n9,$9\nNA,$1\n12,$12\n")];
+    let job = builtin("groupby", &[("agg", "max(n)")]);
+    refused(world, &job, &input, "`NA` is not a number");
+    let job = builtin("groupby", &[("agg", "max(n)"), ("null", "NA")]);
+    check(world, &job, &input, "max(n)\n12\n");
+    let made = world
+        .try_run(&builtin("top", &[("by", "price")]), &input)
+        .unwrap();
+    let name = "table:splits in which `price` was compared as text";
+    assert_eq!(made.maps[0].counters.value(name), Some(1));
+}
+
+#[test]
 fn top_puts_nulls_last_and_orders_text() {
     let world = &mut World::new();
     let input = [world.write("a.csv", "s,n\n,1\nab,2\na,3\nb,4\n")];
