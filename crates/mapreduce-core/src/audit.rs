@@ -1,4 +1,4 @@
-//! The determinism audit: a sample of tasks is executed once more, elsewhere, and compared.
+//! The determinism audit: a sample of tasks is rerun on another worker and compared.
 
 use stdx::Prng;
 

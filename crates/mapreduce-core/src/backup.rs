@@ -1,4 +1,4 @@
-//! Backups for stragglers, by the estimated time to their end (LATE).
+//! Speculative execution of stragglers, chosen by estimated time to completion (LATE).
 
 use core::time::Duration;
 

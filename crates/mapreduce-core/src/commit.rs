@@ -1,4 +1,4 @@
-//! What becomes of a report: the commit, the comparison, the failure.
+//! Handling of attempt reports: commit, digest comparison and failure accounting.
 
 use crate::attempt::{Attempt, Purpose};
 use crate::failure::{Failure, JobError};

@@ -1,4 +1,4 @@
-//! What a job consists of, and the limits within which it is run.
+//! A job's shape, timeouts and failure budgets.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Why attempts fail, and why jobs do.
+//! Failure reasons of attempts and jobs.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Names of things: epochs, workers, tasks, attempts.
+//! Identifiers of epochs, workers, tasks and attempts.
 
 use core::fmt;
 use core::str::FromStr;

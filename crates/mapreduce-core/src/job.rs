@@ -1,4 +1,4 @@
-//! The job: what goes in, what comes out, and the order in which things happen.
+//! The job state machine: its inputs, its actions and their order.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,12 +1,11 @@
-//! Who leads, where several coordinators share a store.
+//! Leader election among coordinators that share a store.
 //!
-//! The leader writes one key again and again, each time on the condition that it is as it left
-//! it. A standby that sees it unchanged for long takes it. So a leader that lives is left alone,
-//! and one that is dead is replaced; that one which was replaced can't do any harm is not the
-//! key's doing: the epochs in the journals see to that.
+//! The leader renews one key with compare-and-set. A standby that sees the key unchanged for long
+//! enough takes it. This provides liveness only: a deposed leader is fenced by the epochs in the
+//! journals.
 //!
-//! [`Leadership`] does no input or output: it says what to [`Ask`] of the store, one question
-//! at a time, and takes in the [`Answer`].
+//! [`Leadership`] does no I/O. It issues one [`Ask`] to the store at a time and consumes the
+//! [`Answer`].
 
 use core::time::Duration;
 

@@ -1,29 +1,27 @@
-//! One `MapReduce` job as a state machine: tasks, attempts, commits, recovery.
+//! One `MapReduce` job as a state machine: tasks, attempts, commits and recovery.
 //!
-//! [`Job`] is the coordinator's brain and does no input or output. Reports of workers, the
-//! time, and the news that a journal batch is durable go in; [`Action`]s come out: send this,
-//! journal that, publish. A shell drives it over gRPC with a database below; the simulator
-//! drives the same code through crashes, losses and two coordinators at once.
+//! [`Job`] is the coordinator's logic and does no I/O. Its inputs are worker reports, the time, and
+//! journal acknowledgements; its outputs are [`Action`]s (send, journal, publish). Production
+//! drives it over gRPC and a database. The simulator drives the same code through crashes, message
+//! loss and competing coordinators.
 //!
-//! What it promises, and how:
+//! Guarantees:
 //!
-//! * **Each task's result is taken exactly once.** An attempt writes files of its own; the first
-//!   [`Record::Committed`] of a task in the journal *is* the commit, and only what is durable in
-//!   the journal is acted on: every change of lasting state is [`Record`]s applied, in a run and
-//!   in a recovery alike.
-//! * **Lost work is done again, and only that.** A worker that is silent for a lease, or whose
-//!   connection stays broken for a moment, is lost; its running attempts are given to others,
-//!   and so are the completed maps whose output died with it and is still needed.
-//! * **Stragglers get a backup** when the estimated time to their end is longer than a fresh copy
-//!   would take, on another worker, with bounded copies.
-//! * **A job ends.** Every kind of failure has a budget; what exceeds it ends the job with a
-//!   [`JobError`] that says why.
-//! * **Results are never mixed.** Whenever a task was executed twice (a backup, a re-execution, an
-//!   audit) the digests are compared; a difference ends the job as non-deterministic.
-//! * **A coordinator that was replaced can do nothing.** Each coordinator opens the journal with
-//!   an epoch; a batch is written only where nothing is yet, so the older one's next batch finds
-//!   its place taken. Workers ignore what comes from a lower epoch. Where several share a store,
-//!   [`Leadership`] leaves one that lives alone.
+//! * **Each task is committed exactly once.** An attempt writes its own files, and a task's first
+//!   [`Record::Committed`] in the journal is its commit. Persistent state changes only by applying
+//!   durable [`Record`]s, in normal operation and in recovery.
+//! * **Only lost work is rerun.** A worker is lost when its lease expires or its connection stays
+//!   broken. Its running attempts are reassigned, as are completed map tasks whose output is still
+//!   needed.
+//! * **Stragglers are executed speculatively** on another worker, with a bounded number of copies,
+//!   when a fresh copy is expected to finish sooner.
+//! * **Every job ends.** Each kind of failure has a budget, and exceeding it ends the job with a
+//!   [`JobError`].
+//! * **Results are never mixed.** Whenever a task runs twice (speculation, rerun, audit), the
+//!   digests are compared, and a mismatch fails the job as nondeterministic.
+//! * **A deposed coordinator is fenced.** Each coordinator opens the journal with a new epoch and
+//!   appends conditionally, so an older coordinator's next batch fails. Workers ignore lower
+//!   epochs. [`Leadership`] keeps standbys from deposing a live leader.
 
 mod attempt;
 mod audit;

@@ -1,4 +1,4 @@
-//! What goes between the job, its workers, and whoever drives it.
+//! Messages between the job, its workers and its driver.
 
 use serde::{Deserialize, Serialize};
 

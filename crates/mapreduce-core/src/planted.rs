@@ -1,7 +1,7 @@
-//! Bugs on purpose, to prove that the simulator would find them.
+//! Deliberate bugs that the simulator must find.
 //!
-//! Compiled in only with the feature `planted`. Each bug is one condition at the place where
-//! the right code stands; without the feature `planted!` is the constant `false`.
+//! Compiled only with the feature `planted`. Each bug is one condition next to the correct code;
+//! without the feature, `planted!` is the constant `false`.
 
 /// A bug that a `MapReduce` coordinator might well have. Its checker is in `mapreduce-sim`.
 #[cfg(feature = "planted")]

@@ -1,4 +1,4 @@
-//! The receipt: what was read, shuffled and written, in numbers that can be checked again.
+//! The receipt: verifiable counts and digests of a job's input, shuffle and output.
 
 use std::collections::BTreeMap;
 

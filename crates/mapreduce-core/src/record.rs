@@ -1,4 +1,4 @@
-//! What the journal holds: the facts that can't be found out again.
+//! Journal records: the state that cannot be reconstructed after a crash.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Starting a job, and starting it again from its journal.
+//! Starting a job, and recovering it from its journal.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Who gets what: maps, then reduces, then audits and backups on what is left.
+//! Scheduling: map tasks, then reduce tasks, then audits and speculative copies on idle slots.
 
 use crate::attempt::Purpose;
 use crate::failure::Failure;

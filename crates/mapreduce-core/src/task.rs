@@ -1,4 +1,4 @@
-//! A task: what is known about its executions.
+//! The state of one task and its attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

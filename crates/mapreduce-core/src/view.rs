@@ -1,4 +1,4 @@
-//! How a job stands, for people.
+//! A job's status for display.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The jobs that every build has.
+//! The built-in jobs.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What can go wrong, by whose fault it is: the input's, the user's code, this machine's disk, the
-//! other end of the shuffle.
+//! Errors, classified by cause: the input, user code, the local disk or the shuffle.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Fields of a line: with quotes as in CSV (RFC 4180), where a field starts with one.
+//! Splitting and quoting CSV fields (RFC 4180).
 
 use std::borrow::Cow;
 

@@ -1,7 +1,7 @@
-//! What a job does: the traits that user code implements, and those that the engine offers it.
+//! The traits that user code implements, and those that the engine provides to it.
 //!
-//! Keys and values are bytes. Functions must depend on their arguments alone: a task may run more
-//! than once, and its attempts must agree.
+//! Keys and values are bytes. Functions must be deterministic: a task may run more than once, and
+//! its attempts must agree.
 
 use core::fmt::Debug;
 use std::path::PathBuf;

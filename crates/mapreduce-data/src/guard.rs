@@ -1,4 +1,4 @@
-//! User code may panic, and so may a library at a damaged file; a task then fails like any other.
+//! Turns panics in user code, or in a library reading a damaged file, into task failures.
 
 use std::any::Any;
 #[cfg(feature = "parquet")]

@@ -1,4 +1,4 @@
-//! Inputs: finding them, cutting them, reading them.
+//! Finding, splitting and reading inputs.
 
 mod blocks;
 mod encoding;

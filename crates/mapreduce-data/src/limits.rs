@@ -1,4 +1,4 @@
-//! Every limit, by name.
+//! Named limits of the data path.
 
 use core::time::Duration;
 

@@ -1,8 +1,7 @@
-//! A whole job in this process: no coordinator, no workers, no network.
+//! Runs a whole job in this process, without a coordinator, workers or network.
 //!
-//! This is what distributed runs are compared with, and the quickest way to try a job. With one
-//! thread it is the sequential run that defines the result; with more, tasks of a phase run side by
-//! side.
+//! With one thread this is the sequential reference that distributed runs are compared with. With
+//! more, the tasks of a phase run in parallel.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,9 +1,10 @@
-//! The client of object stores that inputs and outputs share.
+//! The object store client shared by inputs and outputs.
 //!
-//! How to reach and sign in to a store comes from the environment, as its own tools read it
-//! (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL`, `GOOGLE_SERVICE_ACCOUNT`, `AZURE_STORAGE_ACCOUNT_NAME`, ..).
-//! Tasks are blocking code, so requests run on a small runtime of this module's own, and the caller
-//! waits on a channel: that works on any thread, also on one of another runtime.
+//! Endpoints and credentials come from the stores' standard environment variables
+//! (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL`, `GOOGLE_SERVICE_ACCOUNT`,
+//! `AZURE_STORAGE_ACCOUNT_NAME`, ..). Tasks are blocking code, so requests run on a small private
+//! runtime while the caller waits on a channel. That works on any thread, including one of another
+//! runtime.
 
 use std::future::Future;
 use std::io::{self, Read};

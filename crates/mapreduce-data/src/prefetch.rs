@@ -1,4 +1,4 @@
-//! Asking for memory before it is needed.
+//! CPU cache prefetching.
 #![expect(
     unsafe_code,
     reason = "the instruction is only reachable through an intrinsic"

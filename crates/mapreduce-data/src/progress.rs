@@ -1,4 +1,4 @@
-//! How far a task is, and how to stop it: atomics that any thread may look at.
+//! Task progress and cancellation, shared between threads through atomics.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

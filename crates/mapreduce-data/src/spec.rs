@@ -1,4 +1,4 @@
-//! What a job does, as a value that travels: names and command lines, no code.
+//! The serializable description of a job's functions: names and command lines, no code.
 
 use core::fmt;
 use std::collections::BTreeMap;

@@ -1,11 +1,10 @@
-//! Where a job's output goes: a directory, or a prefix in an object store.
+//! Output storage: a directory, or a prefix in an object store.
 //!
-//! [`Storage`] has what publishing a result needs, and promises the same in both: a file is there
-//! whole or not at all, and what a call has done survives a crash of the machine. So there is one
-//! protocol, and it knows nothing of either kind.
+//! [`Storage`] gives the same guarantees for both: files appear atomically, and completed calls are
+//! durable. The publishing protocol is written once on top of it.
 //!
-//! Names are relative to the output, with `/` between folders. A folder exists as long as there is
-//! something in it.
+//! Names are relative to the output, with `/` between folders. A folder exists while it is not
+//! empty.
 
 mod directory;
 mod disk;

@@ -1,4 +1,4 @@
-//! Tasks: what goes in, what comes out.
+//! Descriptions and results of map and reduce tasks.
 
 use core::fmt::Debug;
 use std::collections::BTreeSet;

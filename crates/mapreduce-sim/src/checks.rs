@@ -1,4 +1,4 @@
-//! What must hold when a run is over.
+//! Invariants checked at the end of a run.
 
 use mapreduce_core::{JobError, Outcome, Receipt, check_receipt};
 use sim::Violation;

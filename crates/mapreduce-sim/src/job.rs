@@ -1,4 +1,4 @@
-//! A word count that fits in a hand: what maps and reduces do, and what must come out.
+//! A small word count: its map and reduce functions and its expected result.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What travels between the simulated processes.
+//! Messages between the simulated processes.
 
 use std::collections::BTreeMap;
 

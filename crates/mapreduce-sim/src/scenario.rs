@@ -1,4 +1,4 @@
-//! What a seed means: the job, the faults, their times.
+//! The job and fault schedule derived from a seed.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The store and the output directory: they never fail, and notice what must not happen.
+//! The simulated store and output directory. They never fail, and they check invariants.
 
 use std::collections::BTreeMap;
 

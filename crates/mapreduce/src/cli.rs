@@ -62,24 +62,24 @@ pub struct MrArgs {
 enum Command {
     /// Run a job on this machine: starts a coordinator and workers, and stops them at the end.
     Run(Box<run::RunArgs>),
-    /// Hand in a job to a running coordinator.
+    /// Submit a job to a running coordinator.
     Submit(Box<run::SubmitArgs>),
-    /// Run a coordinator until it is asked to stop. Whoever may use it can run commands on its workers.
+    /// Run a coordinator. Its clients can run arbitrary commands on its workers.
     Coordinator(serve::CoordinatorArgs),
-    /// Run a worker. SIGTERM drains it: what it has is kept until nobody needs it.
+    /// Run a worker. On SIGTERM it drains: it serves its map output until that is no longer needed.
     Worker(serve::WorkerArgs),
-    /// Show how a job stands.
+    /// Show a job's status.
     Status(show::StatusArgs),
     /// List jobs.
     List(show::ListArgs),
-    /// End a job.
+    /// Stop a job.
     Kill(show::KillArgs),
-    /// Print what happened in a job.
+    /// Print a job's event log.
     Logs(show::LogsArgs),
-    /// Check a job's output again, offline: receipt, manifest, every file, and the inputs.
+    /// Verify a job's output offline: receipt, manifest, output files and inputs.
     ///
-    /// Exit code 0: all of it is as the job left it. 1: the output is, but inputs have changed since, are
-    /// gone or can't be read. 2: the output was altered, or can't be checked.
+    /// Exit code 0: nothing has changed. 1: the output is intact, but inputs have changed, are
+    /// missing or are unreadable. 2: the output was altered or cannot be checked.
     Verify(show::VerifyArgs),
 }
 
@@ -88,7 +88,8 @@ enum Command {
 struct To {
     #[command(flatten)]
     at: At,
-    /// Encrypt: ca.crt in this directory says whom to believe, and tls.crt with tls.key who asks
+    /// Use TLS with the trusted CA (ca.crt) and client certificate (tls.crt, tls.key) in this
+    /// directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
 }
@@ -96,7 +97,7 @@ struct To {
 /// Which coordinator.
 #[derive(Args, Clone, Debug)]
 struct At {
-    /// Where the coordinator listens; several, comma-separated, where one stands by
+    /// Coordinator address; list standbys too, separated by commas
     #[arg(
         long,
         env = "KONTIKI_MR_COORDINATOR",
@@ -183,7 +184,7 @@ fn advice(error: &Error) -> Option<String> {
 
 fn start(args: MrArgs, program: Program) -> Result<ExitCode, Error> {
     let filter = tracing_subscriber::EnvFilter::try_new(&program.log_level)
-        .context("--log-level is not understood")?;
+        .context("invalid --log-level")?;
     tracing_subscriber::fmt()
         .compact()
         .with_env_filter(filter)

@@ -112,7 +112,7 @@ impl Client {
             once: true,
         };
         let mut client = self.connected().await?;
-        let failed = |status: tonic::Status| refused("cannot see the job", &status);
+        let failed = |status: tonic::Status| refused("cannot get the job's status", &status);
         let mut replies = client.watch(request).await.map_err(failed)?.into_inner();
         let reply = replies.message().await.map_err(failed)?;
         let reply = reply.ok_or_else(|| Error::new("the coordinator gave no answer"))?;
@@ -138,7 +138,7 @@ impl Client {
             let mut replies = match client.watch(request).await {
                 Ok(replies) => replies.into_inner(),
                 Err(status) if is_refusal(&status) => {
-                    return Err(refused("cannot see the job", &status));
+                    return Err(refused("cannot get the job's status", &status));
                 }
                 Err(_) => {
                     self.client = None;

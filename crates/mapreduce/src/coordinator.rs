@@ -1,9 +1,8 @@
-//! The coordinator: one loop that owns the jobs' state machine, the journal below it, the gRPC
-//! services above it.
+//! The coordinator: an event loop around the job state machine, with its journal and gRPC services.
 //!
-//! One job runs at a time; others wait in the order in which they came. All lasting state is in
-//! the store: a coordinator that was killed carries on where the journal ends, and where several
-//! share a database, one of them leads and the others stand by, also one that was replaced.
+//! Jobs run one at a time, in submission order. All persistent state is in the store, so a
+//! restarted coordinator resumes from the journal. Of several coordinators that share a database,
+//! one leads and the others, including deposed leaders, stand by.
 
 mod driver;
 pub(crate) mod history;
@@ -119,7 +118,7 @@ async fn attend(
         Location::Cluster(_) => share(&store, &config.registry, local, scratch, office).await,
     };
     if let Err(error) = store.close().await {
-        tracing::warn!(%error, "the store did not close in order");
+        tracing::warn!(%error, "the store did not shut down cleanly");
     }
     result
 }

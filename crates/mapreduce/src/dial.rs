@@ -38,7 +38,7 @@ impl Dialer {
         // Else this would show only as a call that breaks.
         if self.0.is_none() && probe(address).await == Some(Door::Encrypted) {
             let error = Error::new(format!("{address} speaks TLS only"))
-                .hint("name a directory with its authority's ca.crt: --tls-dir");
+                .hint("pass --tls-dir with a directory that contains its CA certificate, ca.crt");
             return Err(Unreachable::Ever(error));
         }
         self.to(address).await
@@ -59,7 +59,7 @@ impl Dialer {
             .max_frame_size(limits::FRAME_BYTES);
         let signature = Signature::for_service(address, self.0.is_some());
         let signature = signature
-            .context("nobody can say who this is")
+            .context("cannot load credentials")
             .map_err(Unreachable::Ever)?;
         let connected = match &self.0 {
             None => endpoint.connect().await,
@@ -75,7 +75,7 @@ impl Dialer {
                 None => Unreachable::Now(Error::new(what).because(error)),
                 Some(trouble) => {
                     Unreachable::Ever(Error::new(what).because(Error::new(trouble)).hint(
-                        "--tls-dir wants the ca.crt that made its certificate, and names are written as they stand there",
+                        "--tls-dir must contain the ca.crt that signed its certificate, and the host name must match that certificate",
                     ))
                 }
             }

@@ -1,4 +1,4 @@
-//! The error of everything here: what happened, and what to do about it.
+//! The crate's error type: a message, a cause and a hint.
 
 use core::fmt;
 use std::error::Error as StdError;
@@ -66,7 +66,7 @@ impl From<StorageError> for Error {
 impl From<listen::Error> for Error {
     fn from(error: listen::Error) -> Self {
         let advice = error.hint();
-        let found = Self::new("the port can't be had").because(error);
+        let found = Self::new("cannot listen").because(error);
         match advice {
             Some(advice) => found.hint(advice),
             None => found,
@@ -77,9 +77,7 @@ impl From<listen::Error> for Error {
 impl From<listen::TlsError> for Error {
     fn from(error: listen::TlsError) -> Self {
         let advice = error.hint();
-        Self::new("nothing can be encrypted")
-            .because(error)
-            .hint(advice)
+        Self::new("cannot set up TLS").because(error).hint(advice)
     }
 }
 
@@ -88,7 +86,9 @@ impl From<ServiceError> for Error {
         let advice = error.hint();
         match error {
             ServiceError::Tls(error) => error.into(),
-            ServiceError::Users { .. } => Self::new("there is no door").because(error).hint(advice),
+            ServiceError::Users { .. } => Self::new("cannot set up authentication")
+                .because(error)
+                .hint(advice),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Every limit of the shell, by name. Those of a job are in `mapreduce_core::Config`, those of a
-//! task's data in `mapreduce_data::limits`.
+//! Named limits of the coordinator and workers. Per-job limits are in `mapreduce_core::Config`, and
+//! those of the data path in `mapreduce_data::limits`.
 
 use std::time::Duration;
 

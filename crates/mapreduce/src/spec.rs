@@ -1,4 +1,4 @@
-//! A job as it is handed in, kept, and given to workers.
+//! A job as it is submitted, stored and sent to workers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,5 +1,4 @@
-//! Checking a job's output again, without the job: the receipt in itself, then the files, then whether
-//! the inputs are still what the job read.
+//! Offline verification of a job's output: the receipt, then the files, then the inputs.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};

@@ -23,9 +23,9 @@ pub(crate) mod v1 {
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<bytes::Bytes, Error> {
     serde_json::to_vec(value)
         .map(bytes::Bytes::from)
-        .context("a message can't be written as JSON")
+        .context("cannot encode a message as JSON")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(bytes).context("a message is not the JSON that it should be")
+    serde_json::from_slice(bytes).context("invalid JSON message")
 }

@@ -1,8 +1,8 @@
-//! A worker: executes attempts on threads, keeps map output, serves it to other workers.
+//! A worker: runs attempts on threads, and stores and serves map output.
 //!
-//! One connection to the coordinator at a time carries everything; it is opened again when it
-//! breaks, with a list of what this worker has. Reports are repeated until they are
-//! acknowledged, so that a lost connection or a new coordinator loses none.
+//! It has one connection to the coordinator at a time. After reconnecting, it lists the attempts
+//! and outputs that it holds. Reports are retransmitted until acknowledged, so none is lost with a
+//! connection or a coordinator.
 
 mod address;
 mod attempt;

@@ -1,4 +1,4 @@
-//! Where separators are, 64 bytes at a time.
+//! Finding word separators, 64 bytes at a time.
 #![expect(unsafe_code, reason = "vector instructions are chosen at run time")]
 
 /// Writes down the places of white space in `piece`, counted from `base` on, and says how many

@@ -1,4 +1,4 @@
-//! `wordcount`: how often each word is there.
+//! `wordcount`: the number of occurrences of each word.
 
 use std::sync::Arc;
 

@@ -1,9 +1,8 @@
-//! Words: what they are, and a table that counts them fast.
+//! Tokenization, and a fast hash table for counting words.
 //!
-//! Counting is done in two steps over pieces of a few KiB. The first writes down where separators
-//! are, 64 bytes at a time. The second goes through that list: it loads each word as one 16-byte
-//! number, hashes it with one multiplication, and counts it in a table of fixed-size slots. So no
-//! loop's length depends on the text in a way that the processor can't foresee.
+//! Counting makes two passes over pieces of a few KiB. The first records separator positions, 64
+//! bytes at a time. The second loads each word as one 16-byte integer, hashes it with one
+//! multiplication and counts it in a table of fixed-size slots. This avoids unpredictable branches.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;

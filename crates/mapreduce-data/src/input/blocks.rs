@@ -1,7 +1,6 @@
-//! Whole records in large pieces.
+//! Reading a split as blocks of whole records.
 //!
-//! A split is read through one buffer, a large read at a time. What is handed out are blocks of
-//! whole records; the rest of the last one moves to the front of the buffer.
+//! Large reads fill one buffer. After each block, the trailing partial record moves to the front.
 
 use std::io::Read;
 

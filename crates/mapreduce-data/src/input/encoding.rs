@@ -1,7 +1,6 @@
-//! How text is written: recognised by a file's first bytes, and made UTF-8.
+//! Detecting a text encoding from a file's first bytes, and converting to UTF-8.
 //!
-//! Everything behind the reader sees UTF-8. Bytes that nobody understands stay as they are: data
-//! may hold anything.
+//! Unrecognised bytes pass through unchanged.
 
 use core::fmt;
 use std::io::{self, Read};

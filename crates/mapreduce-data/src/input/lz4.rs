@@ -1,5 +1,5 @@
-//! LZ4 frames, one after the other. The library reads one, and takes an end of the file between two
-//! blocks for the frame's.
+//! Concatenated LZ4 frames. The library reads only one frame, and mistakes truncation between two
+//! blocks for the end of the frame.
 
 use std::io::{self, Read};
 

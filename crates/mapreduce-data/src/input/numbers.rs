@@ -1,4 +1,4 @@
-//! Parquet files of numbers: what a program wants that computes with rows instead of mapping text.
+//! Numeric access to Parquet columns, without conversion to text.
 
 use crate::error::InputError;
 

@@ -1,5 +1,4 @@
-//! One way of opening text: how a file is packed and written is looked at where it begins, and what
-//! comes out is UTF-8.
+//! Opening text: detects compression and encoding at the start of a file and yields UTF-8.
 
 use std::io::{self, Cursor, Read};
 

@@ -1,4 +1,4 @@
-//! How files are packed: recognised by their first bytes, and unpacked to their last frame.
+//! Detecting compression and binary formats by magic number, and multi-frame decompression.
 
 use std::io::{self, BufReader, Read};
 

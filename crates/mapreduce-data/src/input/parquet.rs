@@ -1,4 +1,4 @@
-//! Parquet: rows as lines of JSON, so that everything behind sees text, or as numbers.
+//! Reading Parquet rows as JSON Lines or as numbers.
 
 use std::io::{self, Read};
 

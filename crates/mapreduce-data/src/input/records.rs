@@ -1,4 +1,4 @@
-//! Where records of CSV end: at line feeds that are not within quotes.
+//! CSV record boundaries: line feeds outside quotes.
 
 use std::io::Read as _;
 

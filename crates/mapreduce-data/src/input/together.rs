@@ -1,7 +1,7 @@
-//! Small files that one task reads together.
+//! Grouping small files into one map task.
 //!
-//! A task costs about as much as a megabyte of input, whatever it reads: it is given out, reported, written
-//! to a journal, and every reduce asks for its output. So thousands of small files share some tasks.
+//! Scheduling, journaling and fetching make a task cost about as much as a megabyte of input, so
+//! thousands of small files share tasks.
 
 use crate::digest::{Digest, StreamDigest};
 use crate::error::InputError;

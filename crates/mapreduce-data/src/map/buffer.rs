@@ -1,8 +1,8 @@
-//! Pairs in memory, and their order.
+//! The in-memory sort buffer.
 //!
-//! An entry is one number: the partition (32 bits), the first eight bytes of the key, and where
-//! the pair is (32 bits). Sorting the numbers sorts by partition, then almost by key, and keeps
-//! the order in which pairs came; only pairs whose keys agree in eight bytes are looked at again.
+//! An entry is one integer: the partition (32 bits), an eight-byte key prefix and the pair's offset
+//! (32 bits). Sorting these integers is a stable sort by partition and prefix. Only pairs with
+//! equal prefixes are then compared by full key.
 
 use core::cmp::Ordering;
 

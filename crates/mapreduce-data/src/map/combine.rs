@@ -1,4 +1,4 @@
-//! A table of keys and what their values were merged to.
+//! The combiner's hash table of keys and merged values.
 
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,4 +1,4 @@
-//! A sorted buffer through a combiner that works like a reducer (a streaming program).
+//! Runs a reducer-style combiner (a streaming program) over a sorted buffer.
 
 use crate::counters::Counters;
 use crate::error::{Stopped, TaskError, UserError};

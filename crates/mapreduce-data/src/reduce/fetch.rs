@@ -1,4 +1,4 @@
-//! Getting a partition's extents: into memory while they fit, to disk from then on.
+//! Collecting a partition's extents: in memory while they fit, then on disk.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! Merging sorted extents: a tree of losers over the first eight bytes of each one's key.
+//! Merging sorted extents with a loser tree over eight-byte key prefixes.
 
 use core::cmp::Ordering;
 

@@ -1,7 +1,7 @@
-//! Small files that are there whole or not at all, also after a crash of the machine.
+//! Atomic, durable creation and replacement of small files.
 //!
-//! A file's bytes and its name are two things to a disk: the name is in the directory, and lasts once
-//! that was synced. The same holds for the directory's own name.
+//! A file's name is durable only after its directory is synced. The same applies to the directory's
+//! own name.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, File};

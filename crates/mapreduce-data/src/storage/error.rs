@@ -1,4 +1,4 @@
-//! What can be wrong with the place of an output, and what to do about it.
+//! Output storage errors, with advice.
 
 use std::io;
 use std::path::{Path, PathBuf};

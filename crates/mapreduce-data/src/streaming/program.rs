@@ -1,4 +1,4 @@
-//! A program and its three pipes, served by one thread that never waits for one of them alone.
+//! A child process whose three pipes are served by one thread with `poll`, to avoid deadlock.
 
 use std::collections::BTreeMap;
 use std::fmt;

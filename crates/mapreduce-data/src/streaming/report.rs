@@ -1,4 +1,4 @@
-//! What a program says on standard error.
+//! Parsing counters and status lines from a program's standard error.
 
 use crate::limits;
 

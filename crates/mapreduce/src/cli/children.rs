@@ -1,4 +1,4 @@
-//! Processes of `run`: a coordinator and workers, started again when they die.
+//! Supervises the coordinator and worker processes of `run`, restarting them when they die.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -27,7 +27,7 @@ impl Kept {
     pub(crate) async fn stop(self) {
         self.stop.send_replace(true);
         if let Err(error) = self.task.await {
-            tracing::warn!(%error, "a process was not watched to its end");
+            tracing::warn!(%error, "a process supervisor failed");
         }
     }
 
@@ -169,7 +169,7 @@ async fn attend(
                     return;
                 }
                 let how = ended.map_or_else(|e| e.to_string(), |status| status.to_string());
-                tracing::info!(name, how, "a process ended: it is started again");
+                tracing::info!(name, how, "restarting a process that exited");
             }
             () = told(&mut asked) => {
                 // Its standard input closes: that is the request.
@@ -192,7 +192,7 @@ async fn attend(
             }
         };
     }
-    tracing::error!(name, "it ended too often and is not started again");
+    tracing::error!(name, "the process exited too often; not restarting it");
 }
 
 /// Waits until the process is to stop.

@@ -1,4 +1,4 @@
-//! What a job is, from the command line.
+//! Command-line arguments that describe a job.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,21 +18,21 @@ use crate::spec::{JobRequest, TaskOptions};
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct JobArgs {
-    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join, groupby, top), or one of this
-    /// binary
+    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join, groupby, top), or one
+    /// registered in this binary
     #[arg(required_unless_present = "map", conflicts_with = "map")]
     job: Option<String>,
-    /// A program that maps: lines on its input, `key<TAB>value` lines on its output; a pipe needs a
-    /// shell: "sh -c 'a | b'"
+    /// Mapper command: reads lines and writes `key<TAB>value` lines. For a pipeline, use "sh -c 'a
+    /// | b'"
     #[arg(long, value_name = "COMMAND")]
     map: Option<String>,
-    /// A program that reduces: sorted `key<TAB>value` lines on its input
+    /// Reducer command: reads `key<TAB>value` lines sorted by key
     #[arg(long, value_name = "COMMAND", requires = "map")]
     reduce: Option<String>,
-    /// A program that reduces what one map has, before it is sent
+    /// Combiner command: reduces each map task's output before the shuffle
     #[arg(long, value_name = "COMMAND", requires = "map")]
     combine: Option<String>,
-    /// For the programs' environment
+    /// Set an environment variable for the programs; may be repeated
     #[arg(long, value_name = "NAME=VALUE", requires = "map")]
     env: Vec<String>,
     /// Copy this file into the programs' working directory on every worker; may be repeated
@@ -52,21 +52,21 @@ pub(crate) struct JobArgs {
     /// Files, directories, patterns; may be repeated
     #[arg(long, short, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
-    /// A directory for the result, or a prefix in an object store (s3://, gs://, az://); it must not
-    /// exist or be empty
+    /// Output directory or object store prefix (s3://, gs://, az://). Must be empty or not exist,
+    /// unless --overwrite is given
     #[arg(long, short, value_name = "DIR|URL")]
     output: String,
-    /// Replace the output of an earlier job
+    /// Replace an earlier job's output once this job has succeeded
     #[arg(long)]
     overwrite: bool,
     /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot]
     #[arg(long, short, value_name = "N")]
     reduces: Option<u32>,
-    /// What the input consists of [default: by name: .csv, .jsonl, .parquet, else text]
+    /// Input format [default: by extension: .csv, .tsv, .jsonl, .parquet, otherwise text]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FormatName>,
-    /// How its text is written, such as utf-16le or windows-1252; bytes leaves it as it is [default: by
-    /// its first bytes]
+    /// Text encoding, such as utf-16le or windows-1252; `bytes` disables conversion [default:
+    /// detected]
     #[arg(
         long,
         default_value = "auto",
@@ -74,19 +74,19 @@ pub(crate) struct JobArgs {
         value_name = "NAME"
     )]
     encoding: Encoding,
-    /// How large a map's part of the input is
+    /// Input size of one map task
     #[arg(long, default_value = "64 MiB", value_name = "SIZE")]
     split_size: ByteSize,
-    /// Memory for the data of one task; what exceeds it goes to disk
+    /// Memory limit of one task; more data spills to disk
     #[arg(long, default_value = "256 MiB", value_name = "SIZE")]
     memory: ByteSize,
-    /// Between key and value in the output: one character, or `tab`
+    /// Separator between key and value in the output: one character, or `tab`
     #[arg(long, default_value = "tab", value_name = "CHAR")]
     separator: String,
-    /// Don't wait for the output to be on disk
+    /// Do not sync the output to disk
     #[arg(long)]
     no_sync: bool,
-    /// For people [default: the job's name]
+    /// Display name [default: the job's name]
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
@@ -96,31 +96,31 @@ pub(crate) struct JobArgs {
 /// How failures are handled.
 #[derive(Args, Clone, Debug)]
 struct LimitArgs {
-    /// Leave out up to so many records on which the job's code fails twice
+    /// Skip up to N records on which the job's code fails twice
     #[arg(long, default_value_t = 0, value_name = "N")]
     skip_bad_records: u32,
-    /// Errors of the job's code in one task, until the job fails
+    /// Fail the job after N errors of its code in one task
     #[arg(long, default_value_t = 4, value_name = "N")]
     max_failures: u32,
-    /// Other failures in one task, until the job fails
+    /// Fail the job after N other failures in one task
     #[arg(long, default_value_t = 16, value_name = "N")]
     max_worker_failures: u32,
-    /// Execute this part of the tasks twice, on two workers, and compare: 0 to 1
+    /// Fraction of tasks (0 to 1) to rerun on another worker to check determinism
     #[arg(long, default_value_t = 0.02, value_name = "PART")]
     audit: f64,
-    /// Start no second copies of slow tasks
+    /// Disable speculative execution of slow tasks
     #[arg(long)]
     no_backups: bool,
-    /// A worker that is silent for so many seconds is lost
+    /// Consider a worker lost after this long without a heartbeat
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
     lease: f64,
-    /// A task without progress for so many seconds has failed
+    /// Fail an attempt after this long without progress
     #[arg(long, default_value_t = 600.0, value_name = "SECONDS")]
     task_timeout: f64,
-    /// End the job if there is no worker for so many seconds
+    /// Fail the job after this long without any worker
     #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
     no_worker_timeout: f64,
-    /// End the job after so many seconds
+    /// Fail the job if it runs longer than this
     #[arg(long, value_name = "SECONDS")]
     deadline: Option<f64>,
 }
@@ -130,9 +130,9 @@ struct LimitArgs {
 enum FormatName {
     /// Lines.
     Text,
-    /// Lines of fields.
+    /// Delimited fields, which may be quoted.
     Csv,
-    /// Lines of JSON.
+    /// JSON Lines.
     Jsonl,
     /// Rows of a Parquet file, each as JSON.
     Parquet,

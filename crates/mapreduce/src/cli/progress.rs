@@ -1,4 +1,4 @@
-//! How a running job looks: bars on a terminal, now and then a line elsewhere.
+//! Progress display: bars on a terminal, occasional lines otherwise.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Where `run` keeps what its processes need: the coordinator's state, what tasks write on the way.
+//! Temporary directories of `run`, for the coordinator's state and intermediate data.
 
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -102,7 +102,7 @@ fn take_lock(output: &Path, meta: &Path) -> Result<Lock, Error> {
                 .hint("wait for its end, or choose another --output"))
         }
         Err(TryLockError::Error(error)) => {
-            tracing::info!(%error, "two runs with this output can't be kept apart");
+            tracing::info!(%error, "cannot lock the output directory against other runs");
             Ok(Lock::None)
         }
     }

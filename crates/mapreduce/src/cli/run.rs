@@ -29,14 +29,14 @@ use crate::wire::v1::SideFile;
 pub(crate) struct RunArgs {
     #[command(flatten)]
     job: JobArgs,
-    /// How many worker processes [default: the number of processors]
+    /// Number of worker processes [default: the number of CPUs]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     workers: Option<u32>,
-    /// Tasks that each of them executes at once
+    /// Concurrent tasks per worker
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     slots: u32,
-    /// For what tasks write on the way [default: in the output directory; if that is a URL, the
-    /// system's temporary files]
+    /// Directory for intermediate data [default: in the output directory, or the system's temporary
+    /// directory if the output is a URL]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct SubmitArgs {
     job: JobArgs,
     #[command(flatten)]
     to: To,
-    /// Print the job's name and don't wait for its end
+    /// Print the job ID and exit without waiting
     #[arg(long)]
     detach: bool,
 }
@@ -117,7 +117,7 @@ pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Err
             tokio::select! {
                 status = &mut job => status,
                 _ = signals.next() => Err(Error::new("interrupted twice: the job was left as it is")
-                    .hint("files stay behind in its output: the next run there removes them")),
+                    .hint("the next run with this output removes the leftover files")),
             }
         }
     };
@@ -213,7 +213,7 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                     Some(_) => "mend the record, or leave out up to N such with \
                                 --skip-bad-records N"
                         .to_owned(),
-                    None => "mend the file, or leave it out of --input".to_owned(),
+                    None => "fix the file, or remove it from --input".to_owned(),
                 },
                 JobError::TaskFailed { .. } if has_bare_pipe(&request.function) => {
                     "no shell reads the command: a pipe needs one, as in \"sh -c 'a | b'\""

@@ -1,4 +1,4 @@
-//! The processes that stay: coordinator and worker.
+//! The long-running `coordinator` and `worker` commands.
 
 use std::io::Read as _;
 use std::net::SocketAddr;
@@ -23,13 +23,13 @@ pub(crate) const READY: &str = "ready";
 /// Arguments of `coordinator`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct CoordinatorArgs {
-    /// Where workers and clients connect
+    /// Listen address for workers and clients
     #[arg(long, default_value = "127.0.0.1:7480", value_name = "ADDR")]
     listen: SocketAddr,
     #[command(flatten)]
     door: ServiceArgs,
-    /// Where the state is kept: a directory, or the gRPC addresses of a Kontiki cluster, with
-    /// which a second coordinator can stand by
+    /// Job state: a directory, or the gRPC addresses of a Kontiki cluster, which allows a standby
+    /// coordinator
     #[arg(long, default_value = "./kontiki-mr", value_name = "DIR|ADDR,..")]
     store: String,
     /// Stop when standard input closes
@@ -42,24 +42,25 @@ pub(crate) struct CoordinatorArgs {
 pub(crate) struct WorkerArgs {
     #[command(flatten)]
     at: At,
-    /// Tasks that are executed at once [default: the number of processors]
+    /// Concurrent tasks [default: the number of CPUs]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     slots: Option<u32>,
-    /// Where other workers fetch from this one; port 0 takes a free one
+    /// Listen address for the shuffle; port 0 picks a free port. Required when workers run on
+    /// several machines
     #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDR")]
     listen: SocketAddr,
     #[command(flatten)]
     door: ServiceArgs,
-    /// That address as other workers see it [default: what is listened on]
+    /// Address that other workers connect to [default: the listen address]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
-    /// For map output and what doesn't fit into memory [default: the system's temporary files]
+    /// Directory for map output and spills [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// For people [default: worker and the process's number]
+    /// Display name [default: `worker` and the process ID]
     #[arg(long)]
     name: Option<String>,
-    /// Without a coordinator for so many seconds the worker ends
+    /// Exit after this long without a coordinator
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     patience: u64,
     /// Stop when standard input closes

@@ -1,4 +1,4 @@
-//! Commands that look: status, list, logs, verify; and `kill`.
+//! The `status`, `list`, `logs`, `verify` and `kill` commands.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(crate) struct StatusArgs {
     job: String,
     #[command(flatten)]
     to: To,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -31,7 +31,7 @@ pub(crate) struct StatusArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     to: To,
-    /// As JSON, a line each
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -43,8 +43,8 @@ pub(crate) struct KillArgs {
     job: String,
     #[command(flatten)]
     to: To,
-    /// Why, for the history
-    #[arg(long, default_value = "somebody asked for it")]
+    /// Reason to record in the job's history
+    #[arg(long, default_value = "requested by a client")]
     reason: String,
 }
 

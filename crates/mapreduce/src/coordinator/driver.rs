@@ -1,4 +1,4 @@
-//! The loop that owns the jobs: takes in what happens, and does what the state machine asks.
+//! The coordinator's event loop: feeds inputs to the job state machine and performs its actions.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::convert::Infallible;
@@ -416,7 +416,7 @@ impl Driver {
             return;
         }
         if self.queue.len() >= limits::QUEUE_MAX {
-            let error = Error::new("too many jobs wait").hint("hand it in again later");
+            let error = Error::new("the job queue is full").hint("submit it again later");
             let _gone = reply.send(Err(error));
             return;
         }
@@ -529,7 +529,7 @@ impl Driver {
             _ => Ok(bytes::Bytes::new()),
         };
         let (Ok(body), Ok(details)) = (encode(message), details) else {
-            tracing::error!(?message, "a message can't be written as JSON");
+            tracing::error!(?message, "cannot encode a message as JSON");
             return;
         };
         let envelope = Envelope {
@@ -609,7 +609,7 @@ impl Driver {
         let storage = Arc::clone(&current.storage);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = storage.remove(&[&publish::attempt_path(&file)]) {
-                tracing::warn!(%error, "the file of an attempt stays behind");
+                tracing::warn!(%error, "cannot remove the file of an attempt");
             }
         });
     }
@@ -632,7 +632,7 @@ impl Driver {
         };
         // An object store that is away must not keep the job from its end.
         if timeout(limits::LAST_WORDS, last_words).await.is_err() {
-            tracing::warn!("the store of the output doesn't answer: something stays behind there");
+            tracing::warn!("the output store timed out; temporary files may remain");
         }
         for peer in self.peers.values_mut() {
             peer.held.remove(&current.spec.id);

@@ -1,6 +1,6 @@
-//! A job's history: what happened when, a line of JSON each, in a file beside the output.
+//! A job's event log, as JSON Lines next to the output.
 //!
-//! It is for people and the timeline; nothing depends on it.
+//! It serves diagnostics and the timeline; correctness does not depend on it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write as _};
@@ -94,7 +94,7 @@ impl History {
                 file.write_all(&line)
             });
         if let Err(error) = written {
-            tracing::warn!(%error, "the history ends here");
+            tracing::warn!(%error, "cannot write the history; it will be incomplete");
             self.file = None;
         }
         self.behind.get_or_insert_with(Instant::now);
@@ -141,7 +141,7 @@ impl History {
             }
             match fs::remove_dir_all(&self.scratch) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
-                    tracing::warn!(%error, "a history stays behind");
+                    tracing::warn!(%error, "cannot remove the local copy of a history");
                 }
                 _ => {}
             }
@@ -173,7 +173,7 @@ fn open_at_end(
 fn deliver(storage: &dyn Storage, name: &str, draft: &Path) {
     let delivered = storage.deliver(name, draft, &Progress::new(), &Cancel::new());
     if let Err(error) = delivered {
-        tracing::warn!(%error, name, "a file for people is missing");
+        tracing::warn!(%error, name, "cannot store a diagnostic file");
     }
 }
 

@@ -1,5 +1,4 @@
-//! Who leads, where several coordinators share a database: [`Leadership`] decides, this asks
-//! the store.
+//! Drives [`Leadership`] against the store, for coordinators that share a database.
 
 use std::net::SocketAddr;
 
@@ -75,7 +74,7 @@ impl Leader {
         });
         match tasks.join_next().await {
             Some(Ok(why)) => why,
-            Some(Err(error)) => Error::new("the leadership can't be kept").because(error),
+            Some(Err(error)) => Error::new("cannot maintain leadership").because(error),
             None => unreachable!("a task was spawned"),
         }
     }
@@ -108,7 +107,11 @@ impl Leader {
     async fn ask(&self, ask: Ask) -> Result<Answer, Error> {
         match ask {
             Ask::Read => {
-                let found = self.store.get(KEY).await.context("cannot see who leads")?;
+                let found = self
+                    .store
+                    .get(KEY)
+                    .await
+                    .context("cannot read the leader key")?;
                 let Some(found) = found else {
                     return Ok(Answer::Found(None));
                 };
@@ -119,7 +122,7 @@ impl Leader {
                 let value = wire::encode(&term)?;
                 let expected = expected.map_or(Expected::Absent, Expected::Version);
                 let written = self.store.put_if(KEY, &value, expected).await;
-                let written = written.context("cannot write who leads")?;
+                let written = written.context("cannot write the leader key")?;
                 Ok(written.map_or(Answer::Conflict, Answer::Written))
             }
         }

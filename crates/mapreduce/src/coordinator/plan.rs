@@ -1,4 +1,4 @@
-//! What a job that is handed in will consist of.
+//! Validates a submitted job, splits its inputs and claims its output.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -54,7 +54,7 @@ pub(crate) fn plan(
     let (mut function, splits) = planned.context("cannot plan the job")?;
     let groups = group_splits(splits, &request.input).into_iter();
     let splits: Result<Vec<MapInput>, _> = groups.map(MapInput::try_from).collect();
-    let splits = splits.context("the inputs can't be shared out")?;
+    let splits = splits.context("cannot assign the inputs to map tasks")?;
     let maps = u32::try_from(splits.len()).context("too many splits")?;
     if request.reduces == 0 {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
@@ -105,7 +105,7 @@ fn check_limits(request: &JobRequest) -> Result<(), Error> {
         return Err(Error::new(format!("--memory must be {least} or more")));
     }
     if request.input.split_bytes == 0 {
-        return Err(Error::new("--split-size must be more than nothing"));
+        return Err(Error::new("--split-size must be greater than 0"));
     }
     Ok(())
 }

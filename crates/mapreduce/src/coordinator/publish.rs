@@ -297,7 +297,7 @@ pub(crate) fn publish(
     loop {
         match publish_once(storage, job, &inputs, receipt) {
             Err(error) if is_passing(&error) && since.elapsed() < limits::PUBLISH_PATIENCE => {
-                tracing::warn!("publishing is tried again: {}", error.line());
+                tracing::warn!("retrying to publish: {}", error.line());
                 sleep(limits::PUBLISH_PAUSE);
             }
             result => return result,
@@ -354,7 +354,7 @@ fn publish_once(
     storage.place(&moves)?;
     let json = serde_json::to_vec_pretty(receipt).context("cannot write the receipt")?;
     storage.replace(RECEIPT, &json)?;
-    let json = write_inputs(inputs).context("cannot write what was read")?;
+    let json = write_inputs(inputs).context("cannot write the list of inputs")?;
     storage.replace(INPUTS, &json)?;
     storage.replace(SUCCESS, b"")?;
     if let Err(error) = keep_logs_of(storage, Some(job)).and_then(|()| release(storage)) {

@@ -1,4 +1,4 @@
-//! The gRPC services: bytes in, inputs of the loop out.
+//! The gRPC services, which decode requests into inputs of the event loop.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -260,7 +260,7 @@ async fn listen(
         let message: FromWorker = match decode(&envelope.body) {
             Ok(message) => message,
             Err(error) => {
-                tracing::warn!(%worker, "a worker is cut off: {}", error.line());
+                tracing::warn!(%worker, "disconnecting a worker: {}", error.line());
                 break;
             }
         };

@@ -61,7 +61,7 @@ impl State {
                     return Err(error).context(format!("cannot write {key}"));
                 }
                 Err(error) => {
-                    tracing::info!(key, %error, "a write is tried again");
+                    tracing::info!(key, %error, "retrying a write");
                     last = Some(error);
                 }
             }
@@ -141,7 +141,7 @@ impl State {
                 Err(error) => {
                     // Said once: the next tries are a moment later.
                     if last.is_none() {
-                        tracing::warn!(key, %error, "a batch of the journal is tried again");
+                        tracing::warn!(key, %error, "retrying a journal batch");
                     }
                     last = Some(error);
                 }

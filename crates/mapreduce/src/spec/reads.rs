@@ -1,4 +1,4 @@
-//! What one map reads, and how it is written down.
+//! The splits of one map task, and their compact serialization.
 
 use mapreduce_data::Split;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
-//! Fetching a reduce's extents from the workers that have them.
+//! Fetching a reduce task's extents from other workers.
 //!
-//! Each extent is fetched whole before the reduce sees it, into memory or, if it is large, into
-//! a file: so a source that dies in the middle costs a repetition and not the reduce. While an
-//! extent can't be had, the coordinator is told, and says where else it is.
+//! Each extent is fetched completely, into memory or a file, before the task reads it, so a source
+//! that fails midway costs only a retry. Failed fetches are reported to the coordinator, which
+//! supplies a new location.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -250,7 +250,9 @@ impl Fetcher {
         let key = (self.job.clone(), source.attempt);
         match self.outputs.open(&key, self.partition) {
             Ok(Some((file, extent))) => Ok((extent, Kept::File(file.take(extent.len)))),
-            Ok(None) => Err(Trouble::There(Error::new("this worker has it no more"))),
+            Ok(None) => Err(Trouble::There(Error::new(
+                "this worker no longer has the map output",
+            ))),
             Err(error) => Err(Trouble::There(
                 Error::new("cannot open the output").because(error),
             )),
@@ -268,7 +270,7 @@ enum Trouble {
 
 /// Waits for a message for a bounded time.
 async fn patient<T>(answer: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, Trouble> {
-    let late = |_| Trouble::There(Error::new("no answer for too long"));
+    let late = |_| Trouble::There(Error::new("timed out"));
     timeout(limits::FETCH_PATIENCE, answer)
         .await
         .map_err(late)?
@@ -305,7 +307,7 @@ impl Spool {
             Self::Memory(bytes) => bytes.extend_from_slice(data),
             Self::File(file, written) => {
                 file.write_all(data)
-                    .context("cannot write what was fetched")?;
+                    .context("cannot write fetched map output")?;
                 *written += data.len() as u64;
             }
         }
@@ -318,7 +320,7 @@ impl Spool {
             Self::Memory(bytes) if bytes.len() as u64 == extent.len => Ok(Kept::Memory(bytes)),
             Self::File(mut file, written) if written == extent.len => {
                 file.seek(SeekFrom::Start(0))
-                    .context("cannot read what was fetched")
+                    .context("cannot read fetched map output")
                     .map_err(Trouble::Here)?;
                 Ok(Kept::File(file.take(extent.len)))
             }

@@ -1,4 +1,4 @@
-//! What a worker has, and one connection to the coordinator.
+//! A worker's state, and one connection to the coordinator.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -174,7 +174,7 @@ impl Worker {
                 Some(news) = self.news.1.recv() => self.on_news(news, &sender).await?,
                 _ = tick.tick() => self.heartbeat(&sender).await?,
                 () = &mut leave, if !self.draining => {
-                    tracing::info!("leaving: no new work is taken");
+                    tracing::info!("draining: accepting no new tasks");
                     self.draining = true;
                     self.drain_until = Some(Instant::now() + limits::DRAIN_MAX);
                 }
@@ -234,7 +234,10 @@ impl Worker {
             Some(coordinator_message::Kind::Envelope(envelope)) => {
                 let epoch = self.epochs.entry(envelope.job.clone()).or_default();
                 if Epoch(envelope.epoch) < *epoch {
-                    tracing::warn!(job = envelope.job, "a coordinator that was replaced speaks");
+                    tracing::warn!(
+                        job = envelope.job,
+                        "ignoring a message from a deposed coordinator"
+                    );
                     return Ok(Next::GoOn);
                 }
                 *epoch = Epoch(envelope.epoch);

@@ -1,4 +1,4 @@
-//! The door through which other workers fetch map output.
+//! The gRPC service that serves map output to other workers.
 
 use std::io::Read as _;
 use std::sync::Arc;

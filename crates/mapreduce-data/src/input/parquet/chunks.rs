@@ -1,4 +1,4 @@
-//! Where the bytes of a Parquet file are: a file, an object, or memory.
+//! Random access to a Parquet file on disk, in an object store or in memory.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};

@@ -1,4 +1,4 @@
-//! A file's row groups, as the library gives them once its metadata is mended.
+//! A Parquet file reader that repairs known metadata defects first.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Footers whose columns have other things where the library expects Bloom filters and statistics: some
-//! writers used these fields before the format did. Nobody reads them here, so they are left out.
+//! Repairs footers from writers that used the Bloom filter and statistics fields for other data
+//! before the format defined them. These fields are not needed here, so they are dropped.
 
 /// The first of these fields in a column's metadata.
 const EXTRAS: i16 = 14;

@@ -1,4 +1,4 @@
-//! Rows of numbers, column by column: no text is made of them.
+//! Reading numeric columns in batches.
 
 use std::io;
 

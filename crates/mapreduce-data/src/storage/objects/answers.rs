@@ -1,5 +1,4 @@
-//! What a store's errors mean. The library's say everything in several lines; people want to know
-//! whose trouble it is.
+//! Classifies the object store library's multi-line errors into short ones by cause.
 
 use std::error::Error as _;
 

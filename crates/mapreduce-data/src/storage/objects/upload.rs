@@ -1,4 +1,4 @@
-//! An object that is written from its beginning to its end, without a file in between.
+//! Streaming upload of an object, without a temporary file.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
