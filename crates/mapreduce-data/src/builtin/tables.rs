@@ -68,7 +68,8 @@ impl TableArgs {
         names: &[String],
         check: impl FnOnce(&Schema) -> Result<(), SpecError>,
     ) -> Result<(Vec<Split>, Args), TaskError> {
-        let scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
+        let mut scan = Scan::read(plan.splits, self.options(plan, 0, names), plan.cancel)?;
+        scan.assume_header();
         let dialect = self
             .output
             .or_else(|| scan.dialect())

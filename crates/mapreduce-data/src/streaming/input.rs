@@ -49,7 +49,8 @@ impl Input {
 
     pub(super) fn plan(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {
         if self.rows.is_some() {
-            let scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
+            let mut scan = Scan::read(plan.splits, plan.scan_options(), plan.cancel)?;
+            scan.assume_header();
             let (schema, splits) = scan.finish()?;
             return Ok((splits, plan_args(&schema)));
         }

@@ -80,6 +80,20 @@ impl<'a> Scan<'a> {
         let repeated = sets.filter(|set| set.len() > 1 && !seen.insert(set.clone()));
         let repeated: Vec<String> = repeated.flatten().collect();
         scan.suggest_names(&repeated);
+        // A first file may hold nothing but the header of the files after it.
+        if let [first, rest @ ..] = scan.files.as_mut_slice()
+            && scan.options.header == Header::Auto
+            && first.is_undecided()
+            && first.columns.iter().all(|column| column.kind == Kind::Null)
+            && rest
+                .iter()
+                .filter_map(|file| file.first.as_ref())
+                .any(|row| {
+                    row.kinds.len() == first.columns.len() && row.kinds.contains(&Kind::Number)
+                })
+        {
+            first.set_header();
+        }
         Ok(scan)
     }
 
@@ -109,6 +123,13 @@ impl<'a> Scan<'a> {
                 file.set_header();
             }
         }
+    }
+
+    /// Takes the first row of a file named `.csv` or `.tsv` for a header unless it looks like data,
+    /// as DuckDB and pandas do.
+    pub fn assume_header(&mut self) {
+        let name = self.possible_name(0).map(str::to_owned);
+        self.suggest_names(name.as_slice());
     }
 
     /// The dialect of the first file that has rows or columns.

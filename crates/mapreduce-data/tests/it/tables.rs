@@ -412,6 +412,25 @@ fn numbers_are_not_silently_ordered_as_text() {
 }
 
 #[test]
+fn a_header_is_not_counted_as_a_row() {
+    let world = &mut World::new();
+    let count = builtin("groupby", &[]);
+    let input = [world.write("a.csv", "name,city\nann,oslo\n")];
+    check(world, &count, &input, "count\n1\n");
+    check(
+        world,
+        &count.with_setting(settings::HEADER, "none"),
+        &input,
+        "count\n2\n",
+    );
+    let parts = [
+        world.write("mr-out-0", "name,n\n"),
+        world.write("mr-out-1", "ann,1\n"),
+    ];
+    check(world, &count, &parts, "count\n1\n");
+}
+
+#[test]
 fn top_puts_nulls_last_and_orders_text() {
     let world = &mut World::new();
     let input = [world.write("a.csv", "s,n\n,1\nab,2\na,3\nb,4\n")];
