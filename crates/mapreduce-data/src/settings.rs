@@ -13,6 +13,9 @@ pub const MAP_ONLY: &str = "mapreduce_job_map_only";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
+/// Every setting.
+pub(crate) const ALL: [&str; 5] = [HEADER, ROWS, FILES, MAP_ONLY, PLAN];
+
 /// The directory for side files, inside an attempt's directory.
 pub const FILES_DIRECTORY: &str = "files";
 /// The file that collects the standard error of streaming programs, inside an attempt's directory.

@@ -138,6 +138,14 @@ impl FunctionSpec {
         args.get(name).map(String::as_str)
     }
 
+    /// Whether the job has any of the [`settings`].
+    #[must_use]
+    pub fn has_settings(&self) -> bool {
+        settings::ALL
+            .iter()
+            .any(|name| self.setting(name).is_some())
+    }
+
     /// The same job with one of the [`settings`].
     #[must_use]
     pub fn with_setting(&self, name: &str, value: &str) -> Self {

@@ -61,9 +61,14 @@ impl Client {
         request: &JobRequest,
         files: Vec<SideFile>,
     ) -> Result<String, Error> {
+        let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
         let message = SubmitRequest {
             files,
-            format: limits::FORMAT,
+            format: if is_plain {
+                limits::FORMAT
+            } else {
+                limits::FORMAT_SETTINGS
+            },
             request: encode(request)?,
         };
         let since = Instant::now();

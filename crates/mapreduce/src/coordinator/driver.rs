@@ -229,7 +229,7 @@ impl Driver {
         history.add(What::Opened(job.epoch().0));
         for (id, peer) in &self.peers {
             history.add(What::Named(id.to_string(), peer.hello.name.clone()));
-            peer.register(&mut job, now, &spec.id);
+            peer.register(&mut job, now, &spec.id, spec.format);
         }
         self.current = Some(Current {
             spec,
@@ -343,7 +343,7 @@ impl Driver {
         if let Some(current) = &mut self.current {
             let named = What::Named(id.to_string(), peer.hello.name.clone());
             current.history.add(named);
-            peer.register(&mut current.job, now, &current.spec.id);
+            peer.register(&mut current.job, now, &current.spec.id, current.spec.format);
         }
         self.close_others(&peer);
         self.peers.insert(id, peer);

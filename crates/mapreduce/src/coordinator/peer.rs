@@ -6,6 +6,7 @@ use mapreduce_core::{FromWorker, Held, Job, WorkerId};
 use stdx::Instant;
 use tokio::sync::mpsc;
 
+use crate::limits;
 use crate::wire::v1::{CoordinatorMessage, Hello, coordinator_message};
 
 /// The queue of messages to one worker.
@@ -22,8 +23,17 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Introduces the worker to a job.
-    pub(crate) fn register(&self, job: &mut Job, now: Instant, job_id: &str) {
+    /// Introduces the worker to a job, unless it is too old to run jobs of that format.
+    pub(crate) fn register(&self, job: &mut Job, now: Instant, job_id: &str, format: u32) {
+        if format > self.hello.job_format.max(limits::FORMAT_TOGETHER) {
+            let worker = &self.hello.name;
+            tracing::warn!(
+                worker,
+                job = job_id,
+                "the worker is too old for this job: upgrade it"
+            );
+            return;
+        }
         let held = self.held.get(job_id).cloned().unwrap_or_default();
         let (id, slots) = (WorkerId(self.hello.worker), self.hello.slots);
         let epoch = job.epoch();
@@ -71,7 +81,40 @@ pub(crate) fn unreachable(new: &Hello, other: &Hello) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use mapreduce_core::{Action, Config, Plan};
+
     use super::*;
+
+    #[test]
+    fn an_older_worker_joins_only_jobs_that_it_understands() {
+        for (job_format, format, workers) in [(0, 2, 1), (0, 3, 0), (3, 3, 1)] {
+            let now = Instant::from_nanos(1);
+            let plan = Plan {
+                maps: 1,
+                reduces: 1,
+                seed: 0,
+            };
+            let mut job = Job::open(Config::default(), plan, &[], 1, now);
+            while let Some(action) = job.poll_action() {
+                if let Action::Journal { seq, .. } = action {
+                    job.on_journaled(now, seq);
+                }
+            }
+            let peer = Peer {
+                connection: 1,
+                hello: Hello {
+                    job_format,
+                    worker: 1,
+                    slots: 1,
+                    ..Hello::default()
+                },
+                held: HashMap::new(),
+                sender: mpsc::channel(1).0,
+            };
+            peer.register(&mut job, now, "j", format);
+            assert_eq!(job.view().workers.len(), workers);
+        }
+    }
 
     #[test]
     fn a_loopback_address_is_reachable_on_its_own_host_only() {

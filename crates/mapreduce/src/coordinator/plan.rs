@@ -75,7 +75,9 @@ pub(crate) fn plan(
         seed: crate::spec::random(),
     };
     Ok(JobSpec {
-        format: if is_plain {
+        format: if request.function.has_settings() {
+            limits::FORMAT_SETTINGS
+        } else if is_plain {
             limits::FORMAT
         } else {
             limits::FORMAT_TOGETHER

@@ -141,7 +141,7 @@ impl Coordinator for Service {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
-        if request.format != limits::FORMAT {
+        if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
             return Err(Status::invalid_argument("unknown format: use one version"));
         }
         let job: JobRequest =

@@ -90,7 +90,7 @@ impl State {
         let found = found.ok_or_else(|| Error::new(format!("the store has no {key}")))?;
         // Alone first: the rest of another format may look like anything.
         let Version { format } = wire::decode(&found.value)?;
-        let newest = limits::FORMAT_TOGETHER;
+        let newest = limits::FORMAT_SETTINGS;
         if !(limits::FORMAT..=newest).contains(&format) {
             return Err(Error::new(format!(
                 "job {id} is in format {format}, and this program knows up to {newest}"

@@ -218,6 +218,7 @@ impl Worker {
         }
         Ok(Hello {
             format: limits::FORMAT,
+            job_format: limits::FORMAT_SETTINGS,
             worker: self.id.0,
             slots: self.config.slots,
             address: self.address.address.clone(),
