@@ -1,8 +1,7 @@
-//! A whole job in this process: no coordinator, no workers, no network.
+//! Runs a whole job in this process, without a coordinator, workers or network.
 //!
-//! This is what distributed runs are compared with, and the quickest way to try a job. With one
-//! thread it is the sequential run that defines the result; with more, tasks of a phase run side by
-//! side.
+//! With one thread this is the sequential reference that distributed runs are compared with. With
+//! more, the tasks of a phase run in parallel.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,8 +14,8 @@ use std::thread;
 use crate::error::{SourceError, TaskError};
 use crate::function::Job;
 use crate::progress::{Cancel, Progress};
-use crate::spec::{FunctionSpec, Registry, prepare};
-use crate::split::Split;
+use crate::spec::{FunctionSpec, Registry, plan_job};
+use crate::split::{InputOptions, Split};
 use crate::task::{
     Body, Fetched, MapOutput, MapTask, OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression,
     ShuffleSource, run_map, run_reduce,
@@ -62,7 +61,8 @@ pub fn run(
     options: &LocalOptions,
     cancel: &Cancel,
 ) -> Result<LocalOutput, TaskError> {
-    let spec = prepare(spec, registry, splits, options.partitions, cancel)?;
+    let input = InputOptions::default();
+    let (spec, splits) = plan_job(spec, registry, splits, &input, options.partitions, cancel)?;
     let job = spec.resolve(registry)?;
     fs::create_dir_all(&options.output)
         .map_err(|error| TaskError::disk(&options.output, "make", error))?;

@@ -12,7 +12,9 @@ use crate::error::{Context as _, Error};
 use crate::limits;
 use crate::spec::{JobRequest, State, Status, Summary};
 use crate::wire::v1::coordinator_client::CoordinatorClient;
-use crate::wire::v1::{KillRequest, ListRequest, LogsRequest, SubmitRequest, WatchRequest};
+use crate::wire::v1::{
+    KillRequest, ListRequest, LogsRequest, SideFile, SubmitRequest, WatchRequest,
+};
 use crate::wire::{decode, encode};
 
 /// A client. It finds the coordinator that leads among several addresses, and finds it again.
@@ -50,8 +52,23 @@ impl Client {
     ///
     /// When the job can't be run as it is, or no coordinator answers.
     pub async fn submit(&mut self, request: &JobRequest) -> Result<String, Error> {
+        self.submit_with(request, Vec::new()).await
+    }
+
+    /// Submits a job with side files.
+    pub(crate) async fn submit_with(
+        &mut self,
+        request: &JobRequest,
+        files: Vec<SideFile>,
+    ) -> Result<String, Error> {
+        let is_plain = files.is_empty() && request.reduces > 0 && !request.function.has_settings();
         let message = SubmitRequest {
-            format: limits::FORMAT,
+            files,
+            format: if is_plain {
+                limits::FORMAT
+            } else {
+                limits::FORMAT_SETTINGS
+            },
             request: encode(request)?,
         };
         let since = Instant::now();
@@ -100,7 +117,7 @@ impl Client {
             once: true,
         };
         let mut client = self.connected().await?;
-        let failed = |status: tonic::Status| refused("cannot see the job", &status);
+        let failed = |status: tonic::Status| refused("cannot get the job's status", &status);
         let mut replies = client.watch(request).await.map_err(failed)?.into_inner();
         let reply = replies.message().await.map_err(failed)?;
         let reply = reply.ok_or_else(|| Error::new("the coordinator gave no answer"))?;
@@ -126,7 +143,7 @@ impl Client {
             let mut replies = match client.watch(request).await {
                 Ok(replies) => replies.into_inner(),
                 Err(status) if is_refusal(&status) => {
-                    return Err(refused("cannot see the job", &status));
+                    return Err(refused("cannot get the job's status", &status));
                 }
                 Err(_) => {
                     self.client = None;

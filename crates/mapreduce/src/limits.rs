@@ -1,5 +1,5 @@
-//! Every limit of the shell, by name. Those of a job are in `mapreduce_core::Config`, those of a
-//! task's data in `mapreduce_data::limits`.
+//! Named limits of the coordinator and workers. Per-job limits are in `mapreduce_core::Config`, and
+//! those of the data path in `mapreduce_data::limits`.
 
 use std::time::Duration;
 
@@ -7,6 +7,9 @@ use std::time::Duration;
 pub const FORMAT: u32 = 1;
 /// That of a job, or of the list of what it read, in which a map reads several files.
 pub const FORMAT_TOGETHER: u32 = 2;
+/// That of a job with engine settings (tables, headers, side files, map-only), which older
+/// programs would ignore.
+pub const FORMAT_SETTINGS: u32 = 3;
 /// Messages to one worker that may wait; more are dropped, and sent again later.
 pub const TO_WORKER_MAX: usize = 4_096;
 /// Inputs of the coordinator's loop that may wait.
@@ -15,6 +18,10 @@ pub const INPUTS_MAX: usize = 4_096;
 pub const RESULTS_MAX: usize = 1_024;
 /// The largest message between processes: the report of a reduce names every map.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// The most side files of a job.
+pub const SIDE_FILES_MAX: usize = 256;
+/// The total size of a job's side files. Every attempt copies them.
+pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// How often a worker tells what it does.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
 /// A report that nobody acknowledged for so long is sent again.

@@ -1,4 +1,4 @@
-//! Commands that look: status, list, logs, verify; and `kill`.
+//! The `status`, `list`, `logs`, `verify` and `kill` commands.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
 use mapreduce_core::{Outcome, check_receipt};
+use mapreduce_data::storage;
 
 use crate::cli::To;
-use crate::coordinator::publish;
+use crate::coordinator::{history, publish};
 use crate::error::Error;
 use crate::spec::{State, Status};
 use crate::verify;
@@ -20,7 +21,7 @@ pub(crate) struct StatusArgs {
     job: String,
     #[command(flatten)]
     to: To,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -30,7 +31,7 @@ pub(crate) struct StatusArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     to: To,
-    /// As JSON, a line each
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -42,8 +43,8 @@ pub(crate) struct KillArgs {
     job: String,
     #[command(flatten)]
     to: To,
-    /// Why, for the history
-    #[arg(long, default_value = "somebody asked for it")]
+    /// Reason to record in the job's history
+    #[arg(long, default_value = "requested by a client")]
     reason: String,
 }
 
@@ -229,6 +230,26 @@ pub(crate) fn conclusion(status: &Status, output: &str, took: Duration) {
     }
     say!("  receipt {output}/{}", publish::RECEIPT);
     say!("  timeline {output}/{}", publish::TIMELINE);
+    if let Err(error) = diagnostics(&status.summary.id, output) {
+        eprintln!("warning: {}", error.line());
+    }
+}
+
+/// Prints what the receipt does not say.
+fn diagnostics(job: &str, output: &str) -> Result<(), Error> {
+    let storage = storage::open(output)?;
+    let logs = publish::logs(job);
+    if !storage.entries(&logs, |_| true)?.is_empty() {
+        say!("  stderr {output}/{logs}");
+    }
+    let lost = history::lost_outputs(&*storage)?;
+    if lost > 0 {
+        eprintln!(
+            "warning: {lost} map outputs were lost; if no worker failed, check that the workers \
+             can reach each other (--listen, --advertise)"
+        );
+    }
+    Ok(())
 }
 
 fn state_words(state: &State) -> &'static str {

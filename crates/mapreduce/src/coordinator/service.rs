@@ -1,4 +1,4 @@
-//! The gRPC services: bytes in, inputs of the loop out.
+//! The gRPC services, which decode requests into inputs of the event loop.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -141,14 +141,23 @@ impl Coordinator for Service {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let request = request.into_inner();
-        if request.format != limits::FORMAT {
+        if ![limits::FORMAT, limits::FORMAT_SETTINGS].contains(&request.format) {
             return Err(Status::invalid_argument("unknown format: use one version"));
         }
         let job: JobRequest =
             decode(&request.request).map_err(|e| Status::invalid_argument(e.line()))?;
         let (reply, answer) = oneshot::channel();
-        let request = Box::new(job);
-        let result = self.ask(Input::Submit { request, reply }, answer).await?;
+        let (files, request) = (request.files, Box::new(job));
+        let result = self
+            .ask(
+                Input::Submit {
+                    request,
+                    files,
+                    reply,
+                },
+                answer,
+            )
+            .await?;
         let job = result.map_err(|error| status_of(&error))?;
         Ok(Response::new(SubmitReply { job }))
     }
@@ -251,7 +260,7 @@ async fn listen(
         let message: FromWorker = match decode(&envelope.body) {
             Ok(message) => message,
             Err(error) => {
-                tracing::warn!(%worker, "a worker is cut off: {}", error.line());
+                tracing::warn!(%worker, "disconnecting a worker: {}", error.line());
                 break;
             }
         };

@@ -61,7 +61,7 @@ impl State {
                     return Err(error).context(format!("cannot write {key}"));
                 }
                 Err(error) => {
-                    tracing::info!(key, %error, "a write is tried again");
+                    tracing::info!(key, %error, "retrying a write");
                     last = Some(error);
                 }
             }
@@ -90,7 +90,7 @@ impl State {
         let found = found.ok_or_else(|| Error::new(format!("the store has no {key}")))?;
         // Alone first: the rest of another format may look like anything.
         let Version { format } = wire::decode(&found.value)?;
-        let newest = limits::FORMAT_TOGETHER;
+        let newest = limits::FORMAT_SETTINGS;
         if !(limits::FORMAT..=newest).contains(&format) {
             return Err(Error::new(format!(
                 "job {id} is in format {format}, and this program knows up to {newest}"
@@ -141,7 +141,7 @@ impl State {
                 Err(error) => {
                     // Said once: the next tries are a moment later.
                     if last.is_none() {
-                        tracing::warn!(key, %error, "a batch of the journal is tried again");
+                        tracing::warn!(key, %error, "retrying a journal batch");
                     }
                     last = Some(error);
                 }
