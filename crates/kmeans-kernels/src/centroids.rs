@@ -76,12 +76,14 @@ impl Centroids {
     }
 
     /// How many.
+    #[inline]
     #[must_use]
     pub const fn count(&self) -> usize {
         self.halves.len()
     }
 
     /// How many coordinates each has.
+    #[inline]
     #[must_use]
     pub const fn dimension(&self) -> usize {
         self.dimension
@@ -94,15 +96,18 @@ impl Centroids {
     }
 
     /// One of them.
+    #[inline]
     #[must_use]
     pub fn row(&self, at: usize) -> &[f32] {
         &self.values[at * self.dimension..(at + 1) * self.dimension]
     }
 
+    #[inline]
     pub(crate) fn values(&self) -> &[f32] {
         &self.values
     }
 
+    #[inline]
     pub(crate) fn halves(&self) -> &[f32] {
         &self.halves
     }
@@ -134,11 +139,12 @@ impl Centroids {
 /// The distance between two rows.
 pub(crate) fn apart(a: &[f32], b: &[f32]) -> f64 {
     let mut sums = [0.0f64; 8];
-    let (left, right) = (a.chunks_exact(8), b.chunks_exact(8));
-    for (at, (&a, &b)) in left.remainder().iter().zip(right.remainder()).enumerate() {
-        sums[at] = (f64::from(a) - f64::from(b)).powi(2);
+    let ((left, left_rest), (right, right_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
+    for at in 0..left_rest.len() {
+        sums[at] = (f64::from(left_rest[at]) - f64::from(right_rest[at])).powi(2);
     }
-    for (a, b) in left.zip(right) {
+    for chunk in 0..left.len() {
+        let (a, b) = (&left[chunk], &right[chunk]);
         for at in 0..8 {
             let difference = f64::from(a[at]) - f64::from(b[at]);
             sums[at] += difference * difference;

@@ -94,20 +94,20 @@ pub(crate) struct Moved {
 /// The centroid of a row that has none yet.
 pub(crate) const NOWHERE: u32 = u32::MAX;
 
-/// Inlined into functions that enable wider instructions.
+/// Inlined into functions that enable wider instructions; see `simd` for why it has no `zip`.
 #[inline(always)]
 pub(crate) fn move_rows(points: &Points, moved: &[Moved], factor: f64, sums: &mut [i64]) {
     let dimension = points.dimension();
     for moved in moved {
-        let row = points.row(moved.row as usize);
-        let target = moved.target as usize * dimension;
-        for (sum, &value) in sums[target..target + dimension].iter_mut().zip(row) {
-            *sum = sum.wrapping_add(fixed(value, factor));
+        let row = &points.row(moved.row as usize)[..dimension];
+        let target = &mut sums[moved.target as usize * dimension..][..dimension];
+        for j in 0..dimension {
+            target[j] = target[j].wrapping_add(fixed(row[j], factor));
         }
         if moved.source != NOWHERE {
-            let source = moved.source as usize * dimension;
-            for (sum, &value) in sums[source..source + dimension].iter_mut().zip(row) {
-                *sum = sum.wrapping_sub(fixed(value, factor));
+            let source = &mut sums[moved.source as usize * dimension..][..dimension];
+            for j in 0..dimension {
+                source[j] = source[j].wrapping_sub(fixed(row[j], factor));
             }
         }
     }

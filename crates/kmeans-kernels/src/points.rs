@@ -83,18 +83,21 @@ impl Points {
     }
 
     /// How many.
+    #[inline]
     #[must_use]
     pub const fn rows(&self) -> usize {
         self.rows
     }
 
     /// How many coordinates each has.
+    #[inline]
     #[must_use]
     pub const fn dimension(&self) -> usize {
         self.dimension
     }
 
     /// The largest magnitude of a coordinate.
+    #[inline]
     #[must_use]
     pub const fn magnitude(&self) -> f32 {
         self.magnitude
@@ -120,6 +123,7 @@ impl Points {
     }
 
     /// All rows, and the room behind them that may be loaded.
+    #[inline]
     pub(crate) fn padded(&self) -> &[f32] {
         flat::values(&self.lines)
     }
@@ -154,8 +158,8 @@ fn square_of(row: &[f32]) -> f64 {
     let (eights, rest) = row.as_chunks::<8>();
     let mut sums = [0.0; 8];
     for eight in eights {
-        for (sum, &value) in sums.iter_mut().zip(eight) {
-            *sum += f64::from(value) * f64::from(value);
+        for at in 0..8 {
+            sums[at] += f64::from(eight[at]) * f64::from(eight[at]);
         }
     }
     let rest: f64 = rest

@@ -3,6 +3,11 @@
 //! One generic kernel is written against [`Lanes`] and compiled three times, inside functions
 //! that enable the instructions. Callers pass slices; what the pointers below rely on is
 //! asserted here, once for each block of 64 points.
+//!
+//! Inner loops use plain ranges and indexes, never iterator adapters or `array::from_fn`. Parts of
+//! those (`Zip::new`, for one) are not `#[inline]`, so whether they are inlined depends on the
+//! codegen units and LTO setting of the build. One such call forces all accumulators out of their
+//! registers and makes the kernel five times slower.
 #![expect(
     unsafe_code,
     reason = "SIMD intrinsics, and functions that enable them"
@@ -10,6 +15,10 @@
 #![expect(
     clippy::inline_always,
     reason = "a kernel must be inlined into the function that enables its instructions"
+)]
+#![expect(
+    clippy::needless_range_loop,
+    reason = "iterator adapters are not inlined in every profile"
 )]
 
 use crate::BLOCK;
@@ -97,10 +106,10 @@ pub(crate) fn gather(
     // Lanes without a point repeat the last one.
     let last = rows[rows.len() - 1];
     let mut starts = [values.as_ptr(); BLOCK];
-    for (lane, start) in starts.iter_mut().enumerate() {
-        let row = rows.get(lane).copied().unwrap_or(last) as usize;
+    for lane in 0..BLOCK {
+        let row = if lane < rows.len() { rows[lane] } else { last } as usize;
         assert!(row < points.rows(), "rows are of these points");
-        *start = values[row * dimension..].as_ptr();
+        starts[lane] = values[row * dimension..].as_ptr();
     }
     let count = rows.len();
     // SAFETY: every start is a row of `points`, whose buffer reaches 16 floats beyond its last
@@ -221,13 +230,13 @@ unsafe fn scan_tiles<L: Lanes, const TILES: usize>(
     centroids: &Centroids,
     candidates: &[u32],
 ) {
-    let mut groups = candidates.chunks_exact(GROUP);
+    let mut rest = candidates;
     // SAFETY: passed on from the caller.
     unsafe {
-        for group in &mut groups {
+        while let Some((group, others)) = rest.split_at_checked(GROUP) {
             scan_group::<L, TILES, GROUP>(scan, lane, centroids, group);
+            rest = others;
         }
-        let mut rest = groups.remainder();
         if let Some((group, others)) = rest.split_at_checked(4) {
             scan_group::<L, TILES, 4>(scan, lane, centroids, group);
             rest = others;
@@ -268,13 +277,13 @@ unsafe fn scan_group<L: Lanes, const TILES: usize, const COUNT: usize>(
         let mut column = scan.columns.as_ptr().add(lane);
         for j in 0..dimension {
             let mut x = [L::splat(0.0); TILES];
-            for (tile, x) in x.iter_mut().enumerate() {
-                *x = L::load(column.add(tile * L::WIDTH));
+            for tile in 0..TILES {
+                x[tile] = L::load(column.add(tile * L::WIDTH));
             }
-            for (row, sums) in rows.iter().zip(&mut sums) {
-                let value = L::splat(*row.add(j));
-                for (x, sum) in x.iter().zip(sums) {
-                    *sum = L::subtract_product(*x, value, *sum);
+            for c in 0..COUNT {
+                let value = L::splat(*rows[c].add(j));
+                for tile in 0..TILES {
+                    sums[c][tile] = L::subtract_product(x[tile], value, sums[c][tile]);
                 }
             }
             column = column.wrapping_add(BLOCK);
@@ -286,8 +295,8 @@ unsafe fn scan_group<L: Lanes, const TILES: usize, const COUNT: usize>(
                 second: L::load(scan.second.as_ptr().add(at)),
                 index: L::load_indexes(scan.index.as_ptr().add(at)),
             };
-            for (sums, index) in sums.iter().zip(group) {
-                L::keep(&mut best, sums[tile], *index);
+            for c in 0..COUNT {
+                L::keep(&mut best, sums[c][tile], *group.get_unchecked(c));
             }
             L::store(scan.best.as_mut_ptr().add(at), best.score);
             L::store(scan.second.as_mut_ptr().add(at), best.second);

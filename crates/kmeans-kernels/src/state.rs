@@ -231,18 +231,18 @@ impl State {
         survivors: &mut [u32],
     ) -> usize {
         let mut count = 0;
-        let rows = short(chunk.start)..;
-        let bounds = self.upper[chunk.clone()]
-            .iter_mut()
-            .zip(&mut self.lower[chunk.clone()]);
-        for (row, ((upper, lower), &assigned)) in rows.zip(bounds.zip(&self.assigned[chunk])) {
-            let drift = table[assigned as usize];
+        let assigned = &self.assigned[chunk.clone()];
+        let uppers = &mut self.upper[chunk.clone()][..assigned.len()];
+        let lowers = &mut self.lower[chunk.clone()][..assigned.len()];
+        for at in 0..assigned.len() {
+            let (upper, lower) = (&mut uppers[at], &mut lowers[at]);
+            let drift = table[assigned[at] as usize];
             let up = (*upper + drift.own) * (1.0 + ENOUGH);
             let low = (*lower - drift.others).max(drift.nearest - up) * (1.0 - ENOUGH);
             let low = low.max(0.0);
             *upper = up;
             *lower = low;
-            survivors[count] = row;
+            survivors[count] = short(chunk.start + at);
             let decided = low * low * (1.0 - ENOUGH) > up * up * (1.0 + ENOUGH) + margin;
             count += usize::from(!decided);
         }
@@ -286,12 +286,14 @@ impl State {
         let uppers = step.block.uppers(step.slop);
         let mut lowers = step.block.lowers(step.slop);
         if let Some((own, beyond)) = limit {
-            for (lower, own) in lowers.iter_mut().zip(own) {
-                *lower = lower.min((beyond - own).max(0.0) * (1.0 - ENOUGH));
+            for lane in 0..BLOCK {
+                lowers[lane] = lowers[lane].min((beyond - own[lane]).max(0.0) * (1.0 - ENOUGH));
             }
         }
         step.moved.clear();
-        for (lane, (&row, &target)) in rows.iter().zip(step.block.indexes()).enumerate() {
+        let targets = step.block.indexes();
+        for lane in 0..rows.len() {
+            let (row, target) = (rows[lane], targets[lane]);
             let at = row as usize;
             self.upper[at] = uppers[lane];
             self.lower[at] = lowers[lane];

@@ -3,6 +3,13 @@
 //! What `unsafe` is for here: calling a function compiled for instructions that the
 //! processor must have ([`Kernel`](crate::Kernel) exists only where it does), and loads and
 //! stores of vectors through pointers made from arrays of the same size.
+//!
+//! Inner loops use plain ranges and indexes: iterator adapters and `array::map` are inlined only
+//! with some codegen-unit and LTO settings, and a call forces the state out of its registers.
+#![expect(
+    clippy::needless_range_loop,
+    reason = "iterator adapters are not inlined in every profile"
+)]
 #![expect(
     unsafe_code,
     reason = "instructions beyond the baseline are unsafe to call and vectors are loaded by pointer"

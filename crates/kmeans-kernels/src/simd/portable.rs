@@ -32,12 +32,20 @@ impl Lanes for Portable {
 
     #[inline(always)]
     unsafe fn add_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats {
-        std::array::from_fn(|lane| a[lane].mul_add(b[lane], c[lane]))
+        let mut sum = c;
+        for lane in 0..WIDTH {
+            sum[lane] = a[lane].mul_add(b[lane], c[lane]);
+        }
+        sum
     }
 
     #[inline(always)]
     unsafe fn subtract_product(a: Self::Floats, b: Self::Floats, c: Self::Floats) -> Self::Floats {
-        std::array::from_fn(|lane| (-a[lane]).mul_add(b[lane], c[lane]))
+        let mut sum = c;
+        for lane in 0..WIDTH {
+            sum[lane] = (-a[lane]).mul_add(b[lane], c[lane]);
+        }
+        sum
     }
 
     #[inline(always)]
@@ -66,7 +74,8 @@ impl Lanes for Portable {
 
     #[inline(always)]
     unsafe fn transpose(rows: &[*const f32; BLOCK], at: usize, dimension: usize, to: *mut f32) {
-        for (lane, row) in rows[at..at + WIDTH].iter().enumerate() {
+        for lane in 0..WIDTH {
+            let row = rows[at + lane];
             for j in 0..dimension {
                 // SAFETY: the caller has `dimension` floats in every row and column.
                 unsafe { *to.add(j * BLOCK + lane) = *row.add(j) };

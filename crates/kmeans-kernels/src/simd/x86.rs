@@ -115,13 +115,14 @@ macro_rules! lanes {
                     // SAFETY: see above; a row may be read beyond its end.
                     unsafe {
                         let mut r = [$splat(0.0); $width];
-                        for (lane, r) in r.iter_mut().enumerate() {
-                            *r = $load(rows[at + lane].add(start));
+                        for lane in 0..$width {
+                            r[lane] = $load(rows[at + lane].add(start));
                         }
                         let columns = $transposed(r);
-                        let columns = columns.into_iter().enumerate();
-                        for (j, column) in columns.take(dimension - start) {
-                            $store(to.add((start + j) * BLOCK), column);
+                        for j in 0..$width {
+                            if start + j < dimension {
+                                $store(to.add((start + j) * BLOCK), columns[j]);
+                            }
                         }
                     }
                     start += $width;

@@ -136,8 +136,8 @@ macro_rules! lanes_kernel {
         #[inline]
         fn splat_all<const N: usize>(words: &[u32; N]) -> [V; N] {
             let mut all = [splat(0); N];
-            for (lanes, word) in all.iter_mut().zip(words) {
-                *lanes = splat(*word);
+            for at in 0..N {
+                all[at] = splat(words[at]);
             }
             all
         }
@@ -146,8 +146,8 @@ macro_rules! lanes_kernel {
         #[inline]
         fn add_all(a: [V; 8], b: [V; 8]) -> [V; 8] {
             let mut sum = a;
-            for (a, b) in sum.iter_mut().zip(b) {
-                *a = add(*a, b);
+            for at in 0..8 {
+                sum[at] = add(a[at], b[at]);
             }
             sum
         }

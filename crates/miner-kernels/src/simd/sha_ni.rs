@@ -28,8 +28,13 @@ type Words = [[__m128i; 4]; STREAMS];
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn vector(lowest_first: [u32; 4]) -> __m128i {
-    let [a, b, c, d] = lowest_first.map(u32::cast_signed);
-    _mm_setr_epi32(a, b, c, d)
+    let [a, b, c, d] = lowest_first;
+    _mm_setr_epi32(
+        a.cast_signed(),
+        b.cast_signed(),
+        c.cast_signed(),
+        d.cast_signed(),
+    )
 }
 
 #[target_feature(enable = "sha,avx")]
@@ -54,8 +59,9 @@ fn halves([a, b, c, d, e, f, g, h]: State) -> Halves {
 #[inline]
 fn quads<const WORDS: usize, const QUADS: usize>(words: &[u32; WORDS]) -> [__m128i; QUADS] {
     let mut quads = [_mm_setzero_si128(); QUADS];
-    for (quad, words) in quads.iter_mut().zip(words.as_chunks::<4>().0) {
-        *quad = vector(*words);
+    let (words, _) = words.as_chunks::<4>();
+    for at in 0..QUADS {
+        quads[at] = vector(words[at]);
     }
     quads
 }
@@ -112,9 +118,9 @@ fn settled_rounds(mut v: Halfs, keyed: &[__m128i; 16]) -> Halfs {
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn add(mut v: Halfs, state: &Halfs) -> Halfs {
-    for (v, state) in v.iter_mut().zip(state) {
-        v.abef = _mm_add_epi32(v.abef, state.abef);
-        v.cdgh = _mm_add_epi32(v.cdgh, state.cdgh);
+    for stream in 0..STREAMS {
+        v[stream].abef = _mm_add_epi32(v[stream].abef, state[stream].abef);
+        v[stream].cdgh = _mm_add_epi32(v[stream].cdgh, state[stream].cdgh);
     }
     v
 }
@@ -186,8 +192,8 @@ fn minimum_from<const FIRST: usize, const QUADS: usize>(
         } else if let Some(block) = spill_block {
             let mut w = [block; STREAMS];
             if FIRST + 1 == QUADS {
-                for (w, spilled) in w.iter_mut().zip(spilled) {
-                    w[0] = _mm_or_si128(w[0], spilled);
+                for stream in 0..STREAMS {
+                    w[stream][0] = _mm_or_si128(block[0], spilled[stream]);
                 }
             }
             hash = add(rounds::<0>(hash, w), &hash);
@@ -196,8 +202,8 @@ fn minimum_from<const FIRST: usize, const QUADS: usize>(
         let limits = vector([limit; 4]);
         let at_most = _mm_cmpeq_epi32(_mm_min_epu32(high, limits), high);
         if _mm_movemask_epi8(at_most) != 0 {
-            for (stream, hash) in hash.into_iter().enumerate() {
-                let [_, _, low, high] = words_of(hash.abef);
+            for stream in 0..STREAMS {
+                let [_, _, low, high] = words_of(hash[stream].abef);
                 best = run.better(best, at + stream, high, low);
             }
             limit = Best::limit(best);
@@ -211,7 +217,7 @@ fn minimum_from<const FIRST: usize, const QUADS: usize>(
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn tops(hash: &Halfs) -> __m128i {
-    let [a, b, c, d] = hash.map(|halves| halves.abef);
+    let [a, b, c, d] = [hash[0].abef, hash[1].abef, hash[2].abef, hash[3].abef];
     _mm_unpackhi_epi64(_mm_unpackhi_epi32(a, c), _mm_unpackhi_epi32(b, d))
 }
 
@@ -219,7 +225,7 @@ fn tops(hash: &Halfs) -> __m128i {
 #[target_feature(enable = "sha,avx")]
 #[inline]
 fn bottoms(hash: &Halfs) -> __m128i {
-    let [a, b, c, d] = hash.map(|halves| halves.cdgh);
+    let [a, b, c, d] = [hash[0].cdgh, hash[1].cdgh, hash[2].cdgh, hash[3].cdgh];
     _mm_unpacklo_epi64(_mm_unpacklo_epi32(a, b), _mm_unpacklo_epi32(c, d))
 }
 
@@ -249,16 +255,18 @@ pub(super) fn grind(grind: &Grind, first: u32, last: u32) -> Option<u32> {
     let mut at = u64::from(first);
     while at <= u64::from(last) {
         let mut w = [words; STREAMS];
-        for (nonce, w) in (at..).zip(&mut w) {
+        for stream in 0..STREAMS {
             #[expect(
                 clippy::cast_possible_truncation,
                 reason = "what is too large is left out below"
             )]
-            let nonce = (nonce as u32).swap_bytes().cast_signed();
-            w[0] = _mm_insert_epi32::<3>(words[0], nonce);
+            let nonce = ((at + stream as u64) as u32).swap_bytes().cast_signed();
+            w[stream][0] = _mm_insert_epi32::<3>(words[0], nonce);
         }
         let hash = add(rounds::<0>(state, w), &state);
-        let w = hash.map(|hash| second_block(hash, &padding));
+        for stream in 0..STREAMS {
+            w[stream] = second_block(hash[stream], &padding);
+        }
         let hash = add(rounds::<0>(initial, w), &initial);
         let top = _mm_shuffle_epi8(bottoms(&hash), order);
         let at_most = _mm_cmpeq_epi32(_mm_min_epu32(top, limit), top);
