@@ -1,24 +1,22 @@
-//! Up to 64 points, transposed, with their two best scores.
+//! Up to 64 points, transposed, with the nearest centroid of each and bounds on its distances.
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
 use crate::isa::Isa;
 use crate::points::Points;
-use crate::simd::{Scan, gather, scan};
+use crate::rounding::{Rounding, Scores};
+use crate::simd::{Scan, bound, gather, nearest, scan};
 
-/// A rounding of a square root, an addition and a product, generously.
-const ENOUGH: f32 = 1.0 / 1_048_576.0;
-
-/// A block of points and what a scan found for each.
+/// A block of points and the result of the last scan.
 #[derive(Debug)]
 pub struct Block {
     isa: Isa,
     columns: Vec<f32>,
     count: usize,
-    norms: [f32; BLOCK],
-    best: [f32; BLOCK],
-    second: [f32; BLOCK],
+    scores: Scores,
     index: [u32; BLOCK],
+    /// Scratch space for the point of a near tie.
+    point: Vec<f64>,
 }
 
 impl Block {
@@ -34,32 +32,64 @@ impl Block {
             isa,
             columns: vec![0.0; dimension * BLOCK],
             count: 0,
-            norms: [0.0; BLOCK],
-            best: [0.0; BLOCK],
-            second: [0.0; BLOCK],
+            scores: Scores {
+                norms: [0.0; BLOCK],
+                best: [0.0; BLOCK],
+                second: [0.0; BLOCK],
+                upper: [0.0; BLOCK],
+                lower: [0.0; BLOCK],
+                certain: [false; BLOCK],
+            },
             index: [0; BLOCK],
+            point: vec![0.0; dimension],
         }
     }
 
     /// Takes 1 to 64 rows.
     pub(crate) fn gather(&mut self, points: &Points, rows: &[u32]) {
-        gather(self.isa, points, rows, &mut self.columns, &mut self.norms);
+        gather(
+            self.isa,
+            points,
+            rows,
+            &mut self.columns,
+            &mut self.scores.norms,
+        );
         self.count = rows.len();
     }
 
-    /// Finds the best and the second best of some centroids, in the order of their indexes.
-    pub(crate) fn scan(&mut self, centroids: &Centroids, candidates: &[u32]) {
-        self.best = [f32::INFINITY; BLOCK];
-        self.second = [f32::INFINITY; BLOCK];
+    /// Finds the nearest of some centroids, which are given in the order of their indexes.
+    pub(crate) fn scan(&mut self, centroids: &Centroids, candidates: &[u32], rounding: Rounding) {
+        self.scores.best = [f32::INFINITY; BLOCK];
+        self.scores.second = [f32::INFINITY; BLOCK];
         self.index = [0; BLOCK];
         let mut lanes = Scan {
             columns: &self.columns,
             count: self.count,
-            best: &mut self.best,
-            second: &mut self.second,
+            best: &mut self.scores.best,
+            second: &mut self.scores.second,
             index: &mut self.index,
         };
         scan(self.isa, &mut lanes, centroids, candidates);
+        bound(self.isa, rounding, &mut self.scores);
+        if self.scores.certain == [true; BLOCK] {
+            return;
+        }
+        for lane in 0..self.count {
+            if !self.scores.certain[lane] {
+                self.resolve(lane, centroids, candidates);
+            }
+        }
+    }
+
+    /// Decides a near tie in `f64`.
+    fn resolve(&mut self, lane: usize, centroids: &Centroids, candidates: &[u32]) {
+        for j in 0..self.point.len() {
+            self.point[j] = f64::from(self.columns[j * BLOCK + lane]);
+        }
+        let found = nearest(self.isa, &self.point, centroids, candidates);
+        self.index[lane] = found.index;
+        self.scores.upper[lane] = found.upper;
+        self.scores.lower[lane] = found.lower;
     }
 
     /// The chosen centroid of each point.
@@ -68,26 +98,18 @@ impl Block {
         &self.index[..self.count]
     }
 
-    /// Bounds from above on the distances to the chosen centroids.
-    pub(crate) fn uppers(&self, slop: f32) -> [f32; BLOCK] {
-        let mut bounds = [0.0; BLOCK];
-        for (bound, (norm, score)) in bounds.iter_mut().zip(self.norms.iter().zip(&self.best)) {
-            *bound = (norm + 2.0 * score + slop).max(0.0).sqrt() * (1.0 + ENOUGH);
-        }
-        bounds
+    /// Upper bounds on the distances to the chosen centroids.
+    pub(crate) const fn uppers(&self) -> &[f32; BLOCK] {
+        &self.scores.upper
     }
 
-    /// Bounds from below on the distances to the other centroids of the scan.
-    pub(crate) fn lowers(&self, slop: f32) -> [f32; BLOCK] {
-        let mut bounds = [0.0; BLOCK];
-        for (bound, (norm, score)) in bounds.iter_mut().zip(self.norms.iter().zip(&self.second)) {
-            *bound = (norm + 2.0 * score - slop).max(0.0).sqrt() * (1.0 - ENOUGH);
-        }
-        bounds
+    /// Lower bounds on the distances to the other centroids of the scan.
+    pub(crate) const fn lowers(&self) -> &[f32; BLOCK] {
+        &self.scores.lower
     }
 }
 
-/// Scores rows against all centroids, without any state, block by block.
+/// Finds the nearest centroid of some rows, block by block, without keeping any state.
 pub fn for_each_block(
     isa: Isa,
     points: &Points,
@@ -96,13 +118,14 @@ pub fn for_each_block(
     mut visit: impl FnMut(&[u32], &Block),
 ) {
     let mut block = Block::new(isa, points.dimension());
+    let rounding = Rounding::new(centroids, points.norm());
     let mut ids = Vec::with_capacity(BLOCK);
     let mut rows = rows.peekable();
     while rows.peek().is_some() {
         ids.clear();
         ids.extend(rows.by_ref().take(BLOCK));
         block.gather(points, &ids);
-        block.scan(centroids, centroids.all());
+        block.scan(centroids, centroids.all(), rounding);
         visit(&ids, &block);
     }
 }

@@ -1,12 +1,10 @@
 //! Centroids as the kernels want them, and what can be known from them alone.
 
-use crate::number::{above, below, narrow, short};
+use crate::number::{below, narrow, short};
 
 /// Beyond this many centroids their mutual distances are not kept: the square of it in floats
 /// is 64 MiB.
 const DISTANCES_MAX: usize = 4096;
-/// Half a unit in the last place of 1.
-const ROUNDING: f64 = 1.0 / 16_777_216.0;
 
 /// A set of centroids.
 #[derive(Clone, Debug)]
@@ -121,18 +119,9 @@ impl Centroids {
         self.nearest[from]
     }
 
-    /// What rounding can do to a squared distance that is computed as `|x|^2 + 2 score`, for
-    /// points no longer than `norm`.
-    ///
-    /// The score is a chain of `d` fused steps that starts from a rounded half square, so its
-    /// error is below `(d + 1) u (|x| |c| + |c|^2 / 2)` up to terms of `u^2`; `|x|^2` has
-    /// `(d + 1) u |x|^2`, and their sum one more rounding. The factor 8 covers all of it twice.
-    /// It is also how far the squares of the two bounds of a point must be apart before it is
-    /// certain that the scores, as computed, prefer the nearer centroid.
-    pub(crate) fn slop(&self, norm: f32) -> f32 {
-        let (x, c) = (f64::from(norm), self.norm);
-        let terms = (self.dimension + 8) as f64;
-        above(8.0 * terms * ROUNDING * (x * x + x * c + c * c)) + f32::MIN_POSITIVE * 1024.0
+    /// The length of the longest centroid.
+    pub(crate) const fn norm(&self) -> f64 {
+        self.norm
     }
 }
 

@@ -136,22 +136,40 @@ pub fn add_rows(
     }
 }
 
-/// The squared distance of a row from a point, in `f64`: eight partial sums, in fixed order.
+/// The squared distance of a row from a point, in `f64`. The order of operations is fixed, so the
+/// result is the same for every instruction set.
+///
+/// # Panics
+///
+/// If the point has fewer coordinates than the row.
+#[inline(always)]
 #[must_use]
 pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
-    let mut sums = [0.0; 8];
-    let (rows, centers) = (row.chunks_exact(8), from.chunks_exact(8));
-    for (at, (&x, &c)) in rows.remainder().iter().zip(centers.remainder()).enumerate() {
-        sums[at] = (f64::from(x) - c) * (f64::from(x) - c);
-    }
-    for (x, c) in rows.zip(centers) {
-        for at in 0..8 {
-            let difference = f64::from(x[at]) - c[at];
-            sums[at] += difference * difference;
+    let (rows, row_rest) = row.as_chunks::<16>();
+    let (points, point_rest) = from[..row.len()].as_chunks::<16>();
+    let mut total = 0.0;
+    if !rows.is_empty() {
+        // Sixteen partial sums, so that an addition need not wait for the previous one.
+        let mut sums = [0.0; 16];
+        for chunk in 0..rows.len() {
+            let (x, c) = (&rows[chunk], &points[chunk]);
+            for at in 0..16 {
+                let difference = f64::from(x[at]) - c[at];
+                sums[at] += difference * difference;
+            }
         }
+        let mut halves = [0.0; 8];
+        for at in 0..8 {
+            halves[at] = sums[at] + sums[at + 8];
+        }
+        let [a, b, c, d, e, f, g, h] = halves;
+        total = ((a + e) + (c + g)) + ((b + f) + (d + h));
     }
-    let [a, b, c, d, e, f, g, h] = sums;
-    ((a + e) + (b + f)) + ((c + g) + (d + h))
+    for at in 0..row_rest.len() {
+        let difference = f64::from(row_rest[at]) - point_rest[at];
+        total += difference * difference;
+    }
+    total
 }
 
 /// A sum of non-negative numbers, kept as an integer of 128 bits so that its order does not
@@ -201,6 +219,15 @@ impl Exact {
     /// Adds what another process has summed with the same bound.
     pub const fn add_raw(&mut self, raw: u128) {
         self.sum += raw;
+    }
+
+    /// If the sum of `terms` numbers has fewer than 30 reliable bits, a smaller bound on them with
+    /// which to sum again. That happens when an outlier sets the bound and adds nothing itself.
+    #[must_use]
+    pub fn finer(self, terms: u64) -> Option<f64> {
+        // Each term was rounded down by less than one step.
+        let lost = terms as f64 * power_of_two(self.exponent - Self::STEPS_BITS);
+        (self.sum >> 30 < u128::from(terms)).then(|| self.value() + lost)
     }
 
     /// The sum.

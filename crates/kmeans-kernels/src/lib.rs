@@ -1,35 +1,29 @@
-//! The arithmetic of k-means: exact assignment with SIMD and bounds, sums without order.
+//! The arithmetic of k-means: exact assignment with SIMD and bounds, and order-independent sums.
 //!
 //! # What is computed
 //!
-//! Points are rows of `f32`. A row `x` goes to the centroid `c` with the smallest score
-//! `|c|^2 / 2 - x.c`, which is the smallest distance, because `|x|^2` is the same for all. The
-//! score is one chain of fused multiply-adds over the dimensions in their order. Ties go to the
-//! centroid with the lowest index.
+//! Points and centroids are rows of `f32`. A point goes to the centroid with the smallest `f64`
+//! distance ([`distance_squared`]); ties go to the lowest index. The fast path computes the score
+//! `|c|^2 / 2 - x.c` in `f32` and bounds its rounding error. Only points whose two best scores are
+//! within that bound are compared in `f64`.
 //!
 //! # Why the result is the same everywhere
 //!
-//! * **Every lane is one point.** A wider register holds more points, never more of one
-//!   point's terms, so the chain of roundings is the same with AVX-512, with AVX2 and in plain
-//!   Rust. All paths give the same bits.
+//! * **The assignment is exact**, so it does not depend on the instruction set.
 //! * **Sums are integers.** Coordinates are scaled by one power of two and rounded to 64-bit
-//!   integers ([`Scale`]). Integer addition has no order: any split of the rows among any
+//!   integers ([`Scale`]). Integer addition is associative: any split of the rows among any
 //!   number of workers gives the same sums, and a point that moves can be subtracted without
-//!   drift. With a million rows the step is 2^-42 of the largest coordinate, far below what
-//!   `f32` input carries.
-//! * **Bounds only skip what can't matter.** [`State`] keeps Hamerly's two bounds for each
-//!   point and tests them with a margin for the rounding of the score (`Centroids::slop`): a
-//!   point is skipped only if the score as computed could not choose anything else. Losing the
-//!   state loses time and nothing else.
+//!   drift. With a million rows the step is 2^-42 of the largest coordinate.
+//! * **Bounds only skip work with a certain outcome.** [`State`] keeps Hamerly's two bounds for
+//!   each point, rounded outwards. Losing the state costs time and nothing else.
 //!
 //! # Where the time goes
 //!
-//! Rows are gathered and transposed 64 at a time into a buffer in the first-level cache
-//! ([`Block`]), and scored against six centroids at a time with all accumulators in registers.
-//! Points that fail their bounds are grouped by centroid, so that a block needs only the
-//! centroids near its own: for blobs that is two or three, whatever k is.
-//!
-//! It is not a library of linear algebra: no matrix of distances is ever stored.
+//! Rows are gathered and transposed 64 at a time into a buffer in the L1 cache ([`Block`]), one
+//! point per SIMD lane, and scored against six centroids at a time with all accumulators in
+//! registers. Points that fail their bounds are grouped by centroid, so that a block needs only the
+//! centroids near its own: for separated clusters that is two or three, whatever k is. No distance
+//! matrix is stored.
 
 mod block;
 mod centroids;
@@ -37,6 +31,7 @@ mod fixed;
 mod isa;
 mod number;
 mod points;
+mod rounding;
 mod simd;
 mod state;
 

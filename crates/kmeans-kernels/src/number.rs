@@ -1,5 +1,10 @@
 //! Conversions that lose something on purpose, in one place.
 
+/// A relative margin for the rounding of a few `f32` operations.
+pub(crate) const ENOUGH: f32 = 1.0 / 1_048_576.0;
+/// An absolute margin for everything that underflows.
+pub(crate) const TINY: f32 = f32::MIN_POSITIVE * 1024.0;
+
 /// The nearest `f32`.
 #[expect(
     clippy::cast_possible_truncation,

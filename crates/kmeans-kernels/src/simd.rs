@@ -26,6 +26,7 @@ use crate::centroids::Centroids;
 use crate::fixed::{Moved, move_rows};
 use crate::isa::Isa;
 use crate::points::Points;
+use crate::rounding::{self, Nearest, Rounding, Scores};
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
@@ -145,6 +146,39 @@ pub(crate) fn scan(isa: Isa, scan: &mut Scan<'_>, centroids: &Centroids, candida
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::scan(scan, centroids, candidates),
             _ => scan_lanes::<portable::Portable, 1>(scan, centroids, candidates),
+        }
+    }
+}
+
+/// Runs [`Rounding::bound`] with the widest instructions.
+pub(crate) fn bound(isa: Isa, rounding: Rounding, scores: &mut Scores) {
+    // SAFETY: `isa` is here; the code inside is safe.
+    unsafe {
+        match isa {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::bound(rounding, scores),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::bound(rounding, scores),
+            _ => rounding.bound(scores),
+        }
+    }
+}
+
+/// Runs [`rounding::nearest`] with the widest instructions.
+pub(crate) fn nearest(
+    isa: Isa,
+    point: &[f64],
+    centroids: &Centroids,
+    candidates: &[u32],
+) -> Nearest {
+    // SAFETY: `isa` is here; the code inside is safe.
+    unsafe {
+        match isa {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::nearest(point, centroids, candidates),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::nearest(point, centroids, candidates),
+            _ => rounding::nearest(point, centroids, candidates),
         }
     }
 }

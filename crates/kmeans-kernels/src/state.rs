@@ -7,12 +7,11 @@ use crate::block::Block;
 use crate::centroids::{Centroids, apart};
 use crate::fixed::{Moved, NOWHERE, Scale};
 use crate::isa::Isa;
-use crate::number::{above, short};
+use crate::number::{ENOUGH, TINY, above, short};
 use crate::points::Points;
+use crate::rounding::Rounding;
 use crate::simd::accumulate;
 
-/// A rounding of an addition and a product, generously.
-const ENOUGH: f32 = 1.0 / 1_048_576.0;
 /// Points are looked at in chunks that stay in the second-level cache, ...
 const CHUNK_ROWS_MIN: usize = 8192;
 /// ... but in larger ones if there are so many centroids that groups would be small, ...
@@ -80,7 +79,7 @@ struct Step<'a> {
     points: &'a Points,
     centroids: &'a Centroids,
     factor: f64,
-    slop: f32,
+    rounding: Rounding,
     isa: Isa,
     block: Block,
     candidates: Vec<u32>,
@@ -123,7 +122,7 @@ impl State {
             points,
             centroids,
             factor: scale.factor(),
-            slop: centroids.slop(points.norm()),
+            rounding: Rounding::new(centroids, points.norm()),
             isa,
             block: Block::new(isa, points.dimension()),
             candidates: Vec::with_capacity(count),
@@ -176,7 +175,8 @@ impl State {
             rows.clear();
             rows.extend(short(start)..short((start + BLOCK).min(step.points.rows())));
             step.block.gather(step.points, &rows);
-            step.block.scan(step.centroids, step.centroids.all());
+            step.block
+                .scan(step.centroids, step.centroids.all(), step.rounding);
             step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
             self.settle(step, &rows, None);
         }
@@ -194,7 +194,7 @@ impl State {
         let mut ends = vec![0usize; step.centroids.count()];
         for start in (0..rows).step_by(chunk_rows) {
             let chunk = start..(start + chunk_rows).min(rows);
-            let count = self.test(chunk, table, step.slop, &mut survivors);
+            let count = self.test(chunk, table, &mut survivors);
             let survivors = &survivors[..count];
             step.work.visited += count as u64;
             // A counting sort by centroid.
@@ -223,13 +223,7 @@ impl State {
     }
 
     /// Moves the bounds of a chunk with the centroids and lists the points they don't decide.
-    fn test(
-        &mut self,
-        chunk: Range<usize>,
-        table: &[Drift],
-        margin: f32,
-        survivors: &mut [u32],
-    ) -> usize {
+    fn test(&mut self, chunk: Range<usize>, table: &[Drift], survivors: &mut [u32]) -> usize {
         let mut count = 0;
         let assigned = &self.assigned[chunk.clone()];
         let uppers = &mut self.upper[chunk.clone()][..assigned.len()];
@@ -243,7 +237,7 @@ impl State {
             *upper = up;
             *lower = low;
             survivors[count] = short(chunk.start + at);
-            let decided = low * low * (1.0 - ENOUGH) > up * up * (1.0 + ENOUGH) + margin;
+            let decided = low > up * (1.0 + ENOUGH) + TINY;
             count += usize::from(!decided);
         }
         count
@@ -253,17 +247,18 @@ impl State {
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
         step.block.gather(step.points, rows);
         let Some(distances) = step.centroids.distances(group) else {
-            step.block.scan(step.centroids, step.centroids.all());
+            step.block
+                .scan(step.centroids, step.centroids.all(), step.rounding);
             step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
             return self.settle(step, rows, None);
         };
-        step.block.scan(step.centroids, &[short(group)]);
-        let own = step.block.uppers(step.slop);
+        step.block
+            .scan(step.centroids, &[short(group)], step.rounding);
+        let own = *step.block.uppers();
         let farthest = own[..rows.len()].iter().fold(0.0f32, |a, &b| a.max(b));
-        // A centroid beyond this is farther than the own one by more than the margin, for
+        // By the triangle inequality, a centroid beyond this is farther than the current one for
         // every point of the block.
-        let enough = farthest + (farthest * farthest + step.slop).sqrt();
-        let reach = enough * (1.0 + 4.0 * ENOUGH) * REACH;
+        let reach = 2.0 * farthest * REACH;
         let mut beyond = f32::INFINITY;
         step.candidates.clear();
         for (at, &distance) in distances.iter().enumerate() {
@@ -275,7 +270,8 @@ impl State {
         }
         step.work.evaluated += rows.len() as u64 * (step.candidates.len() as u64 + 1);
         if step.candidates.len() > 1 {
-            step.block.scan(step.centroids, &step.candidates);
+            step.block
+                .scan(step.centroids, &step.candidates, step.rounding);
         }
         self.settle(step, rows, Some((&own, beyond)));
     }
@@ -283,8 +279,8 @@ impl State {
     /// Takes over what a scan found. With `limit`, the scan left out centroids that are
     /// `limit.1` or farther from the old one, which is at most `limit.0` away.
     fn settle(&mut self, step: &mut Step<'_>, rows: &[u32], limit: Option<(&[f32; BLOCK], f32)>) {
-        let uppers = step.block.uppers(step.slop);
-        let mut lowers = step.block.lowers(step.slop);
+        let uppers = step.block.uppers();
+        let mut lowers = *step.block.lowers();
         if let Some((own, beyond)) = limit {
             for lane in 0..BLOCK {
                 lowers[lane] = lowers[lane].min((beyond - own[lane]).max(0.0) * (1.0 - ENOUGH));

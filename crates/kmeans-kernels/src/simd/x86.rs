@@ -43,6 +43,16 @@ macro_rules! lanes {
             move_rows(points, moved, factor, sums);
         }
 
+        #[target_feature(enable = $features)]
+        pub(crate) fn bound(rounding: Rounding, scores: &mut Scores) {
+            rounding.bound(scores);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
+            rounding::nearest(point, centroids, candidates)
+        }
+
         // SAFETY, for every block below: only called from the functions above, which enable the
         // instructions; pointers are the caller's, and no load or store needs alignment.
         impl Lanes for $lanes {

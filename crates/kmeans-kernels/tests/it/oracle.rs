@@ -28,9 +28,9 @@ pub(crate) fn blobs(prng: &mut Prng, rows: usize, dimension: usize, k: usize) ->
     values
 }
 
-/// Runs iterations and compares every assignment: it must be the nearest centroid, or as near
-/// as `f32` can tell; on an exact tie of the scores, the first.
-fn check(dimension: usize, values: &[f64], start: &[f64], iterations: usize) {
+/// Runs iterations and compares every assignment: it must be the nearest centroid, and the first
+/// of equal ones.
+pub(crate) fn check(dimension: usize, values: &[f64], start: &[f64], iterations: usize) {
     for isa in Isa::all_here() {
         let points = Points::from_f64(dimension, values);
         let rows = points.rows();
@@ -51,16 +51,11 @@ fn check(dimension: usize, values: &[f64], start: &[f64], iterations: usize) {
                         .map(|(&x, &c)| (f64::from(x) - f64::from(c)).powi(2))
                         .sum()
                 };
-                let norm = |x: &[f32]| x.iter().map(|&x| f64::from(x).powi(2)).sum::<f64>();
-                let largest = (0..centroids.count())
-                    .map(|c| norm(centroids.row(c)))
-                    .fold(0.0, f64::max);
-                let tolerance = 1e-7 * (dimension + 2) as f64 * 2.0 * (norm(x) + largest);
                 let nearest = (0..centroids.count())
                     .map(distance)
                     .fold(f64::INFINITY, f64::min);
                 assert!(
-                    distance(chosen) <= nearest + tolerance,
+                    distance(chosen) <= nearest * (1.0 + 1e-13),
                     "{isa}, iteration {iteration}, row {row}: {chosen} at {} but {nearest}",
                     distance(chosen)
                 );

@@ -4,6 +4,7 @@
 use kmeans_kernels::{Centroids, Isa, Points, Scale, State};
 use stdx::Prng;
 
+use crate::near_ties::{two_cities, with_sentinels};
 use crate::oracle::{blobs, uniform};
 
 const ITERATIONS: usize = 12;
@@ -69,6 +70,8 @@ fn data(seed: u64) -> Vec<(usize, Vec<f64>, usize)> {
         (3, blobs(&mut prng, 2500, 3, 30), 30),
         (6, uniform, 25),
         (2, lattice.collect(), 9),
+        (2, two_cities(&mut prng, 1500), 14),
+        (3, with_sentinels(&mut prng, 1500, 1e15), 9),
     ]
 }
 
