@@ -13,13 +13,33 @@ use crate::message::{ConnId, SeqNum};
 // spec: LSP-2.4
 #[must_use]
 pub fn checksum(id: ConnId, seq: SeqNum, payload: &[u8]) -> u16 {
-    let numbers = number(id.get()) + number(seq.get()) + number(payload.len() as u64);
-    let mut sum = numbers + words(payload);
-    while sum > 0xffff {
-        sum = (sum >> 16) + (sum & 0xffff);
+    Variant::Standard.checksum(id, seq, payload)
+}
+
+/// How an implementation finishes the sum. Those written before 2021 differ.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Variant {
+    /// Carries folded in, then complemented.
+    Standard,
+    /// Carries folded in.
+    Uncomplemented,
+    /// The low 16 bits.
+    Truncated,
+}
+
+impl Variant {
+    pub(crate) const ALL: [Self; 3] = [Self::Standard, Self::Uncomplemented, Self::Truncated];
+
+    pub(crate) fn checksum(self, id: ConnId, seq: SeqNum, payload: &[u8]) -> u16 {
+        let numbers = number(id.get()) + number(seq.get()) + number(payload.len() as u64);
+        let mut sum = numbers + words(payload);
+        while sum > 0xffff && self != Self::Truncated {
+            sum = (sum >> 16) + (sum & 0xffff);
+        }
+        let [low, high, ..] = sum.to_le_bytes();
+        let sum = u16::from_le_bytes([low, high]);
+        if self == Self::Standard { !sum } else { sum }
     }
-    let [low, high, ..] = sum.to_le_bytes();
-    !u16::from_le_bytes([low, high])
 }
 
 /// A number's part of the sum: the halves of its low 32 bits, carry lost.

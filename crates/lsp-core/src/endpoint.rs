@@ -12,6 +12,7 @@
 //! both versions have in common is in [`link`].
 
 mod binary;
+mod dialect;
 mod link;
 mod serving;
 mod settling;
@@ -26,6 +27,7 @@ use thiserror::Error;
 use crate::config::{Protocol, ValidConfig};
 use crate::connection::{Connection, Event};
 use crate::endpoint::binary::Binary;
+use crate::endpoint::dialect::Dialect;
 use crate::endpoint::link::Link;
 use crate::keys::{KEY_BYTES, Seed};
 use crate::message::{ConnId, Message, SeqNum};
@@ -110,6 +112,7 @@ pub enum EndReason {
 #[derive(Debug)]
 struct Entry {
     link: Link,
+    dialect: Dialect,
     /// Where datagrams go, and whose limit it counts for.
     remote: SocketAddr,
     /// The connection's place in the queue of timers.
@@ -240,10 +243,10 @@ impl Endpoint {
             return;
         }
         let handle = self.routes.get(&from).copied();
-        if let Some(entry) = handle.and_then(|handle| self.connections.get_mut(&handle)) {
-            entry.link.on_received_bytes(datagram.len());
-        }
-        let decoded = wire::decode(datagram);
+        let decoded = match handle.and_then(|handle| self.connections.get_mut(&handle)) {
+            Some(entry) => entry.link.decode(datagram, &mut entry.dialect),
+            None => wire::decode(datagram),
+        };
         match (handle, decoded) {
             (_, Err(error)) => self.count(error),
             (_, Ok(Message::Connect { isn, offer })) if self.takes(&offer) => {
@@ -306,6 +309,7 @@ impl Endpoint {
         let handle = Handle::new(self.last_handle);
         let entry = Entry {
             link,
+            dialect: Dialect::STANDARD,
             remote,
             timer: None,
             queued: false,
@@ -367,7 +371,10 @@ impl Endpoint {
             let Some(entry) = self.connections.get_mut(&handle) else {
                 continue;
             };
-            let Some(to) = entry.link.poll_transmit(now, entry.remote, buffer) else {
+            let Some(to) = entry
+                .link
+                .poll_transmit(now, entry.remote, &mut entry.dialect, buffer)
+            else {
                 entry.queued = false;
                 entry.turn = 0;
                 self.settle(now, handle);

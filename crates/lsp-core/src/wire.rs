@@ -24,7 +24,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, Visitor};
 use thiserror::Error;
 
-use crate::checksum::checksum;
+use crate::checksum::{Variant, checksum};
 use crate::limits::{DATAGRAM_BYTES_MAX, WIRE_NUMBER_MAX};
 use crate::message::{ConnId, Message, SeqNum};
 
@@ -76,14 +76,22 @@ pub enum DecodeError {
 /// Appends a message's datagram to a buffer.
 // spec: LSP-2.1
 pub fn encode(message: &Message, buffer: &mut Vec<u8>) {
+    encode_as(message, Variant::Standard, buffer);
+}
+
+/// The same with a given checksum variant.
+pub(crate) fn encode_as(message: &Message, variant: Variant, buffer: &mut Vec<u8>) {
     let (kind, seq, payload, sum) = match message {
         Message::Connect { isn, offer } => {
             let payload = (!offer.is_empty()).then_some(offer);
             (CONNECT, *isn, payload, 0)
         }
-        Message::Data { id, seq, payload } => {
-            (DATA, *seq, Some(payload), checksum(*id, *seq, payload))
-        }
+        Message::Data { id, seq, payload } => (
+            DATA,
+            *seq,
+            Some(payload),
+            variant.checksum(*id, *seq, payload),
+        ),
         Message::Ack { seq, .. } => (ACK, *seq, None, 0),
         Message::CAck { seq, .. } => (CACK, *seq, None, 0),
     };
@@ -137,6 +145,19 @@ pub fn encoded_len(message: &Message) -> usize {
 /// [`DecodeError`] for everything that isn't a well-formed message.
 // spec: LSP-2.2 LSP-2.3 LSP-2.5
 pub fn decode(datagram: &[u8]) -> Result<Message, DecodeError> {
+    let (message, found) = decode_unchecked(datagram)?;
+    if let (Message::Data { id, seq, payload }, Some(found)) = (&message, found) {
+        let expected = checksum(*id, *seq, payload);
+        // Implementations from before 2021 may lack the last step, the complement.
+        if found != expected && found != !expected {
+            return Err(DecodeError::Checksum { found, expected });
+        }
+    }
+    Ok(message)
+}
+
+/// The same, but returns the `Checksum` field instead of verifying it.
+pub(crate) fn decode_unchecked(datagram: &[u8]) -> Result<(Message, Option<u16>), DecodeError> {
     if datagram.len() > DATAGRAM_BYTES_MAX {
         return Err(DecodeError::TooLong {
             bytes: datagram.len(),
@@ -149,7 +170,8 @@ pub fn decode(datagram: &[u8]) -> Result<Message, DecodeError> {
     let raw: Raw = serde_json::from_slice(datagram).map_err(|_| DecodeError::NotJson)?;
     let id = ConnId::new(natural(raw.conn_id)?);
     let seq = SeqNum::new(natural(raw.seq_num)?);
-    match u8::try_from(raw.kind) {
+    let found = raw.checksum;
+    let message = match u8::try_from(raw.kind) {
         Ok(CONNECT) => Ok(Message::Connect {
             isn: seq,
             offer: raw.payload,
@@ -158,10 +180,11 @@ pub fn decode(datagram: &[u8]) -> Result<Message, DecodeError> {
         Ok(ACK) => Ok(Message::Ack { id, seq }),
         Ok(CACK) => Ok(Message::CAck { id, seq }),
         _ => Err(DecodeError::UnknownType { kind: raw.kind }),
-    }
+    };
+    Ok((message?, found))
 }
 
-/// Applies the rules of size and checksum, as far as the sender's message has them.
+/// Applies the size rules, if the message has a size or a checksum.
 // spec: LSP-2.6
 fn decode_data(id: ConnId, seq: SeqNum, raw: Raw) -> Result<Message, DecodeError> {
     let mut payload = raw.payload;
@@ -174,14 +197,7 @@ fn decode_data(id: ConnId, seq: SeqNum, raw: Raw) -> Result<Message, DecodeError
         Ok(size) if size <= bytes => payload.truncate(size),
         _ => return Err(DecodeError::ShortPayload { bytes, size }),
     }
-    let expected = checksum(id, seq, &payload);
-    match raw.checksum {
-        // Ends of before 2021 may lack the last step, the complement.
-        Some(found) if found != expected && found != !expected => {
-            Err(DecodeError::Checksum { found, expected })
-        }
-        _ => Ok(Message::Data { id, seq, payload }),
-    }
+    Ok(Message::Data { id, seq, payload })
 }
 
 /// The six fields as JSON has them.

@@ -18,6 +18,8 @@ const ROUNDS_MAX: usize = 16;
 const OUTGOING_BYTES_MAX: usize = 256 << 10;
 /// Datagrams that the core may hand out at once.
 const TRANSMITS_MAX: usize = 512;
+/// Checksum failures on a socket after which it logs a warning, once.
+const CORRUPT_WARNING: u64 = 3;
 
 /// Carries between one socket and one core.
 #[derive(Debug)]
@@ -146,8 +148,13 @@ impl Driver {
         let mut state = self.shared.lock();
         state.asked = false;
         let now = self.shared.clock.now();
+        let mut suspect = None;
         for (from, datagram) in buffers.datagrams(slots) {
+            let before = state.endpoint.stats().corrupt;
             state.endpoint.on_datagram(now, from, datagram);
+            if before < CORRUPT_WARNING && state.endpoint.stats().corrupt == CORRUPT_WARNING {
+                suspect = Some(from);
+            }
         }
         state.endpoint.on_timeout(now);
         let mut full = false;
@@ -167,6 +174,13 @@ impl Driver {
             over: state.endpoint.is_empty() && state.closing,
         };
         drop(state);
+        if let Some(peer) = suspect {
+            tracing::warn!(
+                %peer,
+                "dropping data with a wrong checksum: the path corrupts datagrams, or the peer \
+                 computes the checksum differently"
+            );
+        }
         if news {
             self.shared.news.notify_waiters();
         }

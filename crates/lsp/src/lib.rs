@@ -59,6 +59,7 @@ mod error;
 mod server;
 mod shared;
 mod socket;
+mod sources;
 
 pub use client::Client;
 pub use config::Config;

@@ -28,8 +28,7 @@ pub struct Server {
 impl Server {
     /// Binds a socket and takes connections from now on.
     ///
-    /// On a machine with several addresses bind one of them: answers leave by the one that
-    /// the system prefers, and a client doesn't listen to another than it asked.
+    /// A server on `0.0.0.0` or `::` replies to each client from the address that it called.
     ///
     /// # Errors
     ///
@@ -46,7 +45,7 @@ impl Server {
             Endpoint::server_seeded(core, &random_seed()?),
             socket.local(),
         );
-        Driver::spawn(Arc::clone(&shared), socket);
+        Driver::spawn(Arc::clone(&shared), socket.for_server());
         Ok(Self { shared })
     }
 

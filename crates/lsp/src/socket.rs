@@ -17,6 +17,7 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use crate::config::SocketOptions;
+use crate::sources::Sources;
 
 /// The longest datagram that UDP carries, rounded up: what joined datagrams fit in.
 const SLOT_BYTES: usize = 1 << 16;
@@ -75,6 +76,8 @@ pub(crate) struct Socket {
     state: UdpSocketState,
     local: SocketAddr,
     waiting: Waiting,
+    /// Only for a server that listens on all addresses.
+    sources: Option<Sources>,
     /// The longest datagram worth joining with others: the kernel doesn't join what an
     /// interface can't take whole.
     segment_bytes_max: usize,
@@ -110,9 +113,16 @@ impl Socket {
             io,
             state,
             waiting: Waiting::default(),
+            sources: None,
             segment_bytes_max: usize::MAX,
             refused: 0,
         })
+    }
+
+    /// Makes replies leave from the address that their peer called.
+    pub(crate) fn for_server(mut self) -> Self {
+        self.sources = self.local.ip().is_unspecified().then(Sources::default);
+        self
     }
 
     pub(crate) const fn local(&self) -> SocketAddr {
@@ -135,7 +145,7 @@ impl Socket {
     }
 
     /// Receives a batch; how many slots were filled. Zero: there is nothing.
-    pub(crate) fn receive(&self, buffers: &mut Buffers) -> io::Result<usize> {
+    pub(crate) fn receive(&mut self, buffers: &mut Buffers) -> io::Result<usize> {
         let Buffers { slots, metas, .. } = buffers;
         let mut chunks = slots.chunks_exact_mut(SLOT_BYTES);
         let mut slices: [IoSliceMut<'_>; BATCH_SIZE] = core::array::from_fn(|_| {
@@ -144,11 +154,19 @@ impl Socket {
         let received = self.io.try_io(Interest::READABLE, || {
             self.state.recv((&self.io).into(), &mut slices, metas)
         });
-        match received {
-            Ok(count) => Ok(count),
-            Err(error) if is_transient(&error) => Ok(0),
-            Err(error) => Err(error),
+        let count = match received {
+            Ok(count) => count,
+            Err(error) if is_transient(&error) => 0,
+            Err(error) => return Err(error),
+        };
+        if let Some(sources) = &mut self.sources {
+            for meta in &metas[..count] {
+                if let Some(local) = meta.dst_ip {
+                    sources.insert(meta.addr, local);
+                }
+            }
         }
+        Ok(count)
     }
 
     /// Sends what is in `buffers`, and keeps what the kernel has no room for. Must not be
@@ -189,7 +207,10 @@ impl Socket {
                 ecn: None,
                 contents,
                 segment_size: (run.transmits > 1).then_some(run.segment_bytes),
-                src_ip: None,
+                src_ip: self
+                    .sources
+                    .as_ref()
+                    .and_then(|sources| sources.get(run.to)),
             };
             let outcome = self.io.try_io(Interest::WRITABLE, || {
                 self.state.try_send((&self.io).into(), &transmit)

@@ -6,10 +6,12 @@ use bytes::Bytes;
 use stdx::Instant;
 
 use crate::connection::{CloseError, Connection, Event, ReadError, Side, WriteError};
+use crate::endpoint::dialect::Dialect;
+use crate::message::{Message, SeqNum};
 use crate::state::Phase;
 use crate::v2;
 use crate::v2::state::State;
-use crate::wire;
+use crate::wire::{self, DecodeError};
 
 /// Datagrams of one connection in a row.
 const TURN_V1: u32 = 1;
@@ -22,10 +24,19 @@ pub(super) enum Link {
 }
 
 impl Link {
-    pub(super) fn on_received_bytes(&mut self, bytes: usize) {
+    /// Counts and decodes a version 1 datagram from the peer's address.
+    pub(super) fn decode(
+        &mut self,
+        datagram: &[u8],
+        dialect: &mut Dialect,
+    ) -> Result<Message, DecodeError> {
         if let Self::V1(connection) = self {
-            connection.on_received_bytes(bytes);
+            connection.on_received_bytes(datagram.len());
+            if connection.isn() == SeqNum::ZERO {
+                return dialect.decode(datagram);
+            }
         }
+        wire::decode(datagram)
     }
 
     pub(super) fn on_timeout(&mut self, now: Instant) {
@@ -61,12 +72,13 @@ impl Link {
         &mut self,
         now: Instant,
         remote: SocketAddr,
+        dialect: &mut Dialect,
         buffer: &mut Vec<u8>,
     ) -> Option<SocketAddr> {
         match self {
             Self::V1(connection) => {
                 let message = connection.poll_transmit(now)?;
-                wire::encode(&message, buffer);
+                dialect.encode(&message, buffer);
                 Some(remote)
             }
             Self::V2(connection) => connection.poll_transmit(now, buffer),

@@ -7,6 +7,7 @@ use stdx::Instant;
 
 use crate::config::Protocol;
 use crate::connection::{CloseError, Connection, ReadError, WriteError};
+use crate::endpoint::dialect::Dialect;
 use crate::endpoint::link::Link;
 use crate::endpoint::{ConnectError, Endpoint, Handle};
 use crate::message::SeqNum;
@@ -53,6 +54,9 @@ impl Endpoint {
         self.may_connect(remote)?;
         let connection = Connection::connect_unnumbered(self.config.clone(), now);
         let handle = self.insert(now, remote, Link::V1(Box::new(connection)));
+        if let Some(entry) = self.connections.get_mut(&handle) {
+            entry.dialect = Dialect::UNKNOWN;
+        }
         self.routes.insert(remote, handle);
         Ok(handle)
     }

@@ -15,6 +15,7 @@ mod adaptive;
 mod basic;
 mod bounds;
 mod cack;
+mod checksums;
 mod closing;
 mod codec;
 mod configs;

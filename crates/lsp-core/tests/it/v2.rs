@@ -3,6 +3,7 @@
 mod goodput;
 mod handshake;
 mod life;
+mod migration;
 mod net;
 mod path;
 mod soak;

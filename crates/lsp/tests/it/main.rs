@@ -12,6 +12,7 @@ mod moving;
 mod other_peer;
 mod tiny;
 mod version_2;
+mod wildcard;
 
 use std::future::Future;
 use std::net::SocketAddr;

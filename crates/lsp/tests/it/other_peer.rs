@@ -208,7 +208,7 @@ async fn a_slow_server_hears_each_message_once_and_plain_acks() {
 fn old_echo(peer: &Tiny, understands: bool) {
     let mut clients = std::collections::BTreeMap::new();
     loop {
-        let heard = peer.hear();
+        let heard = peer.hear_as_old_server();
         let next = clients.len() as u64 + 1;
         let id = *clients.entry(heard.from).or_insert(next);
         match heard.kind {

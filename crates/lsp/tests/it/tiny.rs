@@ -42,6 +42,16 @@ impl Tiny {
 
     /// The next datagram, whatever it is.
     pub(crate) fn hear(&self) -> Heard {
+        self.hear_checking(|sum| [sum, sum])
+    }
+
+    /// The same for a server from before 2021, whose client tries other checksums when it
+    /// retransmits (LSP-2.6). Payloads must be too short to carry.
+    pub(crate) fn hear_as_old_server(&self) -> Heard {
+        self.hear_checking(|sum| [sum, !sum])
+    }
+
+    fn hear_checking(&self, allowed: fn(u16) -> [u16; 2]) -> Heard {
         let mut buffer = [0; 4_096];
         let (bytes, from) = self.socket.recv_from(&mut buffer).unwrap();
         let text = String::from_utf8(buffer[..bytes].to_vec()).unwrap();
@@ -61,7 +71,8 @@ impl Tiny {
         };
         if heard.kind == DATA {
             let sum = checksum(heard.id, heard.seq, &heard.payload);
-            assert_eq!(number("Checksum"), u64::from(sum), "{}", heard.text);
+            let allowed = allowed(sum).map(u64::from);
+            assert!(allowed.contains(&number("Checksum")), "{}", heard.text);
             assert_eq!(number("Size"), heard.payload.len() as u64);
         }
         heard

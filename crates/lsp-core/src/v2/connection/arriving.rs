@@ -239,8 +239,9 @@ impl Connection {
             return;
         }
         let elsewhere = arrived.from != self.remote;
-        // A server doesn't move, and nobody moves before there is a connection.
-        if elsewhere && (self.side == Side::Client || self.state == State::Accepting) {
+        // Servers don't migrate. A client may, even before its first packet: having the keys
+        // proves that it received the accept at its original address.
+        if elsewhere && self.side == Side::Client {
             self.stats.strays += 1;
             return;
         }
