@@ -103,7 +103,7 @@ struct WorkerArgs {
     /// The server's host:port
     #[arg(value_name = "ADDR")]
     server: String,
-    /// When the server is gone: try to reach it again for so many seconds
+    /// Keep trying for this many seconds when the server is lost or not yet running
     #[arg(long, default_value_t = WORKER_RECONNECT.as_secs_f64(), value_name = "SECONDS")]
     reconnect: f64,
     /// Threads that hash; all processors by default
@@ -249,11 +249,13 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
         kernel: args.kernel,
     };
     let (name, seconds) = (&args.server, args.reconnect);
+    let mut state = "does not answer";
     let on_news = |news| match news {
         News::Joined(kernel) => {
+            state = "is gone";
             eprintln!("working for {name} ({kernel}, threads: {})", config.threads);
         }
-        News::Retrying => eprintln!("{name} is gone: trying again for {seconds} s"),
+        News::Retrying => eprintln!("{name} {state}: trying again for {seconds} s"),
         News::Over => eprintln!("{name} is gone"),
     };
     let mut signals = Signals::new()?;

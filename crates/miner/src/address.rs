@@ -50,6 +50,37 @@ pub fn script(address: &str) -> Result<Vec<u8>, AddressError> {
     hash_script(address)
 }
 
+/// What bytes that were given as an output script look like.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ScriptKind {
+    /// P2PK, P2PKH, P2SH or a witness program.
+    Standard,
+    /// 20 or 32 bytes without opcodes: a hash, or an x-only public key.
+    BareHash,
+    /// A compressed or uncompressed public key without opcodes.
+    BareKey,
+    /// Anything else.
+    Other,
+}
+
+impl ScriptKind {
+    /// Classifies a script.
+    #[must_use]
+    pub fn of(script: &[u8]) -> Self {
+        match (script, script.len()) {
+            ([0x76, 0xa9, 20, .., 0x88, 0xac], 25)
+            | ([0xa9, 20, .., 0x87], 23)
+            | ([33, 2 | 3, .., 0xac], 35)
+            | ([65, 4, .., 0xac], 67)
+            | ([0, 20, ..], 22)
+            | ([0 | 0x51, 32, ..], 34) => Self::Standard,
+            (_, 20 | 32) => Self::BareHash,
+            ([2 | 3, ..], 33) | ([4, ..], 65) => Self::BareKey,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// A witness version and its program.
 fn witness_script(address: &str) -> Result<Vec<u8>, AddressError> {
     let (network, digits) = address.rsplit_once('1').ok_or(AddressError::Form)?;
@@ -159,6 +190,30 @@ fn hash_script(address: &str) -> Result<Vec<u8>, AddressError> {
 mod tests {
     use super::*;
     use crate::template::hex;
+
+    #[test]
+    fn bare_hashes_and_keys_are_told_from_scripts() {
+        for address in [
+            "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080",
+            "tb1qrp33g0q5c5txsp9arysrx4k6zdkfs4nce4xj0gdcccefvpysxf3q0sl5k7",
+            "1A1zP1eP5QGefi2DMPTfTL5SLmv7DivfNa",
+        ] {
+            assert_eq!(
+                ScriptKind::of(&script(address).unwrap()),
+                ScriptKind::Standard
+            );
+        }
+        for (bytes, kind) in [
+            (&[7; 20][..], ScriptKind::BareHash),
+            (&[7; 32], ScriptKind::BareHash),
+            (&[2; 33], ScriptKind::BareKey),
+            (&[4; 65], ScriptKind::BareKey),
+            (&[0x51], ScriptKind::Other),
+            (&[], ScriptKind::Other),
+        ] {
+            assert_eq!(ScriptKind::of(bytes), kind, "{bytes:?}");
+        }
+    }
 
     /// The list of valid addresses in BIP 350, and one of regtest.
     #[test]

@@ -52,7 +52,7 @@ pub enum WorkerError {
 pub enum News {
     /// It works for the server, with this kernel.
     Joined(Kernel),
-    /// The server is gone, and is tried again.
+    /// The server is gone or not yet running, and is being retried.
     Retrying,
     /// The server is gone, an original, and the work with it.
     Over,
@@ -89,8 +89,8 @@ pub async fn run_until(
     }
 }
 
-/// Works until `stop` completes. A server that is lost is tried again for so long; an original
-/// server isn't, because its workers end with it.
+/// Works until `stop` completes. A server that is lost, or not yet running, is retried for
+/// `reconnect_for`. A lost version 1 server is not, because its workers are expected to exit.
 ///
 /// # Errors
 ///
@@ -125,7 +125,7 @@ async fn stay(
     let (mut is_joined, mut is_told) = (false, false);
     loop {
         let begun = Instant::now();
-        match lsp::Client::connect(config.server, config.lsp.clone()).await {
+        let error = match lsp::Client::connect(config.server, config.lsp.clone()).await {
             Ok(client) => {
                 let client = &*connected.insert(client);
                 is_joined = true;
@@ -140,11 +140,13 @@ async fn stay(
                     Ended::Lost => retry.on_lost(begun.elapsed()),
                 }
                 is_told = false;
+                WorkerError::Lost
             }
-            Err(ConnectError::NoAnswer { .. }) if is_joined => {}
+            Err(ConnectError::NoAnswer { .. }) if is_joined => WorkerError::Lost,
+            Err(error @ ConnectError::NoAnswer { .. }) => error.into(),
             Err(error) => return Err(error.into()),
-        }
-        let pause = retry.next().ok_or(WorkerError::Lost)?;
+        };
+        let pause = retry.next().ok_or(error)?;
         if !core::mem::replace(&mut is_told, true) {
             on_news(News::Retrying);
         }

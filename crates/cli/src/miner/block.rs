@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use miner::address::{self, AddressError};
+use miner::address::{self, AddressError, ScriptKind};
 use miner::block::{Hashed, search};
 use miner::client::{Job, Outcome};
 use miner::template::{self, Template};
@@ -66,7 +66,7 @@ struct TemplateArgs {
     /// print it
     #[arg(long, value_name = "FILE", requires = "pay_to", conflicts_with_all = ["header", "job_key"])]
     template: Option<PathBuf>,
-    /// Who gets the reward: a Bitcoin address, or an output script in hexadecimal digits
+    /// Recipient of the reward: a Bitcoin address, or a complete output script in hex
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "template")]
     pay_to: Option<Script>,
 }
@@ -141,8 +141,23 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     }
 }
 
+/// Warns of a script that no wallet would recognize.
+fn warn_of(script: &[u8]) {
+    let what = match ScriptKind::of(script) {
+        ScriptKind::Standard => return,
+        ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
+        ScriptKind::BareKey => "looks like a bare public key, not an output script",
+        ScriptKind::Other => "is not a standard output script",
+    };
+    eprintln!(
+        "warning: --pay-to {what}. It is used as given, so the reward may be unspendable, or \
+         spendable by anyone: pass an address instead"
+    );
+}
+
 /// Solves one header after another of a template, until one has a nonce.
 async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> Result<ExitCode> {
+    warn_of(pay_to);
     let json = if path == Path::new("-") {
         std::io::read_to_string(std::io::stdin()).map(String::into_bytes)
     } else {

@@ -347,6 +347,10 @@ fn a_block_is_made_of_a_template() {
     let output = kontiki(&words).output().unwrap();
     let paid = "160014751e76e8199196d454941c45d1b3a323f1433bd600000000\n";
     assert!(output.stdout.ends_with(paid.as_bytes()), "{output:?}");
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("warning"));
+    let words = ["block", "--template", path, "--pay-to", &paid[6..46]];
+    let errors = String::from_utf8(kontiki(&words).output().unwrap().stderr).unwrap();
+    assert!(errors.contains("looks like a bare hash"), "{errors}");
     let typing_error = address.replace("w508", "w580");
     let words = ["block", "--template", path, "--pay-to", &typing_error];
     let output = kontiki(&words).output().unwrap();

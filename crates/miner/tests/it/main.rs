@@ -5,6 +5,7 @@
     reason = "tests: helpers are not recognised as such"
 )]
 
+mod early_worker;
 mod header;
 mod original;
 mod plain_lsp;
