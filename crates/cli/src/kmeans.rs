@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -10,17 +11,19 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use kmeans::output::Results;
+use kmeans::output::{Results, Score};
 use kmeans::remote::{Setup, WorkerConfig};
-use kmeans::{Dataset, Event, Init, Options, Outcome, Reading};
+use kmeans::{Dataset, Event, Init, InputError, Model, Options, Outcome};
 use kv::service::ServiceArgs;
 use listen::{Demand, Tls};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::Hint;
 
+mod clusters;
 mod reading;
 
-use reading::ReadingArgs;
+use reading::{ModelArgs, ReadingArgs};
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct KmeansArgs {
@@ -33,72 +36,76 @@ enum Command {
     /// Find the clusters of points in files.
     ///
     /// Starts mappers and reducers as processes on this machine, unless addresses of running
-    /// ones are given. Mappers read their ranges of the input themselves. The result is the
-    /// same, bit for bit, for any number of mappers, reducers and threads, and whatever fails
-    /// on the way.
+    /// ones are given. Mappers read their ranges of the input themselves. The result is
+    /// bit-identical for any number of mappers, reducers and threads, and after any worker
+    /// failure.
     Run(Box<RunArgs>),
-    /// Assign points to centroids that were found before: a line with an index for each point.
-    Predict(PredictArgs),
-    /// Run a mapper or a reducer by hand. It serves whatever master calls it.
+    /// Assign points to saved centroids. Prints one cluster index per row.
+    Predict(Box<PredictArgs>),
+    /// Run a mapper or reducer for use with --mapper-at and --reducer-at.
     Worker(WorkerArgs),
 }
 
 #[derive(Args, Clone, Debug)]
 struct RunArgs {
-    /// Points: files, directories, patterns, or URLs (`s3://`, `gs://`, `az://`), of CSV (`x, y` and
-    /// any dimension, also packed), .npy or Parquet.
+    /// Points as CSV (plain or compressed), .npy or Parquet: files, directories, patterns, URLs
+    /// (`s3://`, `gs://`, `az://`), pipes, or - for standard input.
     #[arg(long, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
     #[command(flatten)]
     reading: ReadingArgs,
-    /// How many clusters.
-    #[arg(short, long, value_name = "N")]
-    k: usize,
-    /// Parts of the input, each with a mapper process [default: one for each processor].
+    #[command(flatten)]
+    model: ModelArgs,
+    /// Number of clusters. A range such as 2..12 runs every k in it, writes each result to
+    /// DIR/k-N, and compares them by inertia and silhouette.
+    #[arg(short, long, value_name = "N", value_parser = clusters::parse)]
+    k: RangeInclusive<usize>,
+    /// Number of input partitions, each with a mapper process [default: one per CPU].
     #[arg(long, value_name = "M")]
     mappers: Option<usize>,
     /// Reducer processes; centroid number c belongs to reducer c modulo R.
     #[arg(long, default_value_t = 1, value_name = "R")]
     reducers: usize,
-    /// Stop after so many iterations at the latest.
+    /// Maximum number of iterations.
     #[arg(long, default_value_t = 300, value_name = "N")]
     max_iterations: u32,
-    /// Stop when the centroids move, squared and summed, by no more than this share of the mean
-    /// variance of a coordinate. 0 goes on until nothing changes.
+    /// Stop when the total squared movement of the centroids is at most this fraction of the mean
+    /// variance of a coordinate. With 0, iterate until nothing changes.
     #[arg(long, default_value_t = 1e-4, value_name = "T")]
     tolerance: f64,
-    /// All chance comes from this number.
+    /// Random seed.
     #[arg(long, default_value_t = 0, value_name = "S")]
     seed: u64,
-    /// First centroids: `k-means||`, `k-means++`, `random`, `first`, or a file with k points.
+    /// Initial centroids: `k-means||`, `k-means++`, `random`, `first`, or a file with k points.
     #[arg(long, default_value = "k-means||")]
     init: Init,
-    /// Run it all so often, each time from another start, and keep the best.
+    /// Run this many times with different seeds and keep the lowest inertia.
     #[arg(long, default_value_t = 1, value_name = "N")]
     n_init: u32,
-    /// Use about so many points in an iteration instead of all.
+    /// Use a random sample of about this many points in each iteration.
     #[arg(long, value_name = "POINTS")]
     mini_batch: Option<u64>,
-    /// Where the results go.
+    /// Directory for the results. Earlier results are replaced only if the job succeeds.
     #[arg(long, default_value = "kmeans-out", value_name = "DIR")]
     output: PathBuf,
-    /// Also write `dump.txt` and Data/ with the files of every mapper and reducer here, and say
-    /// on the terminal what is called and answered. Slow: for small data.
+    /// Also write `dump.txt` and Data/ with the files of every mapper and reducer here, and
+    /// print every call and reply. Slow: for small data.
     #[arg(long, value_name = "DIR")]
     compat_dir: Option<PathBuf>,
-    /// Use mappers that were started by hand: `host:port`, separated by commas.
+    /// Use running mappers: `host:port`, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     mapper_at: Vec<String>,
-    /// Use reducers that were started by hand.
+    /// Use running reducers: `host:port`, separated by commas.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     reducer_at: Vec<String>,
-    /// For those: encrypt; ca.crt in this directory says whom to believe, and tls.crt with tls.key who asks.
+    /// Use mTLS with those workers. The directory holds the trusted CA (ca.crt), the certificate
+    /// (tls.crt) and its private key (tls.key).
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Threads of a mapper [default: the processors divided by the mappers].
+    /// Threads per mapper [default: CPUs divided by mappers].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Replace a worker that has been silent for so many seconds.
+    /// Replace a worker that does not respond for this many seconds.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     worker_timeout: u64,
     #[command(flatten)]
@@ -134,22 +141,26 @@ struct Hooks {
 
 #[derive(Args, Clone, Debug)]
 struct PredictArgs {
-    /// The file that `run` wrote.
+    /// The centroids that `run` wrote. A .model.json file beside them supplies the scaling and the
+    /// distance.
     #[arg(long, default_value = "kmeans-out/centroids.csv", value_name = "FILE")]
     centroids: String,
-    /// Points, as for `run`. If the centroids have names, columns with these names are taken.
+    /// Points, as for `run`. Columns are matched to those of the centroids by name.
     #[arg(long, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
     #[command(flatten)]
     reading: ReadingArgs,
-    /// Write to a file instead of the terminal.
+    /// Write to a file instead of standard output.
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Also write each row's id and cluster to this CSV file.
+    #[arg(long, value_name = "FILE", requires = "id_column")]
+    by_id: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
 struct WorkerArgs {
-    /// Where to listen; port 0 takes any and prints it.
+    /// Address to listen on; port 0 picks a free port and prints it.
     #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDRESS")]
     listen: SocketAddr,
     #[command(flatten)]
@@ -157,7 +168,7 @@ struct WorkerArgs {
     /// Encrypt when fetching from other workers [default: --tls-dir].
     #[arg(long, hide = true, value_name = "DIR")]
     fetch_tls_dir: Option<PathBuf>,
-    /// Threads for a part of the input.
+    /// Threads per input partition.
     #[arg(long, default_value_t = 1, value_name = "N")]
     threads: usize,
     /// Stop when the standard input ends.
@@ -189,8 +200,9 @@ fn isa_of(hooks: &Hooks) -> Result<kmeans::Isa> {
     isa.map_err(|what| anyhow!("--isa {} {what}", hooks.isa))
 }
 
-fn inspect(input: &[String], reading: &Reading) -> Result<Dataset> {
-    let dataset = Dataset::inspect_as(input, reading).context(Hint::new(
+/// Adds advice to an error about the input, or prints what was detected.
+fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
+    let dataset = dataset.context(Hint::new(
         "the input can't be used",
         "points are lines of numbers such as `0.4, 7.2`, all of one length, a .npy matrix, or Parquet; \
          --columns and --drop choose among columns",
@@ -207,7 +219,7 @@ async fn job(args: RunArgs) -> Result<ExitCode> {
         .mappers
         .unwrap_or_else(|| if by_hand > 0 { by_hand } else { processors() });
     let options = Options {
-        k: args.k,
+        k: *args.k.end(),
         mappers,
         reducers: args.reducers,
         max_iterations: args.max_iterations,
@@ -217,7 +229,13 @@ async fn job(args: RunArgs) -> Result<ExitCode> {
         restarts: args.n_init,
         mini_batch: args.mini_batch,
     };
-    options.validate().map_err(|what| anyhow!("--{what}"))?;
+    for k in [*args.k.start(), *args.k.end()] {
+        let options = Options {
+            k,
+            ..options.clone()
+        };
+        options.validate().map_err(|what| anyhow!("--{what}"))?;
+    }
     let calls_others = by_hand + args.reducer_at.len() > 0;
     let setup = Setup {
         program: std::env::current_exe().context("cannot find this program to start workers")?,
@@ -237,28 +255,118 @@ async fn job(args: RunArgs) -> Result<ExitCode> {
         die_at_fetch: args.hooks.die_at_fetch,
         compat_directory: args.compat_dir.clone(),
     };
-    let dataset = inspect(&args.input, &args.reading.reading()?)?;
-    let results = Results::create(&args.output, args.k, dataset.is_binary())?;
-    let mut results = results.with_names(dataset.names());
-    let progress = Progress::new(&options, args.compat_dir.is_some());
-    let mut observer = |event: Event<'_>| progress.on(&event);
-    let mut sink = |centers: &[u32]| results.assign(centers);
-    let run = kmeans::remote::run(&dataset, &options, &setup, &mut observer, &mut sink);
-    let outcome = run.await;
-    progress.bar.finish_and_clear();
-    let outcome = outcome?;
-    let files = results.finish(&outcome, &options)?;
-    report(&outcome, &options, &args.output, &files)?;
-    Ok(ExitCode::SUCCESS)
+    let (reading, preprocessing) = (
+        args.reading.reading()?,
+        args.model.preprocessing(&args.reading),
+    );
+    let dataset = inspected(Dataset::inspect_with(&args.input, &reading, &preprocessing))?;
+    if let Some(hint) = dataset.scale_hint() {
+        eprintln!("hint: {hint}");
+    }
+    let work = async {
+        if args.k.start() != args.k.end() {
+            return sweep(&dataset, args.k.clone(), &options, &setup, &args.output).await;
+        }
+        let (outcome, files) = fit(&dataset, &options, &setup, &args.output).await?;
+        report(&outcome, &options, &args.output, &files)
+    };
+    tokio::select! {
+        biased;
+        // Returning, unlike dying of the signal, removes the temporary copies of piped input.
+        code = interrupted(), if dataset.has_copies() => code,
+        done = work => done.map(|()| ExitCode::SUCCESS),
+    }
 }
 
-/// What a person wants to know first.
-fn report(
-    outcome: &Outcome,
+/// Waits for SIGINT or SIGTERM, and returns the exit code that a shell reports for it.
+async fn interrupted() -> Result<ExitCode> {
+    let listen = |kind| signal(kind).context("cannot watch for signals");
+    let (mut interrupt, mut terminate) = (
+        listen(SignalKind::interrupt())?,
+        listen(SignalKind::terminate())?,
+    );
+    Ok(ExitCode::from(tokio::select! {
+        _ = interrupt.recv() => 130,
+        _ = terminate.recv() => 143,
+    }))
+}
+
+/// Runs one job and writes its results.
+async fn fit(
+    dataset: &Dataset,
     options: &Options,
-    output: &std::path::Path,
-    files: &[PathBuf],
+    setup: &Setup,
+    output: &Path,
+) -> Result<(Outcome, Vec<PathBuf>)> {
+    let mut results =
+        Results::create(output, options.k, dataset.is_binary())?.with_dataset(dataset);
+    let progress = Progress::new(options, setup.compat_directory.is_some());
+    let mut observer = |event: Event<'_>| progress.on(&event);
+    let mut sink = |centers: &[u32]| results.assign(centers);
+    let outcome = kmeans::remote::run(dataset, options, setup, &mut observer, &mut sink).await;
+    progress.bar.finish_and_clear();
+    let outcome = outcome?;
+    report_skipped(results.skipped());
+    if let Some(warning) = outcome.precision_warning() {
+        eprintln!("warning: {warning}");
+    }
+    let files = results.finish(&outcome, options)?;
+    Ok((outcome, files))
+}
+
+/// Runs a job for every k of a range and compares them.
+async fn sweep(
+    dataset: &Dataset,
+    range: RangeInclusive<usize>,
+    options: &Options,
+    setup: &Setup,
+    output: &Path,
 ) -> Result<()> {
+    let mut scores = Vec::new();
+    // The largest first: if there are too few points for it, nothing has been replaced yet.
+    for k in range.rev() {
+        let options = Options {
+            k,
+            ..options.clone()
+        };
+        let (outcome, _) = fit(dataset, &options, setup, &output.join(format!("k-{k}"))).await?;
+        scores.insert(0, Score::of(&outcome));
+    }
+    let files = kmeans::output::write_sweep(output, &scores)?;
+    let mut text = format!("{:>7} {:>14} {:>10}\n", "k", "inertia", "silhouette");
+    for score in &scores {
+        let silhouette = score.silhouette.map(|value| format!("{value:.3}"));
+        let (k, inertia, silhouette) = (score.k, score.inertia, silhouette.unwrap_or_default());
+        text.push_str(&format!("{k:>7} {inertia:>14.6e} {silhouette:>10}\n"));
+    }
+    let scored = scores
+        .iter()
+        .filter_map(|score| Some((score.silhouette?, score.k)));
+    if let Some((_, k)) = scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        let directory = output.join(format!("k-{k}"));
+        text.push_str(&format!(
+            "the silhouette is highest at k = {k}: see {}\n",
+            directory.display()
+        ));
+    }
+    text.push_str(&listing(output, &files));
+    Ok(io::stdout().write_all(text.as_bytes())?)
+}
+
+fn report_skipped(rows: u64) {
+    if rows > 0 {
+        eprintln!("rows skipped for missing values: {rows} (their assignment is -1)");
+    }
+}
+
+fn listing(directory: &Path, files: &[PathBuf]) -> String {
+    let names = files.iter().filter_map(|path| path.file_name());
+    let names: Vec<_> = names.map(|name| name.to_string_lossy()).collect();
+    format!("in {}: {}\n", directory.display(), names.join(", "))
+}
+
+/// Prints the summary of a job.
+fn report(outcome: &Outcome, options: &Options, output: &Path, files: &[PathBuf]) -> Result<()> {
     let mut text = format!(
         "{} points of {} coordinates, {} clusters\n",
         outcome.rows, outcome.dimension, options.k
@@ -298,14 +406,12 @@ fn report(
             last.empty
         ));
     }
-    let names = files.iter().filter_map(|path| path.file_name());
-    let names: Vec<_> = names.map(|name| name.to_string_lossy()).collect();
-    text.push_str(&format!("in {}: {}\n", output.display(), names.join(", ")));
+    text.push_str(&listing(output, files));
     io::stdout().write_all(text.as_bytes())?;
     Ok(())
 }
 
-/// A bar over the iterations, with the inertia; nothing if nobody looks.
+/// A progress bar over the iterations; hidden unless standard error is a terminal.
 struct Progress {
     bar: ProgressBar,
     max_iterations: u64,
@@ -351,25 +457,41 @@ impl Progress {
 }
 
 fn predict(args: &PredictArgs) -> Result<ExitCode> {
-    let (names, centers) = kmeans::read_named(&args.centroids).context(Hint::new(
+    let model = Model::read(&args.centroids).context(Hint::new(
         "the centroids can't be used",
         "give the centroids.csv that `kontiki kmeans run` wrote with --centroids",
     ))?;
-    let dimension = names.len();
-    let mut reading = args.reading.reading()?;
-    reading.like = names.into_iter().filter(|name| !name.is_empty()).collect();
-    let dataset = inspect(&args.input, &reading)?;
+    let (reading, preprocessing) = (args.reading.reading()?, args.reading.preprocessing());
+    let dataset = inspected(Dataset::inspect_for(
+        &args.input,
+        &reading,
+        &preprocessing,
+        &model,
+    ))?;
     let isa = kmeans::Isa::detect();
-    let found = kmeans::predict(&dataset, (dimension, &centers), processors(), isa)?;
+    let found = kmeans::predict(&dataset, model.centroids(), processors(), isa)?;
+    if let Some(path) = &args.by_id {
+        kmeans::output::write_by_id(&dataset, &found.assigned, path)?;
+    }
     let mut text = String::with_capacity(found.assigned.len() * 4);
     for center in &found.assigned {
-        text.push_str(&format!("{center}\n"));
+        text.push_str(&format!("{}\n", center.cast_signed()));
     }
     match &args.output {
         Some(path) => std::fs::write(path, text).with_context(|| path.display().to_string())?,
         None => io::stdout().write_all(text.as_bytes())?,
     }
-    eprintln!("{} points, inertia {}", found.assigned.len(), found.inertia);
+    let skipped = found
+        .assigned
+        .iter()
+        .filter(|&&center| center == kmeans::SKIPPED)
+        .count();
+    report_skipped(skipped as u64);
+    eprintln!(
+        "{} points, inertia {}",
+        found.assigned.len() - skipped,
+        found.inertia
+    );
     Ok(ExitCode::SUCCESS)
 }
 

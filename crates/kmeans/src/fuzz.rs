@@ -66,7 +66,7 @@ pub fn file(bytes: &[u8]) {
     let read = |parts: usize| -> Option<Vec<u32>> {
         let mut bits = Vec::new();
         for part in dataset.split(parts) {
-            let points = input::read(&part, dataset.dimension(), dataset.shift()).ok()?;
+            let points = input::read(&part, dataset.transform()).ok()?.points;
             for row in 0..points.rows() {
                 bits.extend(points.row(row).iter().map(|value| value.to_bits()));
             }

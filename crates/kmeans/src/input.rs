@@ -1,27 +1,39 @@
-//! Points in files and objects: what is there, how it is divided, and reading a part of it.
+//! Points in files and objects: inspecting them, splitting them, and reading a part.
 //!
-//! Files are found, opened and unpacked by `mapreduce-data`, which also knows object stores. A file
-//! is read by many processes, each its own range. A line belongs to the range that has
-//! its first byte, so any division reads every line once. Rows are centred as they are read: the
-//! mean of the first rows is subtracted in `f64` before rounding to `f32`, so that data far from
-//! the origin keeps its digits. The mean depends on the files only, never on the division.
+//! `mapreduce-data` finds, opens and decompresses files and objects. Many processes read one file,
+//! each its own range. A line belongs to the range that has its first byte, so any split reads every
+//! line once. Rows are preprocessed as they are read ([`transform`]), with numbers that depend only
+//! on the files, never on the split.
+
+use std::borrow::Cow;
 
 use kmeans_kernels::{MAGNITUDE_MAX, Points, narrow};
 use mapreduce_data::{Compression, Found};
 
-use crate::limits::{DIMENSION_MAX, SHIFT_ROWS};
-
 pub(crate) mod cells;
-mod columns;
+pub(crate) mod columns;
+mod comments;
+mod dataset;
 pub(crate) mod look;
 pub(crate) mod npy;
 pub(crate) mod numbers;
 mod parquet;
+mod spool;
 pub(crate) mod text;
+pub(crate) mod transform;
 
 pub use cells::Decimal;
 pub use columns::{Header, Reading};
+pub use dataset::{Dataset, read_named, read_small};
 use text::{Lines, TextFormat};
+use transform::Transform;
+pub use transform::{Distance, Missing, Preprocessing, Scaling};
+
+/// Appended to an error about a missing value.
+const MISSING_HINT: &str = "; to accept missing values, use --missing skip or --missing mean";
+
+/// Receives the id fields of a row, and returns false to stop.
+pub(crate) type VisitIds<'a> = dyn FnMut(&[Cow<'_, [u8]>]) -> bool + 'a;
 
 /// What is wrong with an input.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +107,9 @@ pub(crate) enum Format {
         width: usize,
         /// The places of the coordinates among its columns.
         columns: Vec<usize>,
+        /// For each of `columns`, the length of its lists, or 0 for plain numbers. Empty if there
+        /// are no lists.
+        lengths: Vec<usize>,
     },
 }
 
@@ -104,6 +119,10 @@ pub(crate) struct Facts {
     pub(crate) dimension: usize,
     /// Of the coordinates; empty if they have none.
     pub(crate) names: Vec<String>,
+    /// The names of all columns, coordinates or not; empty if they have none.
+    pub(crate) header: Vec<String>,
+    /// The number of all columns.
+    pub(crate) width: usize,
     /// What was decided that a person should know, to be read after the file's name.
     pub(crate) notes: Vec<String>,
 }
@@ -128,171 +147,6 @@ impl Segment {
             // Neither can be read from its middle.
             Format::Text(_) | Format::Parquet { .. } => self.length.max(1),
         }
-    }
-}
-
-/// What is known about the input before anybody has read all of it.
-#[derive(Clone, Debug)]
-pub struct Dataset {
-    /// Whole files, without their headers.
-    files: Vec<Segment>,
-    dimension: usize,
-    shift: Vec<f64>,
-    names: Vec<String>,
-    notes: Vec<Note>,
-}
-
-/// What was decided about some files.
-#[derive(Clone, Debug)]
-struct Note {
-    text: String,
-    first: String,
-    more: usize,
-}
-
-impl Dataset {
-    /// Looks at what inputs name: files, directories, patterns, and URLs of object stores.
-    ///
-    /// # Errors
-    ///
-    /// If a file can't be read, its header or first line makes no sense, or there is none.
-    pub fn inspect(inputs: &[String]) -> Result<Self, InputError> {
-        Self::inspect_as(inputs, &Reading::default())
-    }
-
-    /// The same where something about the files is known.
-    ///
-    /// # Errors
-    ///
-    /// As [`Dataset::inspect`]; also if a file has no such columns.
-    pub fn inspect_as(inputs: &[String], reading: &Reading) -> Result<Self, InputError> {
-        let mut files = Vec::new();
-        let mut dimension = None;
-        let mut names: Vec<String> = Vec::new();
-        let mut notes: Vec<Note> = Vec::new();
-        for found in mapreduce_data::find_inputs(inputs)? {
-            let Some((mut segments, mut facts)) = inspect(&found, reading)? else {
-                continue;
-            };
-            let columns = facts.dimension;
-            let expected = *dimension.get_or_insert(columns);
-            if columns != expected {
-                let what =
-                    format!("has {columns} coordinates a point; the first file has {expected}");
-                return Err(InputError::file(&found.location, what));
-            }
-            if names.is_empty() {
-                names.clone_from(&facts.names);
-            } else if names != facts.names && !facts.names.is_empty() {
-                let is_there = |name| facts.names.contains(name);
-                if names.iter().all(is_there) {
-                    // The same columns in another order.
-                    let reading = Reading {
-                        columns: names.clone(),
-                        ..reading.clone()
-                    };
-                    if let Some(again) = inspect(&found, &reading)? {
-                        (segments, facts) = again;
-                    }
-                } else {
-                    let these = facts.names.join(", ");
-                    facts.notes.push(format!(
-                        "calls its columns {these}, and the first file {}",
-                        names.join(", ")
-                    ));
-                }
-            }
-            for text in facts.notes {
-                match notes.iter_mut().find(|note| note.text == text) {
-                    Some(note) => note.more += 1,
-                    None => notes.push(Note {
-                        text,
-                        first: found.location.clone(),
-                        more: 0,
-                    }),
-                }
-            }
-            files.append(&mut segments);
-        }
-        let Some(dimension) = dimension else {
-            return Err(InputError::Empty {
-                inputs: inputs.join(", "),
-            });
-        };
-        if dimension > DIMENSION_MAX {
-            let what = format!("{dimension} coordinates a point; the limit is {DIMENSION_MAX}");
-            return Err(InputError::file(&files[0].location, what));
-        }
-        let mut dataset = Self {
-            files,
-            dimension,
-            shift: vec![0.0; dimension],
-            names,
-            notes,
-        };
-        dataset.shift = dataset.mean_of_first_rows()?;
-        Ok(dataset)
-    }
-
-    /// How many coordinates a point has.
-    #[must_use]
-    pub const fn dimension(&self) -> usize {
-        self.dimension
-    }
-
-    /// What the coordinates are called; empty if they have no names.
-    #[must_use]
-    pub fn names(&self) -> &[String] {
-        &self.names
-    }
-
-    /// What was decided about the files that a person should know, a line each.
-    pub fn notes(&self) -> impl Iterator<Item = String> {
-        self.notes
-            .iter()
-            .map(|Note { text, first, more }| match more {
-                0 => format!("{first} {text}"),
-                more => format!("{first} {text} (so it is with {more} more)"),
-            })
-    }
-
-    /// What is subtracted from every row.
-    #[must_use]
-    pub fn shift(&self) -> &[f64] {
-        &self.shift
-    }
-
-    /// Whether no file is text.
-    #[must_use]
-    pub fn is_binary(&self) -> bool {
-        let text = |file: &Segment| matches!(file.format, Format::Text(_));
-        !self.files.iter().any(text)
-    }
-
-    /// Divides the input into parts of nearly the same number of bytes.
-    pub(crate) fn split(&self, parts: usize) -> Vec<Vec<Segment>> {
-        share(&self.files, parts)
-    }
-
-    fn mean_of_first_rows(&self) -> Result<Vec<f64>, InputError> {
-        let mut sums = vec![0.0; self.dimension];
-        let mut rows = 0usize;
-        for file in &self.files {
-            read_segment(file, self.dimension, |row| {
-                sums.iter_mut()
-                    .zip(row)
-                    .for_each(|(sum, value)| *sum += value);
-                rows += 1;
-                rows < SHIFT_ROWS
-            })?;
-            if rows >= SHIFT_ROWS {
-                break;
-            }
-        }
-        Ok(sums
-            .into_iter()
-            .map(|sum| sum / rows.max(1) as f64)
-            .collect())
     }
 }
 
@@ -331,12 +185,17 @@ const fn u64_of(value: u128) -> u64 {
     value as u64
 }
 
-/// Reads the rows of some segments, centred.
-pub(crate) fn read(
-    segments: &[Segment],
-    dimension: usize,
-    shift: &[f64],
-) -> Result<Points, InputError> {
+/// The rows of some segments, preprocessed.
+#[derive(Debug)]
+pub(crate) struct Rows {
+    pub(crate) points: Points,
+    /// For each skipped row, the number of points before it.
+    pub(crate) skipped: Vec<usize>,
+}
+
+/// Reads and preprocesses the rows of some segments.
+pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, InputError> {
+    let dimension = transform.dimension();
     let estimate = segments.iter().map(|segment| match &segment.format {
         // Ten bytes for a number with its comma; packed, four.
         Format::Text(text) if text.compression == Compression::None => {
@@ -347,68 +206,65 @@ pub(crate) fn read(
     });
     let estimate = usize::try_from(estimate.sum::<u64>()).unwrap_or(0);
     let mut points = Points::new(dimension, estimate);
-    let mut centred = vec![0.0; dimension];
+    let mut skipped = Vec::new();
+    let (mut buffer, mut encoded) = (vec![0.0; dimension], vec![0.0; dimension]);
+    let (shift, factors) = (
+        &transform.shift[..dimension],
+        &transform.factors[..dimension],
+    );
     for segment in segments {
-        read_segment(segment, dimension, |row| {
-            for ((to, value), shift) in centred.iter_mut().zip(row).zip(shift) {
-                *to = narrow(value - shift);
+        read_segment(segment, dimension, transform.missing, |row| {
+            let Some(row) = transform.prepare(row, &mut buffer) else {
+                skipped.push(points.rows());
+                return true;
+            };
+            let (row, encoded) = (&row[..dimension], &mut encoded[..dimension]);
+            for j in 0..dimension {
+                encoded[j] = narrow(transform::encode(row[j], shift[j], factors[j]));
             }
-            points.push(&centred);
+            points.push(encoded);
             true
         })?;
     }
-    Ok(points)
+    Ok(Rows { points, skipped })
 }
 
-/// Calls `visit` with every row until it answers false.
+/// Calls `visit` with every row until it returns false. Missing values that are allowed are NaN.
 fn read_segment(
     segment: &Segment,
     dimension: usize,
-    visit: impl FnMut(&[f64]) -> bool,
+    missing: Missing,
+    mut visit: impl FnMut(&[f64]) -> bool,
 ) -> Result<(), InputError> {
+    let allow_missing = missing != Missing::Refuse;
     match &segment.format {
-        Format::Text(text) => text::read(segment, text, dimension, visit),
-        Format::Npy(matrix) => npy::read(segment, matrix, visit),
+        Format::Text(text) => text::read(segment, text, (dimension, allow_missing), |row, _| {
+            visit(row)
+        }),
+        Format::Npy(matrix) => npy::read(segment, matrix, allow_missing, visit),
         Format::Parquet {
             group,
             before,
             columns,
+            lengths,
             ..
-        } => parquet::read(segment, (*group, *before), columns, visit),
+        } => parquet::read(
+            segment,
+            (*group, *before),
+            (columns, lengths),
+            allow_missing,
+            visit,
+        ),
     }
 }
 
-/// All rows of a file, as they are: initial centroids, for example.
-///
-/// # Errors
-///
-/// If the file can't be read or has no points.
-pub fn read_small(location: &str) -> Result<(usize, Vec<f64>), InputError> {
-    let (names, values) = read_named(location)?;
-    Ok((names.len(), values))
-}
-
-/// All rows of a file, as they are, and the names of its columns: empty where there is none.
-///
-/// # Errors
-///
-/// If the file can't be read or has no points.
-pub fn read_named(location: &str) -> Result<(Vec<String>, Vec<f64>), InputError> {
-    let reading = Reading {
-        header: Header::Text,
-        ..Reading::default()
-    };
-    let dataset = Dataset::inspect_as(&[location.to_owned()], &reading)?;
-    let mut values = Vec::new();
-    for file in &dataset.files {
-        read_segment(file, dataset.dimension, |row| {
-            values.extend_from_slice(row);
-            true
-        })?;
-    }
-    let mut names = dataset.names;
-    names.resize(dataset.dimension, String::new());
-    Ok((names, values))
+/// What makes a row of a binary file unusable, if anything.
+fn row_objection(row: &[f64], allow_missing: bool) -> Option<String> {
+    let mut present = row.iter().filter(|value| !value.is_nan());
+    present.find_map(|&value| objection(value)).or_else(|| {
+        let is_refused = !allow_missing && row.iter().any(|value| value.is_nan());
+        is_refused.then(|| format!("has a missing value (NaN or null){MISSING_HINT}"))
+    })
 }
 
 /// What makes a number unusable, if anything.

@@ -12,12 +12,17 @@ use std::time::{Duration, Instant};
 use kmeans_kernels::{Exact, Scale, Work, to_f64};
 use serde::Serialize;
 
-use crate::input::InputError;
+use crate::input::{Dataset, InputError};
 use crate::options::{Init, Options};
 use crate::part::{Answer, Facts, Question, Sample, Sums};
 
 mod empty;
 mod seeding;
+
+/// The largest relative error of rounding to `f32`.
+const F32_ROUNDING: f64 = 1.0 / 16_777_216.0;
+/// Rounding is reported when it can account for this share of the inertia.
+const ROUNDING_SHARE_MAX: f64 = 0.01;
 
 /// Why a job failed.
 #[derive(Debug, thiserror::Error)]
@@ -181,13 +186,42 @@ pub struct Outcome {
     pub(crate) scale: Scale,
     /// `centers` as the parts have them.
     pub(crate) centred: Vec<f64>,
+    /// `sample` as the parts have it.
+    pub(crate) centred_sample: Vec<f64>,
+}
+
+impl Outcome {
+    /// A warning if rounding the points may have changed the clusters. That takes values that are
+    /// about a million cluster radii from the median.
+    #[must_use]
+    pub fn precision_warning(&self) -> Option<String> {
+        let step = self.scale.mean(1, 1);
+        let (mut noise, mut worst) = (0.0, 0.0_f64);
+        for (center, &count) in self.centred.chunks_exact(self.dimension).zip(&self.counts) {
+            // A cluster of one point has no shape to lose.
+            if count > 1 {
+                let errors = center.iter().map(|value| value.abs() * F32_ROUNDING + step);
+                let square: f64 = errors.map(|error| error * error).sum();
+                noise += count as f64 * square;
+                worst = worst.max(square.sqrt());
+            }
+        }
+        (self.inertia > 0.0 && noise > ROUNDING_SHARE_MAX * self.inertia).then(|| {
+            let radius = (self.inertia / self.rows as f64).sqrt();
+            format!(
+                "some values are so far from the rest that they are rounded by up to {worst:.1e}, \
+                 and the typical cluster radius is {radius:.1e}, so clusters may be imprecise: \
+                 remove placeholder values, or cluster distant groups separately"
+            )
+        })
+    }
 }
 
 /// A job under way.
 pub(crate) struct Job<'a, C> {
     pub(crate) cluster: &'a mut C,
     pub(crate) options: &'a Options,
-    pub(crate) shift: &'a [f64],
+    pub(crate) dataset: &'a Dataset,
     pub(crate) facts: Facts,
     scale: Scale,
     /// The sum of the squared lengths of all (centred) points.
@@ -233,12 +267,12 @@ fn round(value: f64, error: f64) -> f64 {
 pub(crate) async fn run<C: Cluster>(
     cluster: &mut C,
     options: &Options,
-    shift: &[f64],
+    dataset: &Dataset,
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
     let facts = cluster.load().await?;
-    let dimension = shift.len();
+    let dimension = dataset.dimension();
     observer(Event::Loaded {
         rows: facts.rows,
         dimension,
@@ -253,7 +287,7 @@ pub(crate) async fn run<C: Cluster>(
         scale: Scale::new(facts.magnitude, facts.rows),
         cluster,
         options,
-        shift,
+        dataset,
         facts,
         squares: 0.0,
         observer,
@@ -289,13 +323,11 @@ impl<C: Cluster> Job<'_, C> {
         let sums = self.cluster.step(&run.centers, self.scale, None).await?;
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
         let sample = self.cluster.ask(Question::Spread { stride }, &[]).await?;
-        let rows = sample.rows.iter().flat_map(|row| {
-            let pairs = row.values.iter().zip(self.shift);
-            pairs.map(|(&value, shift)| f64::from(value) + shift)
-        });
+        let values = sample.rows.iter().flat_map(|row| &row.values);
+        let centred_sample: Vec<f64> = values.copied().map(f64::from).collect();
         Ok(Outcome {
             rows: self.facts.rows,
-            dimension: self.shift.len(),
+            dimension: self.dataset.dimension(),
             centers: self.exact(&run.centers),
             counts: sums.counts,
             inertia: run.inertia,
@@ -303,7 +335,8 @@ impl<C: Cluster> Job<'_, C> {
             iterations: run.iterations,
             best_run,
             runs,
-            sample: rows.collect(),
+            sample: self.uncentred(&centred_sample),
+            centred_sample,
             iterating,
             scale: self.scale,
             centred: run.centers,
@@ -313,6 +346,7 @@ impl<C: Cluster> Job<'_, C> {
     /// Seeds and iterates once.
     async fn once(&mut self, number: u32) -> Result<Run, JobError> {
         let mut centers = self.seed(number).await?;
+        self.dataset.transform().project(&mut centers);
         let uncentred = self.uncentred(&centers);
         (self.observer)(Event::Seeded {
             run: number,
@@ -325,13 +359,14 @@ impl<C: Cluster> Job<'_, C> {
         let mut converged = false;
         for iteration in 1..=self.options.max_iterations {
             let started = Instant::now();
-            let (next, sums, mut report) = match self.options.mini_batch {
+            let (mut next, sums, mut report) = match self.options.mini_batch {
                 None => self.iterate(&centers).await?,
                 Some(rows) => {
                     self.batch(&centers, &mut seen, rows, (number, iteration))
                         .await?
                 }
             };
+            self.dataset.transform().project(&mut next);
             if iteration == 1 {
                 threshold = self.options.tolerance * self.variance(&sums);
             }
@@ -370,7 +405,7 @@ impl<C: Cluster> Job<'_, C> {
         if sums.counts.contains(&0) {
             self.fill_empty(centers, &mut sums, &mut report).await?;
         }
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
         for (center, &count) in sums
             .counts
@@ -400,7 +435,7 @@ impl<C: Cluster> Job<'_, C> {
             probability: rows as f64 / self.facts.rows as f64,
         };
         let sums = self.cluster.step(centers, self.scale, Some(sample)).await?;
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
         for (center, &count) in sums
             .counts
@@ -421,7 +456,7 @@ impl<C: Cluster> Job<'_, C> {
 
     /// The inertia before a step, from its sums alone: `sum |x|^2 - 2 c.S + n |c|^2`.
     fn inertia_of_sums(&self, centers: &[f64], sums: &Sums) -> f64 {
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut inertia = self.squares;
         for (center, &count) in sums.counts.iter().enumerate() {
             let range = center * dimension..(center + 1) * dimension;
@@ -434,7 +469,7 @@ impl<C: Cluster> Job<'_, C> {
 
     /// The mean variance of a coordinate.
     fn variance(&self, sums: &Sums) -> f64 {
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let rows: u64 = sums.counts.iter().sum();
         let mut totals = vec![0.0; dimension];
         for row in sums.sums.chunks_exact(dimension) {
@@ -449,31 +484,40 @@ impl<C: Cluster> Job<'_, C> {
     }
 
     async fn inertia(&mut self, centers: &[f64]) -> Result<f64, JobError> {
-        let largest = self.largest(centers);
-        let question = Question::Inertia {
-            largest,
-            scale: self.scale.exponent(),
-        };
-        self.total(question, centers, largest).await
+        let scale = self.scale.exponent();
+        let question = |largest| Question::Inertia { largest, scale };
+        self.total(question, centers).await
     }
 
     /// The sum of squared distances from the nearest of some centres.
     pub(crate) async fn potential(&mut self, centers: &[f64]) -> Result<f64, JobError> {
-        let largest = self.largest(centers);
-        self.total(Question::Potential { largest }, centers, largest)
+        self.total(|largest| Question::Potential { largest }, centers)
             .await
     }
 
+    /// A sum of squared distances; `question` asks for it, given a bound on its terms.
     async fn total(
+        &mut self,
+        question: impl Fn(f64) -> Question,
+        centers: &[f64],
+    ) -> Result<f64, JobError> {
+        let (largest, rows) = (self.largest(centers), self.facts.rows);
+        let mut total = self.sum(question(largest), centers, largest).await?;
+        if let Some(largest) = total.finer(rows) {
+            total = self.sum(question(largest), centers, largest).await?;
+        }
+        Ok(total.value())
+    }
+
+    async fn sum(
         &mut self,
         question: Question,
         centers: &[f64],
         largest: f64,
-    ) -> Result<f64, JobError> {
-        let answer = self.cluster.ask(question, centers).await?;
+    ) -> Result<Exact, JobError> {
         let mut total = Exact::new(largest);
-        total.add_raw(answer.total);
-        Ok(total.value())
+        total.add_raw(self.cluster.ask(question, centers).await?.total);
+        Ok(total)
     }
 
     /// A bound on a squared distance between a point and a centre.
@@ -481,26 +525,21 @@ impl<C: Cluster> Job<'_, C> {
         let most = centers
             .iter()
             .fold(f64::from(self.facts.magnitude), |most, c| most.max(c.abs()));
-        8.0 * most * most * self.shift.len() as f64
+        8.0 * most * most * self.dataset.dimension() as f64
     }
 
     pub(crate) fn uncentred(&self, centers: &[f64]) -> Vec<f64> {
-        let shifts = self.shift.iter().cycle();
-        centers
-            .iter()
-            .zip(shifts)
-            .map(|(center, shift)| center + shift)
-            .collect()
+        self.dataset.transform().decode(centers)
     }
 
     /// Centroids without the digits that only come from rounding points to `f32`: 26, not 25.99997.
     fn exact(&self, centers: &[f64]) -> Vec<f64> {
         let step = self.scale.mean(1, 1);
-        let shifts = self.shift.iter().cycle();
-        let pairs = centers.iter().zip(shifts);
-        pairs
-            .map(|(center, shift)| round(center + shift, center.abs() * 2_f64.powi(-24) + step))
-            .collect()
+        let factors = self.dataset.transform().factors.iter().cycle();
+        let errors = centers.iter().zip(factors);
+        let errors = errors.map(|(center, factor)| (center.abs() * F32_ROUNDING + step) / factor);
+        let pairs = self.uncentred(centers).into_iter().zip(errors);
+        pairs.map(|(value, error)| round(value, error)).collect()
     }
 
     /// Another seed for every run.

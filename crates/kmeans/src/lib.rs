@@ -16,6 +16,7 @@ mod input;
 mod job;
 mod limits;
 pub mod local;
+mod model;
 mod options;
 pub mod output;
 mod part;
@@ -24,7 +25,14 @@ pub mod remote;
 
 pub use kmeans_kernels::Isa;
 
-pub use input::{Dataset, Decimal, Header, InputError, Reading, read_named, read_small};
+pub use input::{
+    Dataset, Decimal, Distance, Header, InputError, Missing, Preprocessing, Reading, Scaling,
+    read_named, read_small,
+};
 pub use job::{Event, Iteration, JobError, Outcome};
+pub use model::Model;
 pub use options::{Init, Options};
 pub use predict::{Prediction, predict};
+
+/// The assignment of a row that [`Missing::Skip`] left out. Files show it as -1.
+pub const SKIPPED: u32 = u32::MAX;

@@ -34,7 +34,7 @@ pub fn fit(
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.map_err(JobError::Spawn)?.block_on(async {
-        let outcome = job::run(&mut local, options, dataset.shift(), observer).await?;
+        let outcome = job::run(&mut local, options, dataset, observer).await?;
         let mut assigned = Vec::new();
         let mut sink = |centers: &[u32]| {
             assigned.extend_from_slice(centers);
@@ -51,7 +51,7 @@ impl Cluster for Local<'_> {
     async fn load(&mut self) -> Result<Facts, JobError> {
         let mut all = Facts::default();
         for segments in self.dataset.split(self.count) {
-            let mut part = Part::read(&segments, self.dataset.shift(), 1, self.isa)?;
+            let mut part = Part::read(&segments, self.dataset.transform(), 1, self.isa)?;
             part.first_row = all.rows;
             let facts = part.facts();
             all.rows += facts.rows;

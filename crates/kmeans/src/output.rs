@@ -1,27 +1,42 @@
-//! What a job leaves behind: centroids, assignments, what happened, and two pictures.
+//! The result files of a job: centroids, assignments, history and plots.
+//!
+//! Nothing in the directory changes until the job has succeeded and every file is complete.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
-use std::io::{BufWriter, Seek as _, SeekFrom, Write};
+use std::io::{BufWriter, Seek as _, Write};
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
+use crate::SKIPPED;
+use crate::input::Dataset;
 use crate::job::{JobError, Outcome};
+use crate::model::Saved;
 use crate::options::Options;
 
 mod colours;
+mod ids;
 mod picture;
 mod plane;
+mod staging;
+mod sweep;
+
+pub use ids::write_by_id;
+use staging::Staging;
+pub use sweep::{Score, write_sweep};
 
 /// Numpy's header for one column of `<i4`, padded to a fixed size so that it can be written
 /// last.
 const NPY_HEADER_BYTES: usize = 128;
+const CENTROIDS: &str = "centroids.csv";
+const BY_ID: &str = "assignments-by-id.csv";
 
 /// The directory of a job's results.
 #[derive(Debug)]
 pub struct Results {
     directory: PathBuf,
+    /// A file without a name, so that a job that is killed leaves nothing behind.
     assignments: BufWriter<File>,
     path: PathBuf,
     /// Each centroid's line; empty for `.npy`.
@@ -29,12 +44,17 @@ pub struct Results {
     rows: u64,
     /// Of the coordinates, if they have any.
     names: Vec<String>,
+    skipped: u64,
+    model: Option<Saved>,
+    /// If the input has id columns: the input, and the assignments so far.
+    by_id: Option<(Dataset, Vec<u32>)>,
 }
 
 /// The summary, as JSON.
 #[derive(Debug, Serialize)]
 struct Summary<'a> {
     rows: u64,
+    skipped_rows: u64,
     dimension: usize,
     k: usize,
     inertia: f64,
@@ -67,7 +87,8 @@ impl Results {
             "assignments.csv"
         };
         let path = directory.join(name);
-        let mut assignments = BufWriter::new(File::create(&path).map_err(write_error(&path))?);
+        let unnamed = tempfile::tempfile_in(directory).map_err(write_error(&path))?;
+        let mut assignments = BufWriter::new(unnamed);
         let lines = if binary {
             assignments
                 .write_all(&[0; NPY_HEADER_BYTES])
@@ -85,6 +106,9 @@ impl Results {
             lines,
             rows: 0,
             names: Vec::new(),
+            skipped: 0,
+            model: None,
+            by_id: None,
         })
     }
 
@@ -93,6 +117,21 @@ impl Results {
     pub fn with_names(mut self, names: &[String]) -> Self {
         self.names = names.to_vec();
         self
+    }
+
+    /// Takes the column names, the preprocessing and the row ids from the input.
+    #[must_use]
+    pub fn with_dataset(mut self, dataset: &Dataset) -> Self {
+        self.model = Saved::of(dataset.transform());
+        let has_ids = !dataset.id_names().is_empty();
+        self.by_id = has_ids.then(|| (dataset.clone(), Vec::new()));
+        self.with_names(dataset.names())
+    }
+
+    /// How many of the rows so far were skipped.
+    #[must_use]
+    pub const fn skipped(&self) -> u64 {
+        self.skipped
     }
 
     /// Adds the centroids of the next rows.
@@ -105,8 +144,14 @@ impl Results {
         for &center in centers {
             match self.lines.get(center as usize) {
                 Some(line) => bytes.extend_from_slice(line),
-                None => bytes.extend_from_slice(&center.to_le_bytes()),
+                // As an `i32`, `SKIPPED` is -1 too.
+                None if self.lines.is_empty() => bytes.extend_from_slice(&center.to_le_bytes()),
+                None => bytes.extend_from_slice(b"-1\n"),
             }
+            self.skipped += u64::from(center == SKIPPED);
+        }
+        if let Some((_, assigned)) = &mut self.by_id {
+            assigned.extend_from_slice(centers);
         }
         self.rows += centers.len() as u64;
         self.assignments
@@ -114,7 +159,7 @@ impl Results {
             .map_err(write_error(&self.path))
     }
 
-    /// Writes everything else. Answers with the files.
+    /// Writes all files, replaces those of an earlier job, and returns their paths.
     ///
     /// # Errors
     ///
@@ -124,39 +169,60 @@ impl Results {
         outcome: &Outcome,
         options: &Options,
     ) -> Result<Vec<PathBuf>, JobError> {
-        self.close()?;
-        let plot = picture::Plot::of(outcome);
+        let mut staging = Staging::new(&self.directory)?;
+        self.stage_assignments(&mut staging)?;
+        let plot = picture::Plot::of(outcome, &self.names);
         let centroids = header(&self.names) + &csv(&outcome.centers, outcome.dimension);
         let files = [
-            ("centroids.csv", centroids),
+            (CENTROIDS, centroids),
             ("iterations.csv", iterations_csv(outcome)),
-            ("summary.json", summary(outcome, options)),
+            ("summary.json", summary(outcome, options, self.skipped)),
             ("clusters.svg", plot.scatter()),
             ("convergence.svg", plot.convergence()),
         ];
-        let mut paths = vec![self.path.clone()];
         for (name, text) in files {
-            let path = self.directory.join(name);
-            fs::write(&path, text).map_err(write_error(&path))?;
-            paths.push(path);
+            staging.add_text(&self.directory.join(name), &text)?;
         }
-        Ok(paths)
+        let model_path = Saved::path(&self.directory.join(CENTROIDS));
+        match &self.model {
+            Some(model) => staging.add_text(&model_path, &json(model))?,
+            None => staging.remove(model_path),
+        }
+        let path = self.directory.join(BY_ID);
+        match &self.by_id {
+            Some((dataset, assigned)) => {
+                staging.add(&path, |file| ids::write(dataset, assigned, file, &path))?;
+            }
+            None => staging.remove(path),
+        }
+        staging.commit()
     }
 
-    /// Ends the file with the assignments.
+    /// Writes only the file with the assignments.
     ///
     /// # Errors
     ///
-    /// If it can't be written.
+    /// If it cannot be written.
     pub fn close(&mut self) -> Result<(), JobError> {
-        let mut close = || -> std::io::Result<()> {
+        let mut staging = Staging::new(&self.directory)?;
+        self.stage_assignments(&mut staging)?;
+        staging.commit().map(|_| ())
+    }
+
+    fn stage_assignments(&mut self, staging: &mut Staging) -> Result<(), JobError> {
+        let mut copy = |target: &mut File| {
+            self.assignments.flush()?;
+            let source = self.assignments.get_mut();
             if self.lines.is_empty() {
-                self.assignments.seek(SeekFrom::Start(0))?;
-                self.assignments.write_all(&npy_header(self.rows))?;
+                source.rewind()?;
+                source.write_all(&npy_header(self.rows))?;
             }
-            self.assignments.flush()
+            source.rewind()?;
+            std::io::copy(source, target).map(|_| ())
         };
-        close().map_err(write_error(&self.path))
+        staging.add(&self.path, |file| {
+            copy(file).map_err(write_error(&self.path))
+        })
     }
 }
 
@@ -234,7 +300,7 @@ fn iterations_csv(outcome: &Outcome) -> String {
     text
 }
 
-fn summary(outcome: &Outcome, options: &Options) -> String {
+fn summary(outcome: &Outcome, options: &Options, skipped_rows: u64) -> String {
     let mut reseeded: Vec<u32> = outcome
         .iterations
         .iter()
@@ -245,6 +311,7 @@ fn summary(outcome: &Outcome, options: &Options) -> String {
     let last = outcome.iterations.last();
     let summary = Summary {
         rows: outcome.rows,
+        skipped_rows,
         dimension: outcome.dimension,
         k: outcome.counts.len(),
         inertia: outcome.inertia,
@@ -260,9 +327,11 @@ fn summary(outcome: &Outcome, options: &Options) -> String {
         points_of_centroids: &outcome.counts,
         history: &outcome.iterations,
     };
-    let mut text = serde_json::to_string_pretty(&summary).expect("the summary is plain data");
-    text.push('\n');
-    text
+    json(&summary)
+}
+
+fn json(value: &impl Serialize) -> String {
+    serde_json::to_string_pretty(value).expect("results are plain data") + "\n"
 }
 
 #[cfg(test)]

@@ -11,8 +11,9 @@ use kmeans_kernels::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::chance;
-use crate::input::{self, InputError, Segment};
+use crate::input::transform::Transform;
+use crate::input::{self, InputError, Rows, Segment};
+use crate::{SKIPPED, chance};
 
 mod near;
 
@@ -155,6 +156,8 @@ impl Answer {
 #[derive(Debug)]
 struct Shard {
     points: Points,
+    /// For each skipped row, the number of points before it.
+    skipped: Vec<usize>,
     /// The rows of the part before.
     before: u64,
     state: State,
@@ -175,14 +178,14 @@ impl Part {
     /// Reads a part with some threads.
     pub(crate) fn read(
         segments: &[Segment],
-        shift: &[f64],
+        transform: &Transform,
         threads: usize,
         isa: Isa,
     ) -> Result<Self, InputError> {
-        let dimension = shift.len();
+        let dimension = transform.dimension();
         let shares = input::share(segments, threads.max(1));
-        let read = |share: &Vec<Segment>| input::read(share, dimension, shift);
-        let points: Vec<Result<Points, InputError>> = thread::scope(|scope| {
+        let read = |share: &Vec<Segment>| input::read(share, transform);
+        let points: Vec<Result<Rows, InputError>> = thread::scope(|scope| {
             let handles: Vec<_> = shares
                 .iter()
                 .map(|share| scope.spawn(move || read(share)))
@@ -199,13 +202,14 @@ impl Part {
         )
     }
 
-    fn new(points: Vec<Points>, dimension: usize, isa: Isa) -> Result<Self, InputError> {
+    fn new(points: Vec<Rows>, dimension: usize, isa: Isa) -> Result<Self, InputError> {
         let mut before = 0;
         let mut shards = Vec::with_capacity(points.len());
-        for points in points {
+        for Rows { points, skipped } in points {
             let rows = points.rows() as u64;
             shards.push(Shard {
                 points,
+                skipped,
                 before,
                 state: State::default(),
                 near: Near::default(),
@@ -277,11 +281,21 @@ impl Part {
         total
     }
 
-    /// The centre of every row, in order.
+    /// The centroid of every row, in order; [`SKIPPED`] for the rows that were left out.
     pub(crate) fn assign(&mut self, centers: &[f64], scale: Scale) -> Vec<u32> {
         self.step(centers, scale);
-        let assigned = self.shards.iter().flat_map(|shard| shard.state.assigned());
-        assigned.copied().collect()
+        let mut all = Vec::new();
+        for shard in &self.shards {
+            let assigned = shard.state.assigned();
+            let mut done = 0;
+            for &before in &shard.skipped {
+                all.extend_from_slice(&assigned[done..before]);
+                all.push(SKIPPED);
+                done = before;
+            }
+            all.extend_from_slice(&assigned[done..]);
+        }
+        all
     }
 
     /// Rows as they were read, for the original's files.
@@ -330,7 +344,7 @@ impl Part {
                     near.weights(centers.len() / dimension)
                 }
                 Question::Farthest { count } => {
-                    near.restart(isa, points, centers, dimension);
+                    near.update(isa, points, centers, dimension);
                     near.farthest(points, centers, count, first)
                 }
                 Question::Inertia { largest, scale } => {

@@ -1,6 +1,6 @@
 //! Assigning new points to centroids that were found before.
 
-use kmeans_kernels::{Isa, Scale};
+use kmeans_kernels::{Exact, Isa, Scale};
 
 use crate::input::Dataset;
 use crate::job::JobError;
@@ -9,7 +9,7 @@ use crate::part::{Part, Question};
 /// What became of new points.
 #[derive(Clone, Debug)]
 pub struct Prediction {
-    /// The nearest centroid of every row.
+    /// The nearest centroid of every row, or [`SKIPPED`](crate::SKIPPED).
     pub assigned: Vec<u32>,
     /// The sum of squared distances.
     pub inertia: f64,
@@ -32,28 +32,26 @@ pub fn predict(
             dataset.dimension()
         )));
     }
-    let shift = dataset.shift();
+    let transform = dataset.transform();
     let whole = dataset.split(1).concat();
-    let mut part = Part::read(&whole, shift, threads, isa)?;
+    let mut part = Part::read(&whole, transform, threads, isa)?;
     let facts = part.facts();
-    let shifts = shift.iter().cycle();
-    let centred: Vec<f64> = centers
-        .iter()
-        .zip(shifts)
-        .map(|(c, shift)| c - shift)
-        .collect();
+    let centred = transform.encode(centers);
     let scale = Scale::new(facts.magnitude, facts.rows);
     let most = centred
         .iter()
         .fold(f64::from(facts.magnitude), |most, c| most.max(c.abs()));
-    let largest = 8.0 * most * most * dimension as f64;
-    let question = Question::Inertia {
-        largest,
-        scale: scale.exponent(),
+    let mut sum = |largest| {
+        let scale = scale.exponent();
+        let mut total = Exact::new(largest);
+        total.add_raw(
+            part.ask(Question::Inertia { largest, scale }, &centred)
+                .total,
+        );
+        total
     };
-    let answer = part.ask(question, &centred);
-    let mut inertia = kmeans_kernels::Exact::new(largest);
-    inertia.add_raw(answer.total);
+    let inertia = sum(8.0 * most * most * dimension as f64);
+    let inertia = inertia.finer(facts.rows).map_or(inertia, sum);
     Ok(Prediction {
         assigned: part.assign(&centred, scale),
         inertia: inertia.value(),

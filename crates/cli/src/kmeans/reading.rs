@@ -1,35 +1,37 @@
-//! How files of points are read, from the command line.
+//! Command-line options for reading and preprocessing points.
 
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
-use kmeans::Reading;
+use kmeans::{Preprocessing, Reading};
 use mapreduce_data::Encoding;
 
-/// What is found in each file unless it is given.
+/// Whatever is not given is detected in each file.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReadingArgs {
-    /// The columns that are coordinates: names, numbers from 1, or ranges such as 2-5, with commas
-    /// between [default: all but a row index].
+    /// Columns to use as coordinates: names, numbers from 1, or ranges such as 2-5, separated by
+    /// commas [default: all but a row index].
     #[arg(long, value_delimiter = ',', value_name = "COLUMN")]
     columns: Vec<String>,
-    /// Columns that are no coordinates, such as an id or a label.
-    #[arg(
-        long,
-        visible_alias = "id-column",
-        value_delimiter = ',',
-        value_name = "COLUMN"
-    )]
+    /// Columns to ignore, such as a label.
+    #[arg(long, value_delimiter = ',', value_name = "COLUMN")]
     drop: Vec<String>,
-    /// Whether the first line names the columns [default: if it holds no numbers].
+    /// Columns that identify a row. They are not coordinates; `run` lists them beside each row's
+    /// cluster in assignments-by-id.csv.
+    #[arg(long, value_delimiter = ',', value_name = "COLUMN")]
+    id_column: Vec<String>,
+    /// What to do with rows that have missing values (empty, NA, NaN, null).
+    #[arg(long, default_value = "refuse", value_name = "POLICY")]
+    missing: Missing,
+    /// Whether the first line is a header [default: yes if it has no numbers].
     #[arg(long, num_args = 0..=1, default_missing_value = "yes", value_name = "WHETHER")]
     header: Option<Header>,
-    /// Between columns: one character, or `tab` [default: what the lines have].
+    /// Field delimiter: one character, or `tab` [default: detected].
     #[arg(long, value_name = "CHAR")]
     delimiter: Option<String>,
-    /// What fractions begin with [default: what the numbers have].
+    /// Decimal separator [default: detected].
     #[arg(long, value_name = "MARK")]
     decimal: Option<Decimal>,
-    /// How text is written, such as utf-16le or windows-1252 [default: by its first bytes].
+    /// Text encoding, such as utf-16le or windows-1252 [default: detected].
     #[arg(
         long,
         default_value = "auto",
@@ -41,9 +43,9 @@ pub(super) struct ReadingArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Header {
-    /// It does.
+    /// The first line names the columns.
     Yes,
-    /// It is a point.
+    /// The first line is a point.
     No,
 }
 
@@ -55,7 +57,75 @@ enum Decimal {
     Comma,
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Missing {
+    /// Fail and name the row.
+    Refuse,
+    /// Leave the row out; its assignment is -1.
+    Skip,
+    /// Use the mean of the column.
+    Mean,
+}
+
+/// Preprocessing that becomes part of the model.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ModelArgs {
+    /// Scale the columns before clustering. `predict` applies the same scaling.
+    #[arg(long, default_value = "none", value_name = "METHOD")]
+    scale: Scaling,
+    /// How points are compared.
+    #[arg(long, default_value = "euclidean", value_name = "METRIC")]
+    distance: Distance,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Scaling {
+    /// Use the values as they are.
+    None,
+    /// Divide each column by its standard deviation.
+    Standard,
+    /// Divide each column by its range.
+    Minmax,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Distance {
+    /// Straight-line distance.
+    Euclidean,
+    /// The angle between points (spherical k-means), as is usual for embeddings.
+    Cosine,
+}
+
+impl ModelArgs {
+    pub(super) fn preprocessing(&self, reading: &ReadingArgs) -> Preprocessing {
+        Preprocessing {
+            scaling: match self.scale {
+                Scaling::None => kmeans::Scaling::None,
+                Scaling::Standard => kmeans::Scaling::Standard,
+                Scaling::Minmax => kmeans::Scaling::MinMax,
+            },
+            distance: match self.distance {
+                Distance::Euclidean => kmeans::Distance::Euclidean,
+                Distance::Cosine => kmeans::Distance::Cosine,
+            },
+            ..reading.preprocessing()
+        }
+    }
+}
+
 impl ReadingArgs {
+    pub(super) fn preprocessing(&self) -> Preprocessing {
+        Preprocessing {
+            missing: match self.missing {
+                Missing::Refuse => kmeans::Missing::Refuse,
+                Missing::Skip => kmeans::Missing::Skip,
+                Missing::Mean => kmeans::Missing::Mean,
+            },
+            id_columns: self.id_column.clone(),
+            ..Preprocessing::default()
+        }
+    }
+
     pub(super) fn reading(&self) -> Result<Reading> {
         let delimiter = match self.delimiter.as_deref() {
             None => None,

@@ -19,6 +19,7 @@ mod cluster;
 mod commands;
 mod faults;
 mod kmeans;
+mod kmeans_tables;
 mod leases;
 mod limits;
 mod line;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use mapreduce_data::fields;
 
-use crate::input::{numbers, objection};
+use crate::input::{comments, numbers, objection};
 
 /// What is before the fraction of a number.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -49,6 +49,16 @@ pub(crate) fn is_error(text: &[u8]) -> bool {
         let rest = text.strip_prefix(*error);
         rest.is_some_and(|rest| rest.first().is_none_or(|byte| b",;\t| \"".contains(byte)))
     })
+}
+
+/// How pandas, R, spreadsheets and databases write a missing value, in any case.
+const MISSING: [&[u8]; 11] = [
+    b"", b"NA", b"N/A", b"#N/A", b"<NA>", b"NaN", b"-NaN", b"null", b"None", b"\\N", b"?",
+];
+
+/// Whether a cell stands for a missing value.
+pub(crate) fn is_missing(text: &[u8]) -> bool {
+    MISSING.iter().any(|mark| mark.eq_ignore_ascii_case(text))
 }
 
 /// The cells of a line, as they are written.
@@ -216,19 +226,36 @@ pub(crate) fn decimal<'a>(
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Row {
     Point,
-    /// Only empty cells, as spreadsheets write them below a table.
-    Nothing,
+    /// Only empty cells: missing values, or the padding that spreadsheets write below a table.
+    Empty,
+    /// A blank line or a comment.
+    Ignored,
 }
 
 impl Cells {
-    /// Reads the coordinates of a line.
-    pub(crate) fn parse(&self, line: &[u8], row: &mut Vec<f64>) -> Result<Row, String> {
+    /// Whether the first column holds something other than a coordinate.
+    pub(crate) fn starts_with_id(&self) -> bool {
+        !self.take.contains(&0)
+    }
+
+    /// Whether a line that starts with `#` is a row and not a comment.
+    pub(crate) fn is_marked_row(&self, line: &[u8]) -> bool {
+        self.starts_with_id() && comments::fits(line, self.delimiter, self.width)
+    }
+
+    /// Reads the coordinates of a line. With `allow_missing`, a missing one becomes NaN.
+    pub(crate) fn parse(
+        &self,
+        line: &[u8],
+        allow_missing: bool,
+        row: &mut Vec<f64>,
+    ) -> Result<Row, String> {
         row.clear();
         let cells = split(line, self.delimiter);
+        if cells.iter().all(|cell| text(cell).is_empty()) {
+            return Ok(Row::Empty);
+        }
         if cells.len() != self.width {
-            if cells.iter().all(|cell| text(cell).is_empty()) {
-                return Ok(Row::Nothing);
-            }
             if let Some(open) = cells.last().filter(|cell| is_open(cell)) {
                 let shown = String::from_utf8_lossy(&open[..open.len().min(20)]);
                 return Err(format!(
@@ -245,10 +272,11 @@ impl Cells {
         }
         for &at in &self.take {
             let text = text(cells[at]);
+            if allow_missing && is_missing(&text) {
+                row.push(f64::NAN);
+                continue;
+            }
             let Some(value) = number(&text, self.decimal) else {
-                if cells.iter().all(|cell| self::text(cell).is_empty()) {
-                    return Ok(Row::Nothing);
-                }
                 return Err(format!("field {}{}", at + 1, wrong(&text)));
             };
             if let Some(what) = objection(value) {
@@ -331,7 +359,11 @@ mod tests {
             take: vec![2, 0],
         };
         let mut row = Vec::new();
-        let mut parse = |line: &str| cells.parse(line.as_bytes(), &mut row).map(|_| row.clone());
+        let mut parse = |line: &str| {
+            cells
+                .parse(line.as_bytes(), false, &mut row)
+                .map(|_| row.clone())
+        };
         assert_eq!(parse("1,5;\"a;b\"; \"2\" "), Ok(vec![2.0, 1.5]));
         assert_eq!(parse(";;"), Ok(vec![]));
         assert_eq!(parse("1;x;"), Err("field 3 is empty".to_owned()));

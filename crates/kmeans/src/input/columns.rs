@@ -1,6 +1,7 @@
 //! Which columns are coordinates, and other things that the caller may know about the files.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use mapreduce_data::Encoding;
 
@@ -27,7 +28,8 @@ pub struct Reading {
     pub columns: Vec<String>,
     /// Columns that are no coordinates.
     pub drop: Vec<String>,
-    /// The names of the coordinates, where a file has all of them: it may have other columns, too.
+    /// The names of a model's coordinates. A file with a header must have all of them, in any order
+    /// and case, and may have other columns too. `columns` takes precedence.
     pub like: Vec<String>,
     /// Whether there is a line of names.
     pub header: Header,
@@ -81,11 +83,11 @@ impl Columns<'_> {
 
     /// The places of the coordinates; `aside` are columns that are none unless they are asked for.
     pub(crate) fn choose(&self, reading: &Reading, aside: &[usize]) -> Result<Vec<usize>, String> {
-        let has = |name: &String| self.names.contains(name);
+        let has_names = self.names.iter().any(|name| !name.is_empty());
         let mut chosen = if !reading.columns.is_empty() {
             self.find_all(&reading.columns)?
-        } else if !reading.like.is_empty() && reading.like.iter().all(has) {
-            self.find_all(&reading.like)?
+        } else if !reading.like.is_empty() && has_names {
+            self.find_like(&reading.like)?
         } else {
             (0..self.count).filter(|at| !aside.contains(at)).collect()
         };
@@ -97,7 +99,52 @@ impl Columns<'_> {
         Ok(chosen)
     }
 
-    fn find_all(&self, wanted: &[String]) -> Result<Vec<usize>, String> {
+    /// The names of some columns; empty if no column has one.
+    pub(crate) fn names_of(&self, places: &[usize]) -> Vec<String> {
+        if self.names.iter().all(String::is_empty) {
+            return Vec::new();
+        }
+        let name = |&at: &usize| match self.names[at].as_str() {
+            "" => self.label(at),
+            name => name.to_owned(),
+        };
+        places.iter().map(name).collect()
+    }
+
+    /// The column with this name, or else the only one whose name differs just in case.
+    pub(crate) fn position(&self, wanted: &str) -> Option<usize> {
+        if let Some(at) = self.names.iter().position(|name| name == wanted) {
+            return Some(at);
+        }
+        let wanted = wanted.to_lowercase();
+        let mut similar = (0..self.names.len()).filter(|&at| match self.names[at].as_str() {
+            "" => self.label(at) == wanted,
+            name => name.to_lowercase() == wanted,
+        });
+        similar.next().filter(|_| similar.next().is_none())
+    }
+
+    /// The place of each of these names, if every one has its own.
+    pub(crate) fn positions(&self, wanted: &[String]) -> Option<Vec<usize>> {
+        if wanted == self.names {
+            return Some((0..wanted.len()).collect());
+        }
+        let places: Option<Vec<usize>> = wanted.iter().map(|name| self.position(name)).collect();
+        places.filter(|places| places.iter().collect::<BTreeSet<_>>().len() == places.len())
+    }
+
+    fn find_like(&self, wanted: &[String]) -> Result<Vec<usize>, String> {
+        self.positions(wanted).ok_or_else(|| {
+            format!(
+                "has the columns {}, but the centroids have {}: rename them, or list the \
+                 matching columns in that order with --columns",
+                self.names.join(", "),
+                wanted.join(", ")
+            )
+        })
+    }
+
+    pub(crate) fn find_all(&self, wanted: &[String]) -> Result<Vec<usize>, String> {
         let mut found = Vec::new();
         for text in wanted {
             for at in self.find(text.trim())? {
@@ -125,6 +172,9 @@ impl Columns<'_> {
         let range = range.and_then(|(first, last)| Some(number(first)?..=number(last)?));
         if let Some(range) = range.filter(|range| !range.is_empty()) {
             return Ok(range.collect());
+        }
+        if let Some(at) = self.position(text) {
+            return Ok(vec![at]);
         }
         let known = if self.names.is_empty() {
             format!("its columns are 1 to {}, without names", self.count)

@@ -1,13 +1,13 @@
-//! What the first lines of a file tell: where the points begin, what is between their coordinates, which
-//! columns those are, and what they are called.
+//! Format detection from the first lines of a text file: where the points begin, the delimiter,
+//! which columns are coordinates, and their names.
 
 use std::borrow::Cow;
 
 use mapreduce_data::fields;
 
-use crate::input::cells::{self, Cells, Decimal, integer, is_number};
+use crate::input::cells::{self, Cells, Decimal, integer, is_missing, is_number};
 use crate::input::columns::{Columns, Header, Reading, aside, check_column};
-use crate::input::numbers;
+use crate::input::{comments, numbers};
 
 /// Lines above a table that can be a title.
 const TITLES_MAX: usize = 10;
@@ -31,6 +31,8 @@ pub(crate) struct Look {
     pub(crate) dimension: usize,
     /// Of the coordinates; none if they have no names.
     pub(crate) names: Vec<String>,
+    /// The names of all columns; empty if the file has no header.
+    pub(crate) header: Vec<String>,
     /// What a person should know.
     pub(crate) notes: Vec<String>,
 }
@@ -48,10 +50,35 @@ impl From<String> for Wrong {
     }
 }
 
-/// Whether a line holds nothing: no text, or a remark.
+/// Whether a line is empty or starts like a comment.
 pub(crate) fn is_blank(line: &[u8]) -> bool {
-    let text = line.trim_ascii_start();
-    text.is_empty() || (text[0] == b'#' && !cells::is_error(text))
+    line.trim_ascii_start().is_empty() || comments::has_mark(line)
+}
+
+/// Whether a line is a row in which every field is empty, in a table of `width` columns.
+pub(crate) fn is_empty_row(line: &[u8], width: usize) -> bool {
+    let tabs = || line.iter().filter(|byte| **byte == b'\t').count();
+    line.iter().all(|byte| b",;|\t\r \"".contains(byte))
+        && (!line.trim_ascii().is_empty() || width > 1 && tabs() == width - 1)
+}
+
+/// How some lines divide into fields.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    pub(super) delimiter: Option<u8>,
+    pub(super) width: usize,
+    pub(super) starts_with_number: bool,
+}
+
+impl Shape {
+    pub(super) fn of(lines: &[Line], reading: &Reading) -> Option<Self> {
+        let table = Table::of(lines, reading)?;
+        Some(Self {
+            delimiter: table.delimiter,
+            width: table.rows.last()?.len(),
+            starts_with_number: table.rows[0].iter().any(|cell| is_number(cell)),
+        })
+    }
 }
 
 struct Table<'a> {
@@ -60,8 +87,50 @@ struct Table<'a> {
     delimiter: Option<u8>,
 }
 
-/// Looks at the first lines of a file; nothing if there are no points.
+/// Inspects the first lines of a file; `None` if it has no points.
 pub(crate) fn look(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
+    let with_marked = comments::table_lines(lines, reading, true);
+    let without = comments::table_lines(lines, reading, false);
+    let found = match look_at(&with_marked, reading) {
+        found if with_marked.len() == without.len() => found,
+        Ok(Some(look)) if look.cells.as_ref().is_some_and(Cells::starts_with_id) => Ok(Some(look)),
+        found => match look_at(&without, reading) {
+            Ok(None) => found,
+            other => other,
+        },
+    };
+    let Some(mut look) = found? else {
+        return Ok(None);
+    };
+    // Empty rows between the header and the first point are rows of missing values.
+    let width = look
+        .cells
+        .as_ref()
+        .map_or(look.dimension, |cells| cells.width);
+    let first = look.start;
+    for line in lines.iter().rev().filter(|line| line.offset < first) {
+        if !is_empty_row(&line.text, width) {
+            break;
+        }
+        look.start = line.offset;
+    }
+    let marked = lines.iter().filter(|line| line.offset >= look.start);
+    for line in marked.filter(|line| comments::has_mark(&line.text)) {
+        let note = match &look.cells {
+            Some(cells) if cells.is_marked_row(&line.text) => {
+                "has rows whose first field starts with `#`; they are read as data"
+            }
+            _ => "has comment lines (`#`) among its rows; they get no assignment",
+        };
+        if !look.notes.iter().any(|known| known == note) {
+            look.notes.push(note.to_owned());
+        }
+    }
+    Ok(Some(look))
+}
+
+/// The same for lines without comments.
+fn look_at(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wrong> {
     let Some(table) = Table::of(lines, reading) else {
         return Ok(None);
     };
@@ -83,6 +152,7 @@ pub(crate) fn look(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wr
             cells: None,
             dimension,
             names: Vec::new(),
+            header: Vec::new(),
             notes,
         }));
     }
@@ -116,20 +186,12 @@ pub(crate) fn look(lines: &[Line], reading: &Reading) -> Result<Option<Look>, Wr
             _ => format!("has decimal commas and {between} between columns"),
         });
     }
-    let names = if names.iter().all(String::is_empty) {
-        Vec::new()
-    } else {
-        let name = |&at: &usize| match names[at].as_str() {
-            "" => format!("column {}", at + 1),
-            name => name.to_owned(),
-        };
-        cells.take.iter().map(name).collect()
-    };
     Ok(Some(Look {
         start: table.lines[first].offset,
         dimension: cells.take.len(),
+        names: columns.names_of(&cells.take),
         cells: (!table.is_plain(first, &cells)).then_some(cells),
-        names,
+        header: names,
         notes,
     }))
 }
@@ -147,7 +209,7 @@ fn is_title(row: &[Cow<'_, [u8]>]) -> bool {
 
 impl<'a> Table<'a> {
     fn of(lines: &'a [Line], reading: &Reading) -> Option<Self> {
-        let mut lines: Vec<&Line> = lines.iter().filter(|line| !is_blank(&line.text)).collect();
+        let mut lines: Vec<&Line> = lines.iter().collect();
         let mut delimiter = reading.delimiter;
         // What spreadsheets write for each other.
         if let Some([b's', b'e', b'p', b'=', said]) = lines.first().map(|line| &line.text[..]) {
@@ -209,8 +271,7 @@ impl<'a> Table<'a> {
                 let found = self.rows[from..].iter().position(has_number);
                 match found.map(|found| from + found) {
                     Some(0) if self.is_header(reading) => 1,
-                    Some(first) => first,
-                    None => self.rows.len(),
+                    first => self.include_missing(titles, first.unwrap_or(self.rows.len())),
                 }
             }
         };
@@ -220,6 +281,18 @@ impl<'a> Table<'a> {
             }
         }
         Ok((first < self.rows.len()).then_some(first))
+    }
+
+    /// Moves the first point up to rows that have no number because their values are missing.
+    fn include_missing(&self, titles: usize, first: usize) -> usize {
+        let missing = |at: usize| self.rows[at].iter().map(|cell| is_missing(cell));
+        if titles < first && missing(titles).all(|is| is) {
+            titles
+        } else if titles + 1 < first && missing(titles + 1).any(|is| is) {
+            titles + 1
+        } else {
+            first
+        }
     }
 
     fn wrong_text(&self, at: usize) -> Wrong {
@@ -475,6 +548,12 @@ mod tests {
         check(",a,b\n0,1.5,2\n1,3.5,4", 1, &[1, 2], "a b");
         check("\"\",\"a\"\n\"x\",1\n\"y\",2", 1, &[1], "a");
         check("\"a\" \"b\"\n\"1\" 5 6\n\"2\" 7 8", 1, &[1, 2], "a b");
+        check("a,b\n,\n1,2", 1, &[0, 1], "a b");
+        check("a,b\nNA,NA\n1,2", 1, &[0, 1], "a b");
+        check("NA,NA\n1,2", 0, &[0, 1], "");
+        check("NA,EU\n1,2", 1, &[0, 1], "NA EU");
+        check("# x,y\n#0,1\n1,2\n3,4", 2, &[0, 1], "");
+        check("#,a\n1,2\n3,4", 1, &[0, 1], "# a");
         check("Sales 2024,,\n,,\na,b,c\n1,2,3\n,,", 3, &[0, 1, 2], "a b c");
         check("Sales\n\na;b\n1,5;2\n3,5;4", 3, &[0, 1], "a b");
         check("2024,,\na,b,c\n1,2,3", 2, &[0, 1, 2], "a b c");

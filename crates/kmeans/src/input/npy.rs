@@ -6,7 +6,7 @@ use kmeans_kernels::MAGNITUDE_MAX;
 use mapreduce_data::{Found, open_range};
 
 use crate::input::columns::{Columns, Reading};
-use crate::input::{Facts, Format, InputError, Segment, objection};
+use crate::input::{Facts, Format, InputError, Segment, row_objection};
 
 const MAGIC: &[u8] = b"\x93NUMPY";
 /// Numpy aligns headers to 64 bytes; a plain array's has one or two lines of that.
@@ -199,6 +199,8 @@ pub(crate) fn inspect(
     let facts = Facts {
         dimension: take.len(),
         names: Vec::new(),
+        header: Vec::new(),
+        width,
         notes: Vec::new(),
     };
     let order = if header.is_by_columns {
@@ -245,6 +247,7 @@ fn header(bytes: &[u8]) -> Result<(Header, u64), String> {
 pub(crate) fn read(
     segment: &Segment,
     matrix: &Matrix,
+    allow_missing: bool,
     mut visit: impl FnMut(&[f64]) -> bool,
 ) -> Result<(), InputError> {
     let rows = segment.length / matrix.row_bytes();
@@ -267,7 +270,7 @@ pub(crate) fn read(
                 .iter()
                 .fold(true, |fine, value| fine & (value.abs() <= MAGNITUDE_MAX));
             if let Some(what) = (!fine)
-                .then(|| row.iter().find_map(|&v| objection(v)))
+                .then(|| row_objection(&row, allow_missing))
                 .flatten()
             {
                 return Err(InputError::Row {

@@ -1,15 +1,15 @@
-//! Points in lines: what the first lines tell decides how the others are read.
+//! Points in text files. The first lines decide how the others are read.
 //!
-//! `x, y` with blanks anywhere, Windows line ends, empty lines, lines that start with `#`, and a line of
-//! names at the top are all fine. Lines that hold numbers alone, which most do, go through
-//! [`numbers`]; others through [`Cells`].
+//! Lines of plain numbers take the fast path through [`numbers`]; all others go through [`Cells`].
+//! Blank lines and comments are not rows. A row of empty fields is a row of missing values, unless
+//! only such rows follow it: spreadsheets pad tables with them.
 
 use mapreduce_data::{Compression, CsvOptions, Encoding, Found, Reader, Split};
 
-use crate::input::cells::{Cells, Row};
+use crate::input::cells::{Cells, Decimal, Row};
 use crate::input::columns::Reading;
-use crate::input::look::{self, Line, Look, Wrong, is_blank};
-use crate::input::{Facts, Format, InputError, Segment, numbers};
+use crate::input::look::{self, Line, Look, Wrong, is_blank, is_empty_row};
+use crate::input::{Facts, Format, InputError, MISSING_HINT, Segment, comments, numbers};
 
 /// So many lines are looked at.
 const LINES_LOOKED_AT: usize = 200;
@@ -77,6 +77,7 @@ pub(crate) fn inspect(
         cells,
         dimension,
         names,
+        header,
         mut notes,
     } = look;
     notes.splice(0..0, said);
@@ -100,29 +101,39 @@ pub(crate) fn inspect(
     if is_cuttable && text.lines == Lines::Quoted {
         notes.push("has line breaks in quotes, so one mapper reads it".to_owned());
     }
+    let width = cells.as_ref().map_or(dimension, |cells| cells.width);
     text.cells = cells;
     let facts = Facts {
         dimension,
         names,
+        header,
+        width,
         notes,
     };
     Ok(Some((segment(&text), facts)))
 }
 
+/// The first lines that are not empty. Those that start with `#` have a limit of their own.
 fn first_lines(reader: &mut Reader) -> Result<Vec<Line>, InputError> {
     let mut lines: Vec<Line> = Vec::new();
-    let mut texts = 0;
+    let (mut plain, mut marked) = (0, 0);
     while let Some(block) = reader.next_block()? {
         for (offset, text) in block.records() {
-            if is_blank(text) {
+            if comments::has_mark(text) {
+                marked += 1;
+                if marked > LINES_LOOKED_AT {
+                    continue;
+                }
+            } else if is_blank(text) && !text.contains(&b'\t') {
                 continue;
+            } else {
+                plain += 1;
             }
             lines.push(Line {
                 offset,
                 text: text.to_vec(),
             });
-            texts += 1;
-            if texts == LINES_LOOKED_AT {
+            if plain == LINES_LOOKED_AT {
                 return Ok(lines);
             }
         }
@@ -142,49 +153,150 @@ fn has_quoted_ends(segment: &Segment, text: &TextFormat) -> Result<bool, InputEr
     Ok(false)
 }
 
-/// Calls `visit` with every row that starts in the segment, until it answers false.
+/// Calls `visit` with the coordinates and the text of every row that starts in the segment, until
+/// it returns false. With `allow_missing`, missing values are NaN.
 pub(crate) fn read(
     segment: &Segment,
     text: &TextFormat,
-    dimension: usize,
-    mut visit: impl FnMut(&[f64]) -> bool,
+    (dimension, allow_missing): (usize, bool),
+    mut visit: impl FnMut(&[f64], &[u8]) -> bool,
 ) -> Result<(), InputError> {
     let mut row = Vec::with_capacity(dimension);
-    lines(segment, text, |offset, line| {
-        if offset < text.header {
-            return Ok(true);
+    let all_missing = vec![f64::NAN; dimension];
+    // The offset and length of a run of empty rows: they count only if another row follows.
+    let mut empty: Option<(u64, u64)> = None;
+    let check_empty = |offset| match allow_missing {
+        true => Ok(()),
+        false => Err(at_line(
+            segment,
+            text,
+            offset,
+            format!("every field is empty{MISSING_HINT}"),
+        )),
+    };
+    let mut reader = Reader::open(&split(segment, text))?;
+    while let Some(block) = reader.next_block()? {
+        for (offset, line) in block.records() {
+            if offset < text.header {
+                continue;
+            }
+            let parsed = parse(text, line, (dimension, allow_missing), &mut row);
+            match parsed.map_err(|what| at_line(segment, text, offset, what))? {
+                Row::Ignored => {}
+                Row::Empty => empty.get_or_insert((offset, 0)).1 += 1,
+                Row::Point => {
+                    if let Some((first, count)) = empty.take() {
+                        check_empty(first)?;
+                        if !(0..count).all(|_| visit(&all_missing, &[])) {
+                            return Ok(());
+                        }
+                    }
+                    if !visit(&row, line) {
+                        return Ok(());
+                    }
+                }
+            }
         }
-        if let Some(cells) = &text.cells {
-            return Ok(
-                match is_blank(line) || cells.parse(line, &mut row)? == Row::Nothing {
-                    true => true,
-                    false => visit(&row),
-                },
-            );
+    }
+    if let Some((first, count)) = empty
+        && has_rows_after(segment, text, dimension)?
+    {
+        check_empty(first)?;
+        for _ in 0..count {
+            if !visit(&all_missing, &[]) {
+                break;
+            }
         }
-        numbers::parse(line, &mut row)
-            .or_else(|what| if is_nothing(line) { Ok(()) } else { Err(what) })?;
-        if row.len() == dimension {
-            return Ok(visit(&row));
-        }
-        if is_nothing(line) {
-            return Ok(true);
-        }
-        let count = row.len();
-        let why = if line.contains(&b'\t') && count < dimension {
-            ": is a cell empty?"
-        } else {
-            ""
-        };
-        Err(format!(
-            "has {count} numbers where the first point has {dimension}{why}"
-        ))
-    })
+    }
+    Ok(())
 }
 
-/// Whether a line is blank, or one of empty cells, as spreadsheets write them below a table.
-fn is_nothing(line: &[u8]) -> bool {
-    is_blank(line) || line.iter().all(|byte| b",;\t\r \"".contains(byte))
+/// Whether a row that is not empty follows the segment in its file.
+fn has_rows_after(
+    segment: &Segment,
+    text: &TextFormat,
+    dimension: usize,
+) -> Result<bool, InputError> {
+    let start = segment.start + segment.length;
+    if start >= segment.size {
+        return Ok(false);
+    }
+    let rest = Segment {
+        start,
+        length: segment.size - start,
+        ..segment.clone()
+    };
+    let mut row = Vec::new();
+    let mut reader = Reader::open(&split(&rest, text))?;
+    while let Some(block) = reader.next_block()? {
+        for (_, line) in block.records() {
+            let parsed = parse(text, line, (dimension, true), &mut row);
+            if !matches!(parsed, Ok(Row::Empty | Row::Ignored)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Parses one line into `row`.
+fn parse(
+    text: &TextFormat,
+    line: &[u8],
+    (dimension, allow_missing): (usize, bool),
+    row: &mut Vec<f64>,
+) -> Result<Row, String> {
+    let Some(cells) = &text.cells else {
+        return match numbers::parse(line, row) {
+            Ok(()) if row.len() == dimension => Ok(Row::Point),
+            parsed => parse_irregular(line, parsed.err(), (dimension, allow_missing), row),
+        };
+    };
+    if is_empty_row(line, cells.width) {
+        return Ok(Row::Empty);
+    }
+    if is_blank(line) && !(comments::has_mark(line) && cells.is_marked_row(line)) {
+        return Ok(Row::Ignored);
+    }
+    cells
+        .parse(line, allow_missing, row)
+        .map_err(|what| match cells.parse(line, true, row) {
+            Ok(_) => what + MISSING_HINT,
+            Err(_) => what,
+        })
+}
+
+/// Handles a line that is not a point in a file of plain numbers.
+fn parse_irregular(
+    line: &[u8],
+    error: Option<String>,
+    (dimension, allow_missing): (usize, bool),
+    row: &mut Vec<f64>,
+) -> Result<Row, String> {
+    if is_empty_row(line, dimension) {
+        return Ok(Row::Empty);
+    }
+    if is_blank(line) {
+        return Ok(Row::Ignored);
+    }
+    let count = row.len();
+    let what = error
+        .unwrap_or_else(|| format!("has {count} numbers where the first point has {dimension}"));
+    let cells = Cells {
+        delimiter: [b',', b';', b'\t']
+            .into_iter()
+            .find(|byte| line.contains(byte)),
+        decimal: Decimal::Point,
+        width: dimension,
+        take: (0..dimension).collect(),
+    };
+    let has_missing =
+        cells.parse(line, true, row).is_ok() && row.iter().any(|value| value.is_nan());
+    match (has_missing, allow_missing) {
+        (true, true) => Ok(Row::Point),
+        (true, false) => Err(what + MISSING_HINT),
+        (false, _) => Err(what),
+    }
 }
 
 /// The lines that start in a range of a file.
@@ -203,26 +315,6 @@ fn split(segment: &Segment, text: &TextFormat) -> Split {
         compression: text.compression,
         encoding: text.encoding,
     }
-}
-
-/// Calls `visit` with the offset and the bytes of every line that starts in the segment, until it
-/// answers false.
-fn lines(
-    segment: &Segment,
-    text: &TextFormat,
-    mut visit: impl FnMut(u64, &[u8]) -> Result<bool, String>,
-) -> Result<(), InputError> {
-    let mut reader = Reader::open(&split(segment, text))?;
-    while let Some(block) = reader.next_block()? {
-        for (offset, line) in block.records() {
-            match visit(offset, line) {
-                Ok(true) => {}
-                Ok(false) => return Ok(()),
-                Err(what) => return Err(at_line(segment, text, offset, what)),
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Counts the lines before an offset: only done when something is wrong.

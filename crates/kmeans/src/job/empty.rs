@@ -14,7 +14,7 @@ impl<C: Cluster> Job<'_, C> {
         sums: &mut Sums,
         report: &mut Iteration,
     ) -> Result<(), JobError> {
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let empty: Vec<usize> = (0..sums.counts.len())
             .filter(|&at| sums.counts[at] == 0)
             .collect();

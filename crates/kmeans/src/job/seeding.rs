@@ -12,7 +12,8 @@ use kmeans_kernels::{Centroids, Isa, Points, distance_squared, for_each_block};
 use stdx::Prng;
 
 use super::{Cluster, Job};
-use crate::input::read_small;
+use crate::input::columns::Columns;
+use crate::input::read_named;
 use crate::job::JobError;
 use crate::limits::{OVERSAMPLING, ROUNDS};
 use crate::part::{Question, Row};
@@ -22,8 +23,9 @@ const POLISH_ITERATIONS: usize = 10;
 
 impl<C: Cluster> Job<'_, C> {
     pub(super) fn seed_from_file(&self, path: &Path) -> Result<Vec<f64>, JobError> {
-        let (found_dimension, mut values) = read_small(&path.to_string_lossy())?;
-        let (k, dimension) = (self.options.k, self.shift.len());
+        let (names, mut values) = read_named(&path.to_string_lossy())?;
+        let found_dimension = names.len();
+        let (k, dimension) = (self.options.k, self.dataset.dimension());
         if found_dimension != dimension || values.len() != k * dimension {
             return Err(JobError::InitialCentroids {
                 path: path.to_path_buf(),
@@ -33,12 +35,18 @@ impl<C: Cluster> Job<'_, C> {
                 dimension,
             });
         }
-        let shifts = self.shift.iter().cycle();
-        values
-            .iter_mut()
-            .zip(shifts)
-            .for_each(|(value, shift)| *value -= shift);
-        Ok(values)
+        let columns = Columns {
+            names: &names,
+            count: dimension,
+        };
+        let places = columns.positions(self.dataset.names());
+        if let Some(places) = places.filter(|places| places.len() == dimension) {
+            let rows = values.chunks_exact(dimension);
+            values = rows
+                .flat_map(|row| places.iter().map(|&at| row[at]))
+                .collect();
+        }
+        Ok(self.dataset.transform().encode(&values))
     }
 
     pub(super) async fn seed_first(&mut self) -> Result<Vec<f64>, JobError> {
@@ -72,7 +80,7 @@ impl<C: Cluster> Job<'_, C> {
                 centers.extend(row.values.iter().copied().map(f64::from));
             } else {
                 // Every row is a centre already: the rest are empty clusters.
-                centers.extend_from_within(..self.shift.len());
+                centers.extend_from_within(..self.dataset.dimension());
             }
         }
         Ok(centers)
@@ -85,7 +93,7 @@ impl<C: Cluster> Job<'_, C> {
 
     pub(super) async fn seed_parallel(&mut self, run: u32) -> Result<Vec<f64>, JobError> {
         let seed = self.seed_of(run);
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut centers = self.seed_random_one(run).await?;
         for round in 1..=ROUNDS {
             let potential = self.potential(&centers).await?;

@@ -1,4 +1,4 @@
-//! The two pictures, as SVG: where the points are, and how the inertia fell.
+//! SVG plots: a scatter plot of the clusters, and line charts.
 
 use std::fmt::Write as _;
 
@@ -14,40 +14,30 @@ const MARGIN: f64 = 64.0;
 
 pub(super) struct Plot<'a> {
     outcome: &'a Outcome,
-    plane: Plane,
-    /// The centroid of each point of the sample.
-    assigned: Vec<u32>,
+    /// Of the coordinates; empty if they have none.
+    names: &'a [String],
+}
+
+/// The centroid of each point of a job's sample.
+pub(super) fn assign_sample(outcome: &Outcome) -> (Points, Vec<u32>) {
+    let points = Points::from_f64(outcome.dimension, &outcome.centred_sample);
+    let centroids = Centroids::new(outcome.dimension, &outcome.centred);
+    let mut assigned = Vec::with_capacity(points.rows());
+    for_each_block(
+        Isa::detect(),
+        &points,
+        points.ids(),
+        &centroids,
+        |_, block| {
+            assigned.extend_from_slice(block.indexes());
+        },
+    );
+    (points, assigned)
 }
 
 impl<'a> Plot<'a> {
-    pub(super) fn of(outcome: &'a Outcome) -> Self {
-        let dimension = outcome.dimension;
-        // As in the job: far from the origin, differences need their digits.
-        let origin = &outcome.sample[..dimension.min(outcome.sample.len())];
-        let centred = |values: &[f64]| -> Vec<f64> {
-            values
-                .iter()
-                .zip(origin.iter().cycle())
-                .map(|(x, o)| x - o)
-                .collect()
-        };
-        let points = Points::from_f64(dimension, &centred(&outcome.sample));
-        let centroids = Centroids::new(dimension, &centred(&outcome.centers));
-        let mut assigned = Vec::with_capacity(points.rows());
-        for_each_block(
-            Isa::detect(),
-            &points,
-            points.ids(),
-            &centroids,
-            |_, block| {
-                assigned.extend_from_slice(block.indexes());
-            },
-        );
-        Self {
-            outcome,
-            plane: Plane::of(&outcome.sample, dimension),
-            assigned,
-        }
+    pub(super) const fn of(outcome: &'a Outcome, names: &'a [String]) -> Self {
+        Self { outcome, names }
     }
 
     /// A sample of the points in the colours of their centroids.
@@ -58,35 +48,43 @@ impl<'a> Plot<'a> {
             counts,
             ..
         } = self.outcome;
+        // Principal components are those of the space that was clustered, so after scaling.
+        let (sample, centers) = match dimension {
+            ..=2 => (&self.outcome.sample, &self.outcome.centers),
+            _ => (&self.outcome.centred_sample, &self.outcome.centred),
+        };
+        let plane = Plane::of(sample, *dimension);
         let project = |values: &[f64]| -> Vec<[f64; 2]> {
             values
                 .chunks_exact(*dimension)
-                .map(|row| self.plane.project(row))
+                .map(|row| plane.project(row))
                 .collect()
         };
-        let (points, centers) = (
-            project(&self.outcome.sample),
-            project(&self.outcome.centers),
-        );
+        let (points, centers) = (project(sample), project(centers));
         let all = || points.iter().chain(&centers);
         let x = Axis::of(all().map(|p| p[0]), MARGIN, WIDTH - MARGIN / 2.0);
         let y = Axis::of(all().map(|p| p[1]), HEIGHT - MARGIN, MARGIN);
         let (shown, k) = (points.len(), counts.len());
         let (names, note) = if *dimension > 2 {
-            let share = 100.0 * self.plane.share;
+            let share = 100.0 * plane.share;
             let note = format!(", {share:.0} % of the variance in view");
             (
                 ["first principal component", "second principal component"],
                 note,
             )
         } else {
-            (["x", "y"], String::new())
+            let names = match self.names {
+                [x, y] => [x.as_str(), y.as_str()],
+                [x] => [x.as_str(), ""],
+                _ => ["x", "y"],
+            };
+            (names, String::new())
         };
         let title = format!("{k} clusters of {rows} points ({shown} shown{note})");
         let mut svg = frame(&title, names, &x, &y);
         let centers: Vec<_> = centers.iter().map(|c| [x.at(c[0]), y.at(c[1])]).collect();
         let colours = colours::choose(&centers);
-        for ([px, py], &center) in points.iter().zip(&self.assigned) {
+        for ([px, py], &center) in points.iter().zip(&assign_sample(self.outcome).1) {
             let colour = colours[center as usize];
             dot(&mut svg, (x.at(*px), y.at(*py)), 2.0, colour);
         }
@@ -115,40 +113,45 @@ impl<'a> Plot<'a> {
             .filter_map(|it| Some((f64::from(it.iteration), it.inertia?)));
         let mut series: Vec<(f64, f64)> = known.collect();
         series.push((history.len() as f64 + 1.0, self.outcome.inertia));
-        let x = Axis::of(
-            series.iter().map(|p| p.0),
-            MARGIN * 1.6,
-            WIDTH - MARGIN / 2.0,
-        );
-        let y = Axis::of(series.iter().map(|p| p.1), HEIGHT - MARGIN, MARGIN);
         let ended = if self.outcome.converged {
             "converged"
         } else {
             "stopped"
         };
         let title = format!("inertia: {ended} after {} iterations", history.len());
-        let mut svg = frame(&title, ["iteration", "inertia"], &x, &y);
-        let line: Vec<String> = series
-            .iter()
-            .map(|p| format!("{:.1},{:.1}", x.at(p.0), y.at(p.1)))
-            .collect();
-        writeln!(
-            svg,
-            "<polyline points='{}' fill='none' stroke='{}' stroke-width='2'/>",
-            line.join(" "),
-            colours::FIRST
-        )
-        .expect("writing to a string cannot fail");
-        for point in &series {
-            dot(
-                &mut svg,
-                (x.at(point.0), y.at(point.1)),
-                3.0,
-                colours::FIRST,
-            );
-        }
-        svg + "</svg>\n"
+        line_chart(&title, ["iteration", "inertia"], &series)
     }
+}
+
+/// Points joined by a line.
+pub(super) fn line_chart(title: &str, names: [&str; 2], series: &[(f64, f64)]) -> String {
+    let x = Axis::of(
+        series.iter().map(|p| p.0),
+        MARGIN * 1.6,
+        WIDTH - MARGIN / 2.0,
+    );
+    let y = Axis::of(series.iter().map(|p| p.1), HEIGHT - MARGIN, MARGIN);
+    let mut svg = frame(title, names, &x, &y);
+    let line: Vec<String> = series
+        .iter()
+        .map(|p| format!("{:.1},{:.1}", x.at(p.0), y.at(p.1)))
+        .collect();
+    writeln!(
+        svg,
+        "<polyline points='{}' fill='none' stroke='{}' stroke-width='2'/>",
+        line.join(" "),
+        colours::FIRST
+    )
+    .expect("writing to a string cannot fail");
+    for point in series {
+        dot(
+            &mut svg,
+            (x.at(point.0), y.at(point.1)),
+            3.0,
+            colours::FIRST,
+        );
+    }
+    svg + "</svg>\n"
 }
 
 fn dot(svg: &mut String, (x, y): (f64, f64), radius: f64, colour: &str) {
@@ -220,6 +223,12 @@ fn label(value: f64) -> String {
     }
 }
 
+/// Text as XML character data, which cannot hold most control characters.
+fn escape(text: &str) -> String {
+    let text = text.replace(char::is_control, " ").replace('&', "&amp;");
+    text.replace('<', "&lt;").replace('>', "&gt;")
+}
+
 /// The beginning of a picture: title, axes, grid.
 fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String {
     let mut svg = format!(
@@ -248,6 +257,7 @@ fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String
         )
         .expect("writing to a string cannot fail");
     }
+    let (x_name, y_name) = (escape(x_name), escape(y_name));
     let (middle_x, middle_y, bottom) = (WIDTH / 2.0, HEIGHT / 2.0, HEIGHT - 16.0);
     write!(
         svg,

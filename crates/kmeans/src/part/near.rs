@@ -34,21 +34,18 @@ impl Near {
         for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
             for (&row, &center) in rows.iter().zip(block.indexes()) {
                 let at = row as usize;
-                let square = narrow(distance(points, at, fresh, center));
-                if square < self.squares[at] {
+                let exact = distance(points, at, fresh, center);
+                let (square, old) = (narrow(exact), self.squares[at]);
+                // Ties of the rounded squares are decided exactly, as one scan of all centres would.
+                if square < old
+                    || square == old && exact < distance(points, at, centers, self.nearest[at])
+                {
                     self.squares[at] = square;
                     self.nearest[at] = known + center;
                 }
             }
         });
         self.centers = centers.to_vec();
-    }
-
-    /// The same, but nothing known is used: the nearest centre is then chosen as in a step,
-    /// which is not quite the same as by the smallest rounded distance.
-    pub(super) fn restart(&mut self, isa: Isa, points: &Points, centers: &[f64], dimension: usize) {
-        *self = Self::default();
-        self.update(isa, points, centers, dimension);
     }
 
     /// The winner of a race in which every row takes `-ln(draw) / square`: the probability to

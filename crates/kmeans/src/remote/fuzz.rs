@@ -102,6 +102,7 @@ fn sample_part() -> Option<proto::Part> {
         decimal_comma: true,
         lines: 2,
         data: 10,
+        lengths: vec![0, 1],
     };
     Some(proto::Part {
         run: 7,
@@ -113,10 +114,17 @@ fn sample_part() -> Option<proto::Part> {
             segment(11, ""),
             segment(12, "<i2"),
             segment(13, ""),
+            segment(123, ""),
         ],
         dimension: 2,
         shift: vec![0.5, -1.0],
         first_row: 100,
+        preprocessing: Some(proto::Preprocessing {
+            missing: 2,
+            means: vec![1.0, 2.0],
+            normalize: false,
+            factors: vec![0.5, 4.0],
+        }),
     })
 }
 

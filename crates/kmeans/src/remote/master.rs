@@ -8,7 +8,7 @@ use kmeans_kernels::{Isa, Scale, Work};
 use listen::Tls;
 use tonic::Status;
 
-use crate::input::Dataset;
+use crate::input::{Dataset, Distance};
 use crate::job::{self, Cluster, Event, JobError, Outcome, join_all};
 use crate::limits::ATTEMPTS_MAX;
 use crate::options::Options;
@@ -77,7 +77,7 @@ pub async fn run(
         }
         observer(event);
     };
-    let outcome = job::run(&mut remote, options, dataset.shift(), &mut observe).await?;
+    let outcome = job::run(&mut remote, options, dataset, &mut observe).await?;
     remote.assign(&outcome.centred, outcome.scale, sink).await?;
     remote.write_centroids(&outcome)?;
     journal.close()?;
@@ -104,9 +104,13 @@ impl<'a> Remote<'a> {
             None => Journal::default(),
             Some(directory) => {
                 output::check_directory(directory)?;
+                let transform = dataset.transform();
+                if transform.is_scaled() || transform.distance == Distance::Cosine {
+                    let what = "--compat-dir cannot be combined with --scale or --distance cosine";
+                    return Err(JobError::Options(what.to_owned()));
+                }
                 let data = directory.join("Data");
                 std::fs::create_dir_all(&data)
-                    .and_then(|()| compat::clear(&data))
                     .map_err(|source| JobError::Write { path: data, source })?;
                 Journal::create(&directory.join("dump.txt"))?
             }
@@ -118,10 +122,7 @@ impl<'a> Remote<'a> {
         let describe = |(at, segments): (usize, Vec<_>)| proto::Part {
             run,
             part: short(at),
-            segments: segments.iter().map(segment::to_proto).collect(),
-            dimension,
-            shift: dataset.shift().to_vec(),
-            first_row: 0,
+            ..segment::part_to_proto(&segments, dataset.transform())
         };
         let parts = dataset.split(options.mappers).into_iter().enumerate();
         let pool = |role, count, addresses: &[String]| {
@@ -282,6 +283,13 @@ impl Cluster for Remote<'_> {
         scale: Scale,
         sample: Option<Sample>,
     ) -> Result<Sums, JobError> {
+        if self.step == 0
+            && let Some(directory) = &self.setup.compat_directory
+        {
+            // Only now: a job that is refused leaves the files of the previous one alone.
+            let data = directory.join("Data");
+            compat::clear(&data).map_err(|source| JobError::Write { path: data, source })?;
+        }
         self.step += 1;
         let dimension = self.dimension as usize;
         let count = centers.len() / dimension;

@@ -1,11 +1,12 @@
-//! Ranges of files as messages.
+//! File ranges and preprocessing as protobuf messages.
 
 use mapreduce_data::{Compression, Encoding};
 
 use crate::input::cells::Cells;
 use crate::input::npy::{Kind, Matrix, Order};
 use crate::input::text::{Lines, TextFormat};
-use crate::input::{Decimal, Format, Segment};
+use crate::input::transform::Transform;
+use crate::input::{Decimal, Distance, Format, Missing, Segment};
 use crate::remote::proto;
 
 const TEXT: u32 = 1;
@@ -13,6 +14,12 @@ const NPY: u32 = 2;
 const PARQUET: u32 = 3;
 /// What is added to them where a worker must know more about the file than their first version said.
 const MORE: u32 = 10;
+const PARQUET_LISTS: u32 = 23;
+/// Added to every format of a part with preprocessing, so that older workers refuse it.
+const PREPROCESSED: u32 = 100;
+
+/// Their places are their numbers.
+const MISSING: [Missing; 3] = [Missing::Refuse, Missing::Skip, Missing::Mean];
 
 /// Their places are their numbers.
 const COMPRESSIONS: [Compression; 5] = [
@@ -38,6 +45,43 @@ fn to_numbers(places: &[usize]) -> Vec<u32> {
 
 fn to_places(numbers: &[u32]) -> Vec<usize> {
     numbers.iter().map(|&number| number as usize).collect()
+}
+
+/// Describes a part, without the numbers that identify it.
+pub(super) fn part_to_proto(segments: &[Segment], transform: &Transform) -> proto::Part {
+    let mut part = proto::Part {
+        segments: segments.iter().map(to_proto).collect(),
+        dimension: u32::try_from(transform.dimension()).expect("checked against its limit"),
+        shift: transform.shift.clone(),
+        ..proto::Part::default()
+    };
+    if !transform.is_plain() {
+        for segment in &mut part.segments {
+            segment.format += PREPROCESSED;
+        }
+        part.preprocessing = Some(proto::Preprocessing {
+            missing: number_of(&MISSING, &transform.missing),
+            means: transform.means.clone(),
+            normalize: transform.distance == Distance::Cosine,
+            factors: transform.factors.clone(),
+        });
+    }
+    part
+}
+
+/// The preprocessing of a part; `None` if it is invalid.
+pub(super) fn transform_from_proto(part: &proto::Part) -> Option<Transform> {
+    let mut transform = Transform::identity(part.shift.len());
+    transform.shift.clone_from(&part.shift);
+    if let Some(preprocessing) = &part.preprocessing {
+        transform.missing = *MISSING.get(preprocessing.missing as usize)?;
+        transform.means.clone_from(&preprocessing.means);
+        transform.factors.clone_from(&preprocessing.factors);
+        if preprocessing.normalize {
+            transform.distance = Distance::Cosine;
+        }
+    }
+    transform.is_valid().then_some(transform)
 }
 
 pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
@@ -75,8 +119,11 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
             before,
             width,
             columns,
+            lengths,
         } => proto::Segment {
-            format: if columns.iter().copied().eq(0..*width) {
+            format: if !lengths.is_empty() {
+                PARQUET_LISTS
+            } else if columns.iter().copied().eq(0..*width) {
                 PARQUET
             } else {
                 PARQUET + MORE
@@ -84,6 +131,7 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
             group: *group,
             before: *before,
             columns: to_numbers(columns),
+            lengths: to_numbers(lengths),
             width: u32::try_from(*width).expect("a file has fewer columns"),
             ..bare
         },
@@ -132,7 +180,7 @@ fn text_from_proto(segment: &proto::Segment) -> Option<TextFormat> {
         cells: None,
         lines: by_name(compression),
     };
-    if segment.format == TEXT {
+    if segment.format % PREPROCESSED == TEXT {
         return Some(plain);
     }
     let take = to_places(&segment.columns);
@@ -166,7 +214,17 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
     const MORE_PARQUET: u32 = PARQUET + MORE;
     let columns = to_places(&segment.columns);
     let all = || (0..dimension).collect::<Vec<usize>>();
-    let format = match segment.format {
+    let lengths = to_places(&segment.lengths);
+    let coordinates: usize = lengths.iter().map(|&length| length.max(1)).sum();
+    let parquet = |width, columns, lengths| Format::Parquet {
+        group: segment.group,
+        before: segment.before,
+        width,
+        columns,
+        lengths,
+    };
+    let unmarked = segment.format.checked_sub(PREPROCESSED);
+    let format = match unmarked.unwrap_or(segment.format) {
         TEXT | MORE_TEXT => Format::Text(text_from_proto(segment)?),
         NPY => Format::Npy(Matrix {
             kind: Kind::from_name(&segment.kind)?,
@@ -193,18 +251,13 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
                 take: columns,
             })
         }
-        PARQUET => Format::Parquet {
-            group: segment.group,
-            before: segment.before,
-            width: dimension,
-            columns: all(),
-        },
-        MORE_PARQUET if columns.len() == dimension => Format::Parquet {
-            group: segment.group,
-            before: segment.before,
-            width: segment.width as usize,
-            columns,
-        },
+        PARQUET => parquet(dimension, all(), Vec::new()),
+        MORE_PARQUET if columns.len() == dimension => {
+            parquet(segment.width as usize, columns, Vec::new())
+        }
+        PARQUET_LISTS if columns.len() == lengths.len() && coordinates == dimension => {
+            parquet(segment.width as usize, columns, lengths)
+        }
         _ => return None,
     };
     segment.start.checked_add(segment.length)?;

@@ -21,6 +21,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use crate::input::Segment;
+use crate::input::transform::Transform;
 use crate::limits::{ASSIGNMENTS_PER_MESSAGE, DIMENSION_MAX, MESSAGE_BYTES_MAX, PARTS_MAX};
 use crate::part::{Part, Question, Sample, Sums};
 use crate::remote::journal::coordinates;
@@ -111,7 +112,7 @@ struct State {
 pub(super) struct Described {
     key: Key,
     segments: Vec<Segment>,
-    shift: Vec<f64>,
+    transform: Transform,
     first_row: u64,
 }
 
@@ -131,13 +132,14 @@ pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
     let segments =
         segments.ok_or_else(|| Status::invalid_argument("a segment is of an unknown format"))?;
     let fits = (1..=DIMENSION_MAX).contains(&dimension) && part.shift.len() == dimension;
-    if !fits || part.part as usize >= PARTS_MAX {
-        return Err(Status::invalid_argument("the part makes no sense"));
-    }
+    let transform = segment::transform_from_proto(&part);
+    let Some(transform) = transform.filter(|_| fits && (part.part as usize) < PARTS_MAX) else {
+        return Err(Status::invalid_argument("the part is invalid"));
+    };
     Ok(Described {
         key: (part.run, part.part),
         segments,
-        shift: part.shift,
+        transform,
         first_row: part.first_row,
     })
 }
@@ -169,7 +171,7 @@ impl State {
             let mut slot = lock(&slot);
             let mut part = match slot.take() {
                 Some(part) => part,
-                None => Part::read(&described.segments, &described.shift, threads, isa)
+                None => Part::read(&described.segments, &described.transform, threads, isa)
                     .map_err(|error| Status::invalid_argument(chain(&error)))?,
             };
             part.first_row = described.first_row;
@@ -213,7 +215,7 @@ impl Worker for Service {
         let request = request.into_inner();
         let described = describe(request.part)?;
         let key = described.key;
-        let shift = described.shift.clone();
+        let shift = described.transform.shift.clone();
         let centers = centers_of(&request.centers, shift.len())?;
         let scale = Scale::from_exponent(request.scale);
         let sample = request.sample.map(|sample| Sample {
@@ -297,7 +299,7 @@ impl Worker for Service {
     ) -> Result<Response<proto::AskReply>, Status> {
         let request = request.into_inner();
         let described = describe(request.part)?;
-        let centers = centers_of(&request.centers, described.shift.len())?;
+        let centers = centers_of(&request.centers, described.transform.dimension())?;
         let question: Question = serde_json::from_str(&request.question)
             .map_err(|error| Status::invalid_argument(format!("the question: {error}")))?;
         if centers.is_empty() && question.is_about_centers() {
@@ -326,7 +328,7 @@ impl Worker for Service {
     ) -> Result<Response<Self::AssignStream>, Status> {
         let request = request.into_inner();
         let described = describe(request.part)?;
-        let centers = centers_of(&request.centers, described.shift.len())?;
+        let centers = centers_of(&request.centers, described.transform.dimension())?;
         if centers.is_empty() {
             return Err(Status::invalid_argument("there are no centroids"));
         }

@@ -28,7 +28,8 @@ fn lines_that_are_no_points() {
     check(
         "p.csv",
         b"1,2\n3,4\n\n5,nan\n6,7\n",
-        "p.csv, line 4: field 2: `NaN` is not a finite number",
+        "p.csv, line 4: field 2: `NaN` is not a finite number; to accept missing values, use \
+         --missing skip or --missing mean",
     );
     check(
         "p.csv",
@@ -82,7 +83,12 @@ fn files_that_are_no_points() {
         "p.npy: is not as long as its header says: is it complete?",
     );
     npy.extend(row(5.0, f32::NAN));
-    check("p.npy", &npy, "p.npy, row 2: `NaN` is not a finite number");
+    check(
+        "p.npy",
+        &npy,
+        "p.npy, row 2: has a missing value (NaN or null); to accept missing values, use \
+         --missing skip or --missing mean",
+    );
 }
 
 #[test]

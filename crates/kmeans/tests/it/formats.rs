@@ -93,7 +93,7 @@ fn parquet_that_is_no_points() {
     );
     let text = error("null.parquet");
     assert!(
-        text.ends_with("null.parquet, row 3: `NaN` is not a finite number (so does a null read)"),
+        text.contains("null.parquet, row 3: has a missing value (NaN or null); to accept"),
         "{text}"
     );
 }

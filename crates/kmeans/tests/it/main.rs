@@ -9,9 +9,14 @@
 mod bad_input;
 mod divisions;
 mod formats;
+mod lists;
+mod precision;
+mod preprocessing;
 mod results;
+mod rows;
 mod saved;
 mod scikit_learn;
+mod world;
 
 use std::path::{Path, PathBuf};
 

@@ -42,3 +42,18 @@ columns = {name: points for name, points in zip("abcd", load_iris().data.T)}
 pq.write_table(pa.table(columns), "iris.parquet", row_group_size=40)
 pq.write_table(pa.table({"x": [1.0, 2.0], "name": ["a", "b"]}), "names.parquet")
 pq.write_table(pa.table({"x": [1.0, 2.0, 3.0, None], "y": [1, 2, 3, 4]}), "null.parquet")
+
+# Lists, in three row groups.
+vectors = [[1, 2], [50, 60], [2, 3], [52, 62], [3, 4]]
+floats = pa.list_(pa.float32())
+lists = {
+    "name": ["a", "b,c", None, "d", "e"],
+    "embedding": pa.array(vectors, floats),
+    "number": [10, 20, 30, 40, 50],
+    "fixed": pa.array(vectors, pa.list_(pa.int32(), 2)),
+    "holes": pa.array([None, [], [1, 2], [3, None], [5, 6]], floats),
+    "ragged": pa.array([[1, 2], [1, 2], [1, 2], [1, 2, 3], [1, 2]], floats),
+    "number2": [2**53 + 1, 2, 3, 4, 5],
+    "words": [["x"]] * 5,
+}
+pq.write_table(pa.table(lists), "lists.parquet", row_group_size=2)

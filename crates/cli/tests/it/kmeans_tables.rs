@@ -1,0 +1,90 @@
+//! `kontiki kmeans` on tables, with real workers: pipes, missing values, scaling, ids, a range of k.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+const CUSTOMERS: &str = "id,age,income\n#1,20,30000\nb,60,50000\nc,22,50000\nd,62,30000\ne,NA,1\n\
+                         f,21,40000\ng,61,90000\n";
+
+/// Runs a command in a directory, which is also its `TMPDIR`, with bytes on standard input.
+fn kmeans(directory: &Path, arguments: &str, stdin: &[u8]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
+    command.arg("kmeans").args(arguments.split(' '));
+    command.current_dir(directory).env("TMPDIR", directory);
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    child.stdin.take().unwrap().write_all(stdin).unwrap();
+    child.wait_with_output().unwrap()
+}
+
+#[track_caller]
+fn succeeds(output: Output) -> String {
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn a_piped_table_is_scaled_and_predicted() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let read = |name: &str| fs::read_to_string(directory.join("kmeans-out").join(name)).unwrap();
+    let table = "--input /dev/stdin --id-column id --missing skip";
+    let run = format!("run {table} --mappers 2 --init first --scale standard --k");
+    succeeds(kmeans(directory, &format!("{run} 2"), CUSTOMERS.as_bytes()));
+    let refused = kmeans(directory, &format!("{run} 20"), CUSTOMERS.as_bytes());
+    assert_eq!(refused.status.code(), Some(2));
+    assert_eq!(read("assignments.csv"), "0\n1\n0\n1\n-1\n0\n1\n");
+    let by_id = "id,cluster\n#1,0\nb,1\nc,0\nd,1\ne,-1\nf,0\ng,1\n";
+    assert_eq!(read("assignments-by-id.csv"), by_id);
+    assert_eq!(
+        fs::read_dir(directory).unwrap().count(),
+        1,
+        "no copy of the input is left"
+    );
+    let predict = format!("predict {table} --by-id kmeans-out/new.csv");
+    let predicted = succeeds(kmeans(directory, &predict, CUSTOMERS.as_bytes()));
+    assert_eq!(predicted, read("assignments.csv"));
+    assert_eq!(read("new.csv"), by_id);
+}
+
+#[cfg(feature = "parquet")]
+#[test]
+fn piped_embeddings_are_clustered_by_angle() {
+    let directory = tempfile::tempdir().unwrap();
+    let parquet = include_bytes!("../../../kmeans/tests/testdata/lists.parquet");
+    let run = "run --input - --columns embedding --distance cosine --init first --mappers 2 --k 2";
+    succeeds(kmeans(directory.path(), run, parquet));
+    let npy = fs::read(directory.path().join("kmeans-out/assignments.npy")).unwrap();
+    assert_eq!(npy[128..], [0, 1, 1, 1, 1].map(i32::to_le_bytes).concat());
+}
+
+#[test]
+fn a_range_of_k_is_compared() {
+    let directory = tempfile::tempdir().unwrap();
+    let points: String = (0..30)
+        .map(|at| format!("{}\n", at % 3 * 100 + at / 3))
+        .collect();
+    let run = "run --input - --mappers 1 --k 2..4";
+    let stdout = succeeds(kmeans(directory.path(), run, points.as_bytes()));
+    assert!(stdout.contains("highest at k = 3"), "{stdout}");
+    let read =
+        |name: &str| fs::read_to_string(directory.path().join("kmeans-out").join(name)).unwrap();
+    assert!(
+        read("sweep.csv").contains("\n3,247.5,"),
+        "{}",
+        read("sweep.csv")
+    );
+    assert_eq!(read("k-4/centroids.csv").lines().count(), 4);
+    assert_eq!(read("elbow.svg").matches("<circle ").count(), 3);
+    let refused = kmeans(directory.path(), "run --input - --k 4..2", b"");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("the range is empty"));
+}

@@ -1,0 +1,455 @@
+//! Everything the master learns about the input before the mappers read it.
+
+use std::sync::Arc;
+
+use tempfile::TempDir;
+
+use crate::input::columns::Columns;
+use crate::input::transform::{Statistics, Transform};
+use crate::input::{
+    Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
+    VisitIds, cells, inspect, parquet, read_segment, share, spool, text,
+};
+use crate::limits::{DIMENSION_MAX, SHIFT_ROWS, SHIFT_VALUES_MAX};
+use crate::model::Model;
+
+/// A column whose standard deviation is this many times the typical one dominates all distances.
+const DOMINANT: f64 = 100.0;
+
+/// The files of a job, their columns, and how their rows are preprocessed.
+#[derive(Clone, Debug)]
+pub struct Dataset {
+    /// Whole files or row groups, without their headers.
+    files: Vec<Segment>,
+    /// For each of `files`, the places of the id columns.
+    id_places: Vec<Vec<usize>>,
+    id_names: Vec<String>,
+    transform: Transform,
+    names: Vec<String>,
+    notes: Vec<Note>,
+    scale_hint: Option<String>,
+    /// The copies of piped inputs, removed with the last clone.
+    copies: Arc<[TempDir]>,
+}
+
+/// What was decided about some files.
+#[derive(Clone, Debug)]
+struct Note {
+    text: String,
+    first: String,
+    more: usize,
+}
+
+impl Dataset {
+    /// Inspects files, directories, patterns, object store URLs and pipes (`-` is standard input).
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be read, its header or first rows are invalid, or there are no points.
+    pub fn inspect(inputs: &[String]) -> Result<Self, InputError> {
+        Self::inspect_as(inputs, &Reading::default())
+    }
+
+    /// The same with explicit format options.
+    ///
+    /// # Errors
+    ///
+    /// As [`Dataset::inspect`]; also if a file lacks a requested column.
+    pub fn inspect_as(inputs: &[String], reading: &Reading) -> Result<Self, InputError> {
+        Self::inspect_with(inputs, reading, &Preprocessing::default())
+    }
+
+    /// The same with preprocessing. Scaling and [`Missing::Mean`] read the whole input once.
+    ///
+    /// # Errors
+    ///
+    /// As [`Dataset::inspect_as`]; also if scaling is combined with cosine distance.
+    pub fn inspect_with(
+        inputs: &[String],
+        reading: &Reading,
+        preprocessing: &Preprocessing,
+    ) -> Result<Self, InputError> {
+        if preprocessing.scaling != Scaling::None && preprocessing.distance == Distance::Cosine {
+            let what = "--scale cannot be combined with --distance cosine";
+            return Err(InputError::file(&inputs.join(", "), what));
+        }
+        let mut dataset = Self::find(inputs, reading, &preprocessing.id_columns)?;
+        dataset.transform.missing = preprocessing.missing;
+        dataset.transform.distance = preprocessing.distance;
+        if preprocessing.missing == Missing::Mean || preprocessing.scaling != Scaling::None {
+            dataset.measure(preprocessing.scaling)?;
+        }
+        dataset.center()?;
+        Ok(dataset)
+    }
+
+    /// Inspects points that are to be assigned to a model's centroids. Columns are matched by name;
+    /// scaling, distance and column means are the model's, not those of `preprocessing`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Dataset::inspect_as`]; also if the columns do not match those of the model.
+    pub fn inspect_for(
+        inputs: &[String],
+        reading: &Reading,
+        preprocessing: &Preprocessing,
+        model: &Model,
+    ) -> Result<Self, InputError> {
+        let like = model.names.iter().filter(|name| !name.is_empty());
+        let reading = Reading {
+            like: like.cloned().collect(),
+            ..reading.clone()
+        };
+        let mut dataset = Self::find(inputs, &reading, &preprocessing.id_columns)?;
+        let (expected, found) = (model.names.len(), dataset.dimension());
+        if expected != found {
+            let what = format!("the centroids have {expected} coordinates, the points {found}");
+            return Err(InputError::file(&inputs.join(", "), what));
+        }
+        dataset.transform.missing = preprocessing.missing;
+        if preprocessing.missing == Missing::Mean {
+            match model.saved.as_ref().filter(|saved| !saved.means.is_empty()) {
+                Some(saved) => dataset.transform.means.clone_from(&saved.means),
+                None => dataset.measure(Scaling::None)?,
+            }
+        }
+        if let Some(saved) = &model.saved {
+            dataset.transform.distance = saved.distance;
+            dataset.transform.factors.clone_from(&saved.factors);
+        }
+        dataset.center()?;
+        Ok(dataset)
+    }
+
+    /// The number of coordinates of a point.
+    #[must_use]
+    pub const fn dimension(&self) -> usize {
+        self.transform.dimension()
+    }
+
+    /// The names of the coordinates; empty if they have none.
+    #[must_use]
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// One line for each decision about the files that the user should know of.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        self.notes
+            .iter()
+            .map(|Note { text, first, more }| match more {
+                0 => format!("{first} {text}"),
+                more => format!("{first} {text} (and {more} more files)"),
+            })
+    }
+
+    /// Advice to scale the columns, if one of them dominates the first rows.
+    #[must_use]
+    pub fn scale_hint(&self) -> Option<&str> {
+        self.scale_hint.as_deref()
+    }
+
+    /// What is subtracted from every row.
+    #[must_use]
+    pub fn shift(&self) -> &[f64] {
+        &self.transform.shift
+    }
+
+    /// Whether no file is text.
+    #[must_use]
+    pub fn is_binary(&self) -> bool {
+        let text = |file: &Segment| matches!(file.format, Format::Text(_));
+        !self.files.iter().any(text)
+    }
+
+    /// Whether an input was a pipe, so that it now has a temporary copy.
+    #[must_use]
+    pub fn has_copies(&self) -> bool {
+        !self.copies.is_empty()
+    }
+
+    pub(crate) const fn transform(&self) -> &Transform {
+        &self.transform
+    }
+
+    /// The names of the id columns; empty if there are none.
+    pub(crate) fn id_names(&self) -> &[String] {
+        &self.id_names
+    }
+
+    /// Splits the input into parts of nearly the same number of bytes.
+    pub(crate) fn split(&self, parts: usize) -> Vec<Vec<Segment>> {
+        share(&self.files, parts)
+    }
+
+    /// Calls `visit` with the id fields of every row, skipped or not, until it returns false.
+    pub(crate) fn read_ids(&self, visit: &mut VisitIds<'_>) -> Result<(), InputError> {
+        for (file, places) in self.files.iter().zip(&self.id_places) {
+            match &file.format {
+                Format::Text(format) => {
+                    let delimiter = format.cells.as_ref().and_then(|cells| cells.delimiter);
+                    text::read(file, format, (self.dimension(), true), |_, line| {
+                        let fields = cells::split(line, delimiter);
+                        let id =
+                            |&at: &usize| cells::text(fields.get(at).copied().unwrap_or_default());
+                        visit(&places.iter().map(id).collect::<Vec<_>>())
+                    })?;
+                }
+                Format::Parquet { group, .. } => parquet::read_ids(file, *group, places, visit)?,
+                Format::Npy(_) => unreachable!("a dataset with a .npy file has no ids"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the files and their columns.
+    fn find(inputs: &[String], reading: &Reading, ids: &[String]) -> Result<Self, InputError> {
+        let reading = Reading {
+            drop: [&reading.drop[..], ids].concat(),
+            ..reading.clone()
+        };
+        let (locations, copies) = spool::spool(inputs)?;
+        let mut dataset = Self {
+            files: Vec::new(),
+            id_places: Vec::new(),
+            id_names: Vec::new(),
+            transform: Transform::identity(0),
+            names: Vec::new(),
+            notes: Vec::new(),
+            scale_hint: None,
+            copies: copies.into(),
+        };
+        for found in mapreduce_data::find_inputs(&locations)? {
+            let Some((mut segments, mut facts)) = inspect(&found, &reading)? else {
+                continue;
+            };
+            if let Some(columns) = dataset.reordered(&mut facts) {
+                let reading = Reading {
+                    columns,
+                    ..reading.clone()
+                };
+                (segments, facts) = inspect(&found, &reading)?.unwrap_or((segments, facts));
+            }
+            dataset.add(&found.location, segments, facts, ids)?;
+        }
+        if dataset.files.is_empty() {
+            let inputs = inputs.join(", ");
+            return Err(InputError::Empty { inputs });
+        }
+        let is_npy = |file: &&Segment| matches!(file.format, Format::Npy(_));
+        if let Some(file) = dataset
+            .files
+            .iter()
+            .find(is_npy)
+            .filter(|_| !ids.is_empty())
+        {
+            let location = file.location.clone();
+            dataset.id_names.clear();
+            dataset.note(
+                &location,
+                "is a .npy file: id columns are dropped, not reported".to_owned(),
+            );
+        }
+        Ok(dataset)
+    }
+
+    /// The columns to request from a file that has those of the first one in another order.
+    fn reordered(&self, facts: &mut Facts) -> Option<Vec<String>> {
+        let is_comparable = !self.names.is_empty() && facts.names.len() == self.names.len();
+        if !is_comparable || facts.names == self.names {
+            return None;
+        }
+        let columns = Columns {
+            names: &facts.names,
+            count: facts.names.len(),
+        };
+        let Some(places) = columns.positions(&self.names) else {
+            facts.notes.push(format!(
+                "calls its columns {}, and the first file {}; they are matched by position",
+                facts.names.join(", "),
+                self.names.join(", ")
+            ));
+            return None;
+        };
+        Some(places.iter().map(|&at| facts.names[at].clone()).collect())
+    }
+
+    fn add(
+        &mut self,
+        location: &str,
+        mut segments: Vec<Segment>,
+        facts: Facts,
+        ids: &[String],
+    ) -> Result<(), InputError> {
+        let wrong = |what: String| InputError::file(location, what);
+        let columns = Columns {
+            names: &facts.header,
+            count: facts.width,
+        };
+        let id_places = columns.find_all(ids).map_err(wrong)?;
+        let found = facts.dimension;
+        if found > DIMENSION_MAX {
+            return Err(wrong(format!(
+                "has {found} coordinates per point; the limit is {DIMENSION_MAX}"
+            )));
+        }
+        if self.files.is_empty() {
+            self.transform = Transform::identity(found);
+            self.id_names = columns.names_of(&id_places);
+            if self.id_names.is_empty() {
+                self.id_names = id_places.iter().map(|&at| columns.label(at)).collect();
+            }
+        }
+        let expected = self.dimension();
+        if found != expected {
+            return Err(wrong(format!(
+                "has {found} coordinates per point; the first file has {expected}"
+            )));
+        }
+        if self.names.is_empty() {
+            self.names = facts.names;
+        }
+        for text in facts.notes {
+            self.note(location, text);
+        }
+        self.files.append(&mut segments);
+        self.id_places.resize(self.files.len(), id_places);
+        Ok(())
+    }
+
+    fn note(&mut self, location: &str, text: String) {
+        match self.notes.iter_mut().find(|note| note.text == text) {
+            Some(note) => note.more += 1,
+            None => self.notes.push(Note {
+                text,
+                first: location.to_owned(),
+                more: 0,
+            }),
+        }
+    }
+
+    /// Reads all rows, in order, for the column means and scale factors.
+    fn measure(&mut self, scaling: Scaling) -> Result<(), InputError> {
+        let missing = self.transform.missing;
+        let mut columns = vec![Statistics::default(); self.dimension()];
+        let mut rows = 0;
+        for file in &self.files {
+            read_segment(file, self.dimension(), missing, |row| {
+                if missing != Missing::Skip || !row.iter().any(|value| value.is_nan()) {
+                    rows += 1;
+                    let pairs = columns.iter_mut().zip(row);
+                    for (column, &value) in pairs.filter(|(_, value)| !value.is_nan()) {
+                        column.add(value);
+                    }
+                }
+                true
+            })?;
+        }
+        if missing == Missing::Mean {
+            if let Some(at) = columns.iter().position(|column| column.count == 0) {
+                let what = format!(
+                    "{} has no values, so it has no mean: use --drop",
+                    self.label(at)
+                );
+                return Err(InputError::file(&self.files[0].location, what));
+            }
+            self.transform.means = columns.iter().map(|column| column.mean).collect();
+        }
+        let factors = columns.iter().map(|column| column.factor(scaling, rows));
+        self.transform.factors = factors.collect();
+        Ok(())
+    }
+
+    /// Sets the shift to the median of the first rows.
+    fn center(&mut self) -> Result<(), InputError> {
+        let dimension = self.dimension();
+        let limit = SHIFT_ROWS.min(SHIFT_VALUES_MAX / dimension) * dimension;
+        let (mut sample, mut buffer) = (Vec::new(), vec![0.0; dimension]);
+        for file in &self.files {
+            read_segment(file, dimension, self.transform.missing, |row| {
+                sample.extend_from_slice(
+                    self.transform.prepare(row, &mut buffer).unwrap_or_default(),
+                );
+                sample.len() < limit
+            })?;
+            if sample.len() >= limit {
+                break;
+            }
+        }
+        if sample.is_empty() {
+            return Ok(());
+        }
+        let mut deviations = Vec::new();
+        for j in 0..dimension {
+            let mut column: Vec<f64> = sample[j..].iter().step_by(dimension).copied().collect();
+            let mut statistics = Statistics::default();
+            column.iter().for_each(|&value| statistics.add(value));
+            deviations.push((statistics.deviation(statistics.count), j));
+            let middle = (column.len() - 1) / 2;
+            self.transform.shift[j] = *column.select_nth_unstable_by(middle, f64::total_cmp).1;
+        }
+        if !self.transform.is_scaled() && self.transform.distance == Distance::Euclidean {
+            self.scale_hint = self.dominant(deviations);
+        }
+        Ok(())
+    }
+
+    /// Names the column with the largest deviation, if that is far above the median one.
+    fn dominant(&self, mut deviations: Vec<(f64, usize)>) -> Option<String> {
+        deviations.retain(|(deviation, _)| *deviation > 0.0);
+        deviations.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let &(widest, at) = deviations.last()?;
+        let (typical, other) = deviations[(deviations.len() - 1) / 2];
+        (widest > DOMINANT * typical).then(|| {
+            format!(
+                "{} varies {:.0} times as much as {} and will dominate the distances: consider \
+                 --scale standard, and check it for placeholder values",
+                self.label(at),
+                widest / typical,
+                self.label(other)
+            )
+        })
+    }
+
+    fn label(&self, at: usize) -> String {
+        let name = self.names.get(at);
+        name.map_or_else(
+            || format!("coordinate {}", at + 1),
+            |name| format!("`{name}`"),
+        )
+    }
+}
+
+/// All rows of a small file, such as initial centroids, without preprocessing.
+///
+/// # Errors
+///
+/// If the file cannot be read or has no points.
+pub fn read_small(location: &str) -> Result<(usize, Vec<f64>), InputError> {
+    let (names, values) = read_named(location)?;
+    Ok((names.len(), values))
+}
+
+/// The same with the name of each column: an empty string where it has none.
+///
+/// # Errors
+///
+/// If the file cannot be read or has no points.
+pub fn read_named(location: &str) -> Result<(Vec<String>, Vec<f64>), InputError> {
+    let reading = Reading {
+        header: Header::Text,
+        ..Reading::default()
+    };
+    let dataset = Dataset::find(&[location.to_owned()], &reading, &[])?;
+    let dimension = dataset.dimension();
+    let mut values = Vec::new();
+    for file in &dataset.files {
+        read_segment(file, dimension, Missing::Refuse, |row| {
+            values.extend_from_slice(row);
+            true
+        })?;
+    }
+    let mut names = dataset.names;
+    names.resize(dimension, String::new());
+    Ok((names, values))
+}

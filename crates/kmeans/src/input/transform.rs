@@ -1,0 +1,227 @@
+//! Preprocessing: what happens to a row between the file and the kernels.
+//!
+//! In order: missing values are skipped or filled in; for cosine distance the row is normalized;
+//! then the median of the first rows is subtracted and each column is scaled, in `f64`, before the
+//! result is rounded to `f32`. Centering keeps the digits of data far from the origin, and the
+//! median, unlike the mean, is not dragged away by outliers.
+
+use kmeans_kernels::MAGNITUDE_MAX;
+use serde::{Deserialize, Serialize};
+
+/// What to do with a row that has a missing value.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Missing {
+    /// Fail, and name the row.
+    #[default]
+    Refuse,
+    /// Leave the row out. Its assignment is [`SKIPPED`](crate::SKIPPED).
+    Skip,
+    /// Use the mean of the column.
+    Mean,
+}
+
+/// How columns are scaled before distances are computed.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Scaling {
+    /// Not at all.
+    #[default]
+    None,
+    /// To a standard deviation of 1.
+    Standard,
+    /// To a range of 1.
+    MinMax,
+}
+
+/// How points are compared.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Distance {
+    /// By straight-line distance.
+    #[default]
+    Euclidean,
+    /// By angle: points and centroids are normalized to length 1 (spherical k-means).
+    Cosine,
+}
+
+/// How rows are prepared for clustering.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Preprocessing {
+    /// What to do with missing values.
+    pub missing: Missing,
+    /// How to scale the columns. Cannot be combined with cosine distance.
+    pub scaling: Scaling,
+    /// How points are compared.
+    pub distance: Distance,
+    /// Columns that identify a row. They are not coordinates.
+    pub id_columns: Vec<String>,
+}
+
+/// Preprocessing with all its numbers, as every worker applies it.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Transform {
+    pub(crate) missing: Missing,
+    /// One for each column with [`Missing::Mean`]; otherwise empty.
+    pub(crate) means: Vec<f64>,
+    pub(crate) distance: Distance,
+    /// Subtracted from each column.
+    pub(crate) shift: Vec<f64>,
+    /// Each column is then multiplied by this.
+    pub(crate) factors: Vec<f64>,
+}
+
+impl Transform {
+    pub(crate) fn identity(dimension: usize) -> Self {
+        Self {
+            missing: Missing::Refuse,
+            means: Vec::new(),
+            distance: Distance::Euclidean,
+            shift: vec![0.0; dimension],
+            factors: vec![1.0; dimension],
+        }
+    }
+
+    pub(crate) const fn dimension(&self) -> usize {
+        self.shift.len()
+    }
+
+    pub(crate) fn is_scaled(&self) -> bool {
+        self.factors.iter().any(|&factor| factor != 1.0)
+    }
+
+    /// Whether it does nothing but center the rows.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.missing == Missing::Refuse && self.distance == Distance::Euclidean && !self.is_scaled()
+    }
+
+    /// Whether the numbers are usable: they may come from a file or another process.
+    pub(crate) fn is_valid(&self) -> bool {
+        let means = if self.missing == Missing::Mean {
+            self.dimension()
+        } else {
+            0
+        };
+        self.factors.len() == self.dimension()
+            && self.means.len() == means
+            && self
+                .factors
+                .iter()
+                .all(|factor| factor.is_finite() && *factor > 0.0)
+            && self
+                .means
+                .iter()
+                .chain(&self.shift)
+                .all(|value| value.is_finite())
+    }
+
+    /// Fills in and normalizes a row, using `buffer` if it changes; `None` if it is skipped.
+    pub(crate) fn prepare<'a>(&self, row: &'a [f64], buffer: &'a mut [f64]) -> Option<&'a [f64]> {
+        let has_missing = self.missing != Missing::Refuse && row.iter().any(|value| value.is_nan());
+        if has_missing && self.missing == Missing::Skip {
+            return None;
+        }
+        if !has_missing && self.distance == Distance::Euclidean {
+            return Some(row);
+        }
+        buffer.copy_from_slice(row);
+        for (value, mean) in buffer.iter_mut().zip(&self.means) {
+            if value.is_nan() {
+                *value = *mean;
+            }
+        }
+        if self.distance == Distance::Cosine {
+            normalize(buffer);
+        }
+        Some(buffer)
+    }
+
+    /// Converts rows from the units of the input to those of the kernels.
+    pub(crate) fn encode(&self, values: &[f64]) -> Vec<f64> {
+        let columns = self.shift.iter().zip(&self.factors).cycle();
+        let pairs = values.iter().zip(columns);
+        pairs
+            .map(|(&value, (&shift, &factor))| encode(value, shift, factor))
+            .collect()
+    }
+
+    /// The inverse of [`Self::encode`].
+    pub(crate) fn decode(&self, values: &[f64]) -> Vec<f64> {
+        let columns = self.shift.iter().zip(&self.factors).cycle();
+        let pairs = values.iter().zip(columns);
+        pairs
+            .map(|(value, (shift, factor))| value / factor + shift)
+            .collect()
+    }
+
+    /// For cosine distance, moves encoded centroids back to length 1.
+    pub(crate) fn project(&self, centers: &mut [f64]) {
+        if self.distance != Distance::Cosine {
+            return;
+        }
+        for center in centers.chunks_exact_mut(self.dimension()) {
+            let mut decoded = self.decode(center);
+            // Normalizing twice could change the last bit, and the job would never come to rest.
+            if (length(&decoded) - 1.0).abs() > 1e-12 {
+                normalize(&mut decoded);
+                center.copy_from_slice(&self.encode(&decoded));
+            }
+        }
+    }
+}
+
+/// One coordinate in the units of the kernels. Only a model's scaling, applied to very different
+/// data, can reach the limit.
+#[inline]
+pub(crate) fn encode(value: f64, shift: f64, factor: f64) -> f64 {
+    ((value - shift) * factor).clamp(-2.0 * MAGNITUDE_MAX, 2.0 * MAGNITUDE_MAX)
+}
+
+fn length(row: &[f64]) -> f64 {
+    row.iter().map(|value| value * value).sum::<f64>().sqrt()
+}
+
+/// A row of zeros has no direction and stays as it is.
+fn normalize(row: &mut [f64]) {
+    let length = length(row);
+    if length > 0.0 {
+        row.iter_mut().for_each(|value| *value /= length);
+    }
+}
+
+/// Running statistics of one column (Welford's algorithm).
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Statistics {
+    pub(crate) count: u64,
+    pub(crate) mean: f64,
+    squares: f64,
+    range: Option<(f64, f64)>,
+}
+
+impl Statistics {
+    pub(crate) fn add(&mut self, value: f64) {
+        self.count += 1;
+        let delta = value - self.mean;
+        self.mean += delta / self.count as f64;
+        self.squares += delta * (value - self.mean);
+        let (low, high) = self.range.unwrap_or((value, value));
+        self.range = Some((low.min(value), high.max(value)));
+    }
+
+    /// The standard deviation over `rows` rows, of which those not added hold the mean.
+    pub(crate) fn deviation(&self, rows: u64) -> f64 {
+        (self.squares / rows.max(1) as f64).sqrt()
+    }
+
+    /// What the column is multiplied by. A constant column is left alone.
+    pub(crate) fn factor(&self, scaling: Scaling, rows: u64) -> f64 {
+        let spread = match scaling {
+            Scaling::None => 1.0,
+            Scaling::Standard => self.deviation(rows),
+            Scaling::MinMax => self.range.map_or(0.0, |(low, high)| high - low),
+        };
+        if spread.is_normal() {
+            1.0 / spread
+        } else {
+            1.0
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Clusters that are tiny beside the extent of the data are found, or the job says it cannot tell.
+
+use kmeans::{Missing, Outcome};
+use stdx::Prng;
+
+use crate::world::World;
+
+/// `rows` points, in turn around each place.
+fn around(places: &[[f64; 2]], radius: f64, rows: usize) -> Vec<[f64; 2]> {
+    let mut prng = Prng::from_seed(1);
+    let mut noise = || radius * (prng.below(2001) as f64 / 1000.0 - 1.0);
+    let places = places.iter().cycle().take(rows);
+    places.map(|[x, y]| [x + noise(), y + noise()]).collect()
+}
+
+fn fit(points: &[[f64; 2]], k: usize) -> (Outcome, Vec<i32>) {
+    let text: String = points.iter().map(|[x, y]| format!("{x},{y}\n")).collect();
+    World::new(Missing::Refuse).fit(&text, k).unwrap()
+}
+
+/// Every place is one cluster, and the inertia is that of plain `f64` arithmetic.
+#[track_caller]
+fn check(points: &[[f64; 2]], k: usize) -> Outcome {
+    let (outcome, assigned) = fit(points, k);
+    let mut inertia = 0.0;
+    for (row, [x, y]) in points.iter().enumerate() {
+        assert_eq!(
+            usize::try_from(assigned[row]).unwrap(),
+            row % k,
+            "row {row}"
+        );
+        let center = &outcome.centers[2 * (row % k)..];
+        inertia += (x - center[0]).powi(2) + (y - center[1]).powi(2);
+    }
+    let error = (outcome.inertia / inertia - 1.0).abs();
+    assert!(error < 2e-3, "{} but {inertia}", outcome.inertia);
+    outcome
+}
+
+#[test]
+fn districts_one_kilometre_apart_in_two_cities() {
+    let districts = |[lat, lon]: [f64; 2]| {
+        [[0.0, 0.0], [0.0, 0.01], [0.01, 0.0], [0.01, 0.01]].map(|[a, b]| [lat + a, lon + b])
+    };
+    let places = [districts([40.7, -74.0]), districts([35.68, 139.7])].concat();
+    let outcome = check(&around(&places, 0.003, 800), 8);
+    assert_eq!(outcome.precision_warning(), None);
+}
+
+#[test]
+fn one_sentinel_does_not_blur_the_other_points() {
+    for sentinel in [9_999_999.0, 99_999_999.0, -1e12] {
+        let mut points = around(&[[1.0, 1.0], [4.0, 4.0], [8.0, 1.0]], 0.5, 30);
+        let (plain, mut expected) = fit(&points, 3);
+        points.insert(3, [sentinel, 3.0]);
+        expected.insert(3, 3);
+        let (outcome, assigned) = fit(&points, 4);
+        assert_eq!(assigned, expected);
+        assert_eq!(outcome.counts, [10, 10, 10, 1]);
+        assert!(
+            (outcome.inertia / plain.inertia - 1.0).abs() < 1e-4,
+            "{}",
+            outcome.inertia
+        );
+        assert_eq!(outcome.precision_warning(), None);
+    }
+}
+
+#[test]
+fn groups_too_far_apart_for_f32_get_a_warning() {
+    let places = [
+        [0.0, 0.0],
+        [3.0, 0.0],
+        [6.0, 0.0],
+        [1e8, 0.0],
+        [1e8 + 3.0, 0.0],
+    ];
+    let warning = fit(&around(&places, 1.0, 100), 5).0.precision_warning();
+    assert!(warning.unwrap().contains("rounded by up to"));
+}

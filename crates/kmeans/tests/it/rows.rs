@@ -1,0 +1,201 @@
+//! Every input row gets one assignment, in order, or the job fails and names the row.
+
+use std::fs;
+
+use kmeans::{Init, Missing, Options};
+
+use crate::world::{World, close, fails, words};
+
+const ORDERS: &str = "order,total,items\n#1001,10.5,1\nA1002,11.5,2\nA1003,90,9\n#1004,95,8\n\
+                      # checked, twice, today\nA1005,92,9\nA1006,12,1\n";
+
+#[test]
+fn ids_that_start_with_a_hash_are_rows() {
+    let mut world = World::new(Missing::Refuse);
+    fails(world.fit(ORDERS, 2), "--drop order");
+    world.reading.drop = words("1");
+    assert_eq!(world.fit(ORDERS, 2).unwrap().1, [0, 0, 1, 1, 1, 0]);
+    for header in ["", "id,x\n", "# exported today\nid,x\n"] {
+        let rows: String = (0..300).map(|at| format!("#{at},{}\n", at % 2)).collect();
+        let (outcome, _) = world.fit(&format!("{header}{rows}"), 2).unwrap();
+        assert_eq!(outcome.counts, [150, 150], "{header}");
+    }
+    fails(
+        world.fit("id,x,y\na,1,2\n#b,3,oops\nc,4,5\n", 2),
+        "line 3: field 3",
+    );
+}
+
+#[test]
+fn a_point_that_is_commented_out_is_reported() {
+    let world = World::new(Missing::Refuse);
+    let input = world.write("p.csv", "1,1\n#5,5\n9,9\n");
+    assert_eq!(world.fit_file(&input, 2).unwrap().1, [0, 1]);
+    let notes: String = world.dataset(&input).unwrap().notes().collect();
+    assert!(notes.contains("they get no assignment"), "{notes}");
+}
+
+#[test]
+fn a_header_may_start_with_a_hash() {
+    let mut world = World::new(Missing::Refuse);
+    world.reading.columns = words("HP,Attack");
+    for header in [
+        "#,Name,HP,Attack",
+        "#id,Name,HP,Attack",
+        "# id,Name,HP,Attack",
+    ] {
+        let text = format!("{header}\n1,Aa,45,49\n2,Bb,60,62\n3,Cc,80,82\n4,Dd,39,52\n");
+        assert_eq!(world.fit(&text, 2).unwrap().1, [0, 1, 1, 0]);
+        assert!(world.result("centroids.csv").starts_with("HP,Attack\n"));
+    }
+}
+
+#[test]
+fn rows_of_only_missing_values_keep_their_place() {
+    for (text, line, expected) in [
+        ("a,b\n1,1\n,\n9,9\n1,2\n", 3, &[0, -1, 1, 0][..]),
+        ("a,b\n,\n1,1\n9,9\n", 2, &[-1, 0, 1]),
+        ("a,b\nNA,NA\n1,1\n9,9\n", 2, &[-1, 0, 1]),
+        ("NA,NA\n1,1\n9,9\n", 1, &[-1, 0, 1]),
+        ("a\tb\n1\t1\n\t\n9\t9\n", 3, &[0, -1, 1]),
+        (
+            "a;b\r\n1,5;1\r\n;\r\n;\r\n;\r\n9;9\r\n;\r\n",
+            3,
+            &[0, -1, -1, -1, 1],
+        ),
+        ("a\n1\n\"\"\n9\n", 3, &[0, -1, 1]),
+        // Padding below the table is not data.
+        (
+            "1,1\n9,9\n,\n,\n,\n,\n2,2\n,\n,\n,\n,\n\n",
+            3,
+            &[0, 1, -1, -1, -1, -1, 0],
+        ),
+    ] {
+        let refused = World::new(Missing::Refuse)
+            .fit(text, 2)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refused.contains(&format!("line {line}: ")),
+            "{text:?}: {refused}"
+        );
+        assert!(refused.contains("--missing skip"), "{text:?}: {refused}");
+        assert_eq!(
+            World::new(Missing::Skip).fit(text, 2).unwrap().1,
+            expected,
+            "{text:?}"
+        );
+    }
+}
+
+#[test]
+fn missing_values_are_refused_skipped_or_replaced() {
+    for mark in ["", "NA", "nan", "NULL", "#N/A", "?"] {
+        let text = format!("a,b\n1,1\n9,9\n2,{mark}\n{mark},8\n3,2\n");
+        fails(World::new(Missing::Refuse).fit(&text, 2), "line 4: field 2");
+        let world = World::new(Missing::Skip);
+        close(
+            &world.fit(&text, 2).unwrap().0.centers,
+            &[2.0, 1.5, 9.0, 9.0],
+        );
+        assert_eq!(world.result("assignments.csv"), "0\n1\n-1\n-1\n0\n");
+        assert!(world.result("summary.json").contains("\"skipped_rows\": 2"));
+        // The means are 3.75 and 5.
+        let world = World::new(Missing::Mean);
+        let (outcome, assigned) = world.fit(&text, 2).unwrap();
+        assert_eq!(assigned, [0, 1, 0, 1, 0]);
+        close(&outcome.centers, &[2.0, 8.0 / 3.0, 6.375, 8.5]);
+        let found = world.predict(&world.write("new.csv", "a,b\nNA,8.5\n6.375,8.5\n"));
+        close(&[found.unwrap().inertia], &[2.625 * 2.625]);
+    }
+    fails(
+        World::new(Missing::Skip).fit("1,1\n2,two\n3,3\n", 2),
+        "`two` is not a number",
+    );
+    fails(
+        World::new(Missing::Skip).fit("1,1\n2,inf\n3,3\n", 2),
+        "not a finite number",
+    );
+}
+
+#[test]
+fn ids_are_listed_beside_their_clusters() {
+    let mut world = World::new(Missing::Skip);
+    world.preprocessing.id_columns = words("id");
+    world
+        .fit("id,x\n007,1\n\"a,\"\"b\"\"\",9\n#3,NA\n,\nlast,2\n", 2)
+        .unwrap();
+    let expected = "id,cluster\n007,0\n\"a,\"\"b\"\"\",1\n#3,-1\n,-1\nlast,0\n";
+    assert_eq!(world.result("assignments-by-id.csv"), expected);
+    world.preprocessing.id_columns.clear();
+    world.fit("1\n2\n", 2).unwrap();
+    assert!(!world.path("out/assignments-by-id.csv").exists());
+}
+
+const PEOPLE: &str = "height,weight\n150,50\n190,100\n152,52\n192,102\n";
+
+#[test]
+fn predict_matches_columns_by_name() {
+    let mut world = World::new(Missing::Refuse);
+    world.fit(PEOPLE, 2).unwrap();
+    let swapped = world.write("a.csv", "Weight,Height\n50,150\n100,190\n52,260\n");
+    let found = world.predict(&swapped).unwrap();
+    assert_eq!((found.assigned, found.inertia), (vec![0, 1, 1], 7166.0));
+    let renamed = world.write("b.csv", "kg,cm\n50,150\n100,190\n52,260\n");
+    fails(
+        world.predict(&renamed),
+        "has the columns kg, cm, but the centroids have height, weight",
+    );
+    assert_eq!(
+        world
+            .predict(&world.write("c.csv", "150,50\n"))
+            .unwrap()
+            .inertia,
+        2.0
+    );
+    world.reading.columns = words("cm,kg");
+    assert_eq!(world.predict(&renamed).unwrap().inertia, 7166.0);
+}
+
+#[test]
+fn other_files_and_initial_centroids_are_matched_by_name() {
+    let world = World::new(Missing::Refuse);
+    world.write("a.csv", PEOPLE);
+    world.write("b.csv", "Weight,Height\n51,151\n");
+    let options = Options {
+        k: 2,
+        init: Init::File(
+            world
+                .write("start.csv", "weight,height\n100,190\n50,150\n")
+                .into(),
+        ),
+        ..Options::default()
+    };
+    let (outcome, _) = crate::fit(&[world.path("a.csv"), world.path("b.csv")], &options).unwrap();
+    assert_eq!(outcome.iterations[0].inertia, Some(18.0));
+    assert_eq!(outcome.centers, [191.0, 101.0, 151.0, 51.0]);
+}
+
+#[test]
+fn a_failed_job_leaves_the_previous_result() {
+    let world = World::new(Missing::Refuse);
+    world.fit(PEOPLE, 2).unwrap();
+    let snapshot = || {
+        let paths = fs::read_dir(world.path("out"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let mut files: Vec<_> = paths.map(|path| (fs::read(&path).ok(), path)).collect();
+        files.sort();
+        files
+    };
+    let before = snapshot();
+    assert_eq!(before.len(), 6);
+    fails(world.fit(PEOPLE, 20), "only 4 points");
+    assert_eq!(snapshot(), before);
+    // The last of the files cannot be written.
+    fs::remove_file(world.path("out/convergence.svg")).unwrap();
+    fs::create_dir(world.path("out/convergence.svg")).unwrap();
+    let before = snapshot();
+    fails(world.fit(PEOPLE, 3), "convergence.svg");
+    assert_eq!(snapshot(), before);
+}
