@@ -42,6 +42,7 @@ impl Scale {
         self.exponent
     }
 
+    #[inline]
     pub(crate) fn factor(self) -> f64 {
         power_of_two(self.exponent)
     }
@@ -50,6 +51,13 @@ impl Scale {
     #[must_use]
     pub fn fixed(self, value: f32) -> i64 {
         fixed(value, self.factor())
+    }
+
+    /// A coordinate times a weight from 0 to 1, as an integer.
+    #[inline]
+    #[must_use]
+    pub fn weighted(self, value: f32, weight: f64) -> i64 {
+        fixed(value, self.factor() * weight)
     }
 
     /// The mean of `count` coordinates with this sum.

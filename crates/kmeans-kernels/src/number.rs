@@ -34,6 +34,7 @@ pub(crate) const fn short(index: usize) -> u32 {
 }
 
 /// `2^exponent`, for exponents of normal numbers.
+#[inline]
 pub(crate) fn power_of_two(exponent: i32) -> f64 {
     let biased = u64::try_from(exponent.clamp(-1022, 1023) + 1023).expect("clamped above");
     f64::from_bits(biased << 52)

@@ -139,6 +139,28 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
+    /// Also reads a column that was dropped, after the coordinates.
+    fn append_column(&mut self, at: usize) {
+        match &mut self.format {
+            Format::Text(text) => {
+                let cells = text.cells.as_mut();
+                cells
+                    .expect("a file with a dropped column is read by cells")
+                    .take
+                    .push(at);
+            }
+            Format::Npy(matrix) => matrix.take.push(at),
+            Format::Parquet {
+                columns, lengths, ..
+            } => {
+                columns.push(at);
+                if !lengths.is_empty() {
+                    lengths.push(0);
+                }
+            }
+        }
+    }
+
     /// A range can be cut at multiples of this.
     fn unit(&self) -> u64 {
         match &self.format {
@@ -191,6 +213,8 @@ pub(crate) struct Rows {
     pub(crate) points: Points,
     /// For each skipped row, the number of points before it.
     pub(crate) skipped: Vec<usize>,
+    /// The mass of each point; empty without sample weights.
+    pub(crate) masses: Vec<u64>,
 }
 
 /// Reads and preprocesses the rows of some segments.
@@ -206,15 +230,15 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
     });
     let estimate = usize::try_from(estimate.sum::<u64>()).unwrap_or(0);
     let mut points = Points::new(dimension, estimate);
-    let mut skipped = Vec::new();
+    let (mut skipped, mut masses) = (Vec::new(), Vec::new());
     let (mut buffer, mut encoded) = (vec![0.0; dimension], vec![0.0; dimension]);
     let (shift, factors) = (
         &transform.shift[..dimension],
         &transform.factors[..dimension],
     );
     for segment in segments {
-        read_segment(segment, dimension, transform.missing, |row| {
-            let Some(row) = transform.prepare(row, &mut buffer) else {
+        read_segment(segment, transform.width(), transform.missing, |values| {
+            let Some(row) = transform.prepare(values, &mut buffer) else {
                 skipped.push(points.rows());
                 return true;
             };
@@ -223,10 +247,19 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
                 encoded[j] = narrow(transform::encode(row[j], shift[j], factors[j]));
             }
             points.push(encoded);
+            masses.extend(
+                transform
+                    .weighting
+                    .map(|weighting| weighting.mass(values[dimension])),
+            );
             true
         })?;
     }
-    Ok(Rows { points, skipped })
+    Ok(Rows {
+        points,
+        skipped,
+        masses,
+    })
 }
 
 /// Calls `visit` with every row until it returns false. Missing values that are allowed are NaN.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use kmeans_kernels::{Exact, Scale, Work, to_f64};
 use serde::Serialize;
 
+use crate::input::transform::Weighting;
 use crate::input::{Dataset, InputError};
 use crate::options::{Init, Options};
 use crate::part::{Answer, Facts, Question, Sample, Sums};
@@ -188,6 +189,8 @@ pub struct Outcome {
     pub(crate) centred: Vec<f64>,
     /// `sample` as the parts have it.
     pub(crate) centred_sample: Vec<f64>,
+    /// The total sample weight of each cluster.
+    weights: Vec<f64>,
 }
 
 impl Outcome {
@@ -197,17 +200,17 @@ impl Outcome {
     pub fn precision_warning(&self) -> Option<String> {
         let step = self.scale.mean(1, 1);
         let (mut noise, mut worst) = (0.0, 0.0_f64);
-        for (center, &count) in self.centred.chunks_exact(self.dimension).zip(&self.counts) {
+        for (at, center) in self.centred.chunks_exact(self.dimension).enumerate() {
             // A cluster of one point has no shape to lose.
-            if count > 1 {
+            if self.counts[at] > 1 {
                 let errors = center.iter().map(|value| value.abs() * F32_ROUNDING + step);
                 let square: f64 = errors.map(|error| error * error).sum();
-                noise += count as f64 * square;
+                noise += self.weights[at] * square;
                 worst = worst.max(square.sqrt());
             }
         }
         (self.inertia > 0.0 && noise > ROUNDING_SHARE_MAX * self.inertia).then(|| {
-            let radius = (self.inertia / self.rows as f64).sqrt();
+            let radius = (self.inertia / self.weights.iter().sum::<f64>()).sqrt();
             format!(
                 "some values are so far from the rest that they are rounded by up to {worst:.1e}, \
                  and the typical cluster radius is {radius:.1e}, so clusters may be imprecise: \
@@ -224,6 +227,7 @@ pub(crate) struct Job<'a, C> {
     pub(crate) dataset: &'a Dataset,
     pub(crate) facts: Facts,
     scale: Scale,
+    weighting: Weighting,
     /// The sum of the squared lengths of all (centred) points.
     squares: f64,
     observer: &'a mut dyn FnMut(Event<'_>),
@@ -285,6 +289,7 @@ pub(crate) async fn run<C: Cluster>(
     }
     let mut job = Job {
         scale: Scale::new(facts.magnitude, facts.rows),
+        weighting: dataset.transform().weighting(),
         cluster,
         options,
         dataset,
@@ -321,6 +326,20 @@ impl<C: Cluster> Job<'_, C> {
         iterating: Duration,
     ) -> Result<Outcome, JobError> {
         let sums = self.cluster.step(&run.centers, self.scale, None).await?;
+        let weights = sums
+            .counts
+            .iter()
+            .map(|&mass| mass as f64 / self.weighting.factor);
+        let weights = weights.collect();
+        let counts = match self.dataset.transform().weighting {
+            Some(_) => {
+                self.cluster
+                    .ask(Question::Counts, &run.centers)
+                    .await?
+                    .counts
+            }
+            None => sums.counts,
+        };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
         let sample = self.cluster.ask(Question::Spread { stride }, &[]).await?;
         let values = sample.rows.iter().flat_map(|row| &row.values);
@@ -329,7 +348,8 @@ impl<C: Cluster> Job<'_, C> {
             rows: self.facts.rows,
             dimension: self.dataset.dimension(),
             centers: self.exact(&run.centers),
-            counts: sums.counts,
+            counts,
+            weights,
             inertia: run.inertia,
             converged: run.converged,
             iterations: run.iterations,
@@ -415,7 +435,7 @@ impl<C: Cluster> Job<'_, C> {
         {
             let range = center * dimension..(center + 1) * dimension;
             for (to, &sum) in next[range.clone()].iter_mut().zip(&sums.sums[range]) {
-                *to = self.scale.mean(sum, count);
+                *to = self.mean(sum, count);
             }
         }
         Ok((next, sums, report))
@@ -425,7 +445,7 @@ impl<C: Cluster> Job<'_, C> {
     async fn batch(
         &mut self,
         centers: &[f64],
-        seen: &mut [u64],
+        seen: &mut [u128],
         rows: u64,
         (run, iteration): (u32, u32),
     ) -> Result<(Vec<f64>, Sums, Iteration), JobError> {
@@ -443,15 +463,19 @@ impl<C: Cluster> Job<'_, C> {
             .enumerate()
             .filter(|(_, count)| **count > 0)
         {
-            seen[center] += count;
+            seen[center] += u128::from(count);
             let rate = count as f64 / seen[center] as f64;
             let range = center * dimension..(center + 1) * dimension;
             for (to, &sum) in next[range.clone()].iter_mut().zip(&sums.sums[range]) {
-                *to += rate * (self.scale.mean(sum, count) - *to);
+                *to += rate * (self.mean(sum, count) - *to);
             }
         }
         let report = Iteration::of(sums.work);
         Ok((next, sums, report))
+    }
+
+    fn mean(&self, sum: i64, mass: u64) -> f64 {
+        self.scale.mean(sum, mass) / self.weighting.unit
     }
 
     /// The inertia before a step, from its sums alone: `sum |x|^2 - 2 c.S + n |c|^2`.
@@ -461,16 +485,17 @@ impl<C: Cluster> Job<'_, C> {
         for (center, &count) in sums.counts.iter().enumerate() {
             let range = center * dimension..(center + 1) * dimension;
             for (c, &sum) in centers[range.clone()].iter().zip(&sums.sums[range]) {
-                inertia += c * (count as f64 * c - 2.0 * self.scale.mean(sum, 1));
+                inertia +=
+                    c * (count as f64 * self.weighting.unit * c - 2.0 * self.scale.mean(sum, 1));
             }
         }
-        inertia.max(0.0)
+        self.weighting.restore(inertia.max(0.0))
     }
 
     /// The mean variance of a coordinate.
     fn variance(&self, sums: &Sums) -> f64 {
         let dimension = self.dataset.dimension();
-        let rows: u64 = sums.counts.iter().sum();
+        let mass = sums.counts.iter().sum::<u64>().max(1);
         let mut totals = vec![0.0; dimension];
         for row in sums.sums.chunks_exact(dimension) {
             totals
@@ -478,15 +503,16 @@ impl<C: Cluster> Job<'_, C> {
                 .zip(row)
                 .for_each(|(total, &sum)| *total += to_f64(sum));
         }
-        let factor = self.scale.mean(1, rows.max(1));
+        let factor = self.mean(1, mass);
         let mean: f64 = totals.iter().map(|total| (total * factor).powi(2)).sum();
-        (self.squares / self.facts.rows as f64 - mean).max(0.0) / dimension as f64
+        (self.squares / (mass as f64 * self.weighting.unit) - mean).max(0.0) / dimension as f64
     }
 
     async fn inertia(&mut self, centers: &[f64]) -> Result<f64, JobError> {
         let scale = self.scale.exponent();
         let question = |largest| Question::Inertia { largest, scale };
-        self.total(question, centers).await
+        let total = self.total(question, centers).await?;
+        Ok(self.weighting.restore(total))
     }
 
     /// The sum of squared distances from the nearest of some centres.

@@ -16,8 +16,10 @@ use crate::input::{self, InputError, Rows, Segment};
 use crate::{SKIPPED, chance};
 
 mod near;
+mod weights;
 
 use near::Near;
+use weights::Weights;
 
 /// What is known of a part once it is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -34,7 +36,8 @@ pub(crate) struct Sample {
     pub(crate) probability: f64,
 }
 
-/// Counts and scaled sums of the rows of each centroid.
+/// Counts and scaled sums of the rows of each centroid. With sample weights, a row counts with its
+/// mass.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Sums {
     pub(crate) counts: Vec<u64>,
@@ -49,6 +52,15 @@ impl Sums {
             sums: vec![0; count * dimension],
             work: Work::default(),
         }
+    }
+
+    fn total(shards: Vec<Self>, count: usize, dimension: usize) -> Self {
+        let mut total = Self::zero(count, dimension);
+        for sums in shards {
+            total.add(&sums.counts, &sums.sums);
+            total.work.add(sums.work);
+        }
+        total
     }
 
     pub(crate) fn add(&mut self, counts: &[u64], sums: &[i64]) {
@@ -75,8 +87,10 @@ pub(crate) enum Question {
     Oversample { seed: u64, round: u64, factor: f64 },
     /// The sum of the squared distances from the nearest centres.
     Potential { largest: f64 },
-    /// How many rows are nearest to each centre.
+    /// The total mass of the rows nearest to each centre.
     Weights,
+    /// The number of those rows.
+    Counts,
     /// The rows farthest from their centres.
     Farthest { count: usize },
     /// The sum of the squared distances from the assigned centres.
@@ -104,6 +118,7 @@ pub(crate) struct Row {
     /// What it was chosen by.
     pub(crate) key: f64,
     pub(crate) center: u32,
+    pub(crate) mass: u64,
     pub(crate) values: Vec<f32>,
 }
 
@@ -116,6 +131,13 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    fn of(rows: impl Iterator<Item = Row>) -> Self {
+        Self {
+            rows: rows.collect(),
+            ..Self::default()
+        }
+    }
+
     /// Takes in another part's answer.
     pub(crate) fn merge(&mut self, question: Question, other: Self) {
         if self.counts.is_empty() {
@@ -162,6 +184,7 @@ struct Shard {
     before: u64,
     state: State,
     near: Near,
+    weights: Weights,
 }
 
 /// The points of one mapper.
@@ -195,17 +218,14 @@ impl Part {
                 .map(|result| result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
                 .collect()
         });
-        Self::new(
-            points.into_iter().collect::<Result<_, _>>()?,
-            dimension,
-            isa,
-        )
-    }
-
-    fn new(points: Vec<Rows>, dimension: usize, isa: Isa) -> Result<Self, InputError> {
         let mut before = 0;
         let mut shards = Vec::with_capacity(points.len());
-        for Rows { points, skipped } in points {
+        for rows in points {
+            let Rows {
+                points,
+                skipped,
+                masses,
+            } = rows?;
             let rows = points.rows() as u64;
             shards.push(Shard {
                 points,
@@ -213,6 +233,7 @@ impl Part {
                 before,
                 state: State::default(),
                 near: Near::default(),
+                weights: Weights::new(masses, transform.weighting().unit),
             });
             before += rows;
         }
@@ -240,13 +261,24 @@ impl Part {
     pub(crate) fn step(&mut self, centers: &[f64], scale: Scale) -> Sums {
         let (isa, dimension) = (self.isa, self.dimension);
         let centroids = Centroids::new(dimension, centers).with_distances();
-        let work = self.each(|shard, _| shard.state.step(isa, &shard.points, &centroids, scale));
-        let mut total = Sums::zero(centroids.count(), dimension);
-        for shard in &self.shards {
-            total.add(shard.state.counts(), shard.state.sums());
-        }
-        work.into_iter().for_each(|work| total.work.add(work));
-        total
+        let count = centroids.count();
+        let sums = self.each(|shard, _| {
+            let Shard {
+                points,
+                state,
+                weights,
+                ..
+            } = shard;
+            let work = state.step(isa, points, &centroids, scale);
+            let (counts, sums) = if weights.is_uniform() {
+                (state.counts().to_vec(), state.sums().to_vec())
+            } else {
+                let weighted = weights.sums(points, state.assigned(), count, scale);
+                (weighted.counts.clone(), weighted.sums.clone())
+            };
+            Sums { counts, sums, work }
+        });
+        Sums::total(sums, count, dimension)
     }
 
     /// The same for some of the rows, without remembering anything.
@@ -261,24 +293,31 @@ impl Part {
             });
             for_each_block(isa, &shard.points, rows, &centroids, |rows, block| {
                 let pairs = rows.iter().copied().zip(block.indexes().iter().copied());
-                add_rows(
-                    &shard.points,
-                    pairs,
-                    scale,
-                    &mut sums.sums,
-                    &mut sums.counts,
-                );
+                if shard.weights.is_uniform() {
+                    add_rows(
+                        &shard.points,
+                        pairs,
+                        scale,
+                        &mut sums.sums,
+                        &mut sums.counts,
+                    );
+                } else {
+                    for (row, center) in pairs {
+                        shard.weights.add(
+                            &shard.points,
+                            (row as usize, center),
+                            1,
+                            scale,
+                            &mut sums,
+                        );
+                    }
+                }
                 sums.work.visited += rows.len() as u64;
                 sums.work.evaluated += rows.len() as u64 * centroids.count() as u64;
             });
             sums
         });
-        let mut total = Sums::zero(centroids.count(), dimension);
-        for sums in sums {
-            total.add(&sums.counts, &sums.sums);
-            total.work.add(sums.work);
-        }
-        total
+        Sums::total(sums, centroids.count(), dimension)
     }
 
     /// The centroid of every row, in order; [`SKIPPED`] for the rows that were left out.
@@ -314,48 +353,39 @@ impl Part {
                 points,
                 state,
                 near,
+                weights,
                 ..
             } = shard;
+            let view = View {
+                points,
+                weights,
+                first,
+            };
+            let draw = |seed, round| move |row| chance::unit(seed, round, first + row as u64);
+            if question.is_about_centers() && !matches!(question, Question::Inertia { .. }) {
+                near.update(isa, points, centers, dimension);
+            }
             match question {
-                Question::Smallest { seed, count } => smallest(points, first, seed, count),
-                Question::Race { seed, round } => {
-                    near.update(isa, points, centers, dimension);
-                    near.race(points, |row| chance::unit(seed, round, first + row), first)
-                }
+                Question::Smallest { seed, count } => view.smallest(seed, count),
+                Question::Race { seed, round } => near.race(view, draw(seed, round)),
                 Question::Oversample {
                     seed,
                     round,
                     factor,
-                } => {
-                    near.update(isa, points, centers, dimension);
-                    near.oversample(
-                        points,
-                        |row| chance::unit(seed, round, first + row),
-                        factor,
-                        first,
-                    )
-                }
-                Question::Potential { largest } => {
-                    near.update(isa, points, centers, dimension);
-                    inertia(points, near.nearest(), centers, Exact::new(largest))
-                }
+                } => near.oversample(view, draw(seed, round), factor),
+                Question::Potential { largest } => view.inertia(near.nearest(), centers, largest),
                 Question::Weights => {
-                    near.update(isa, points, centers, dimension);
-                    near.weights(centers.len() / dimension)
+                    near.totals(centers.len() / dimension, |row| weights.mass(row))
                 }
-                Question::Farthest { count } => {
-                    near.update(isa, points, centers, dimension);
-                    near.farthest(points, centers, count, first)
-                }
+                Question::Counts => near.totals(centers.len() / dimension, |_| 1),
+                Question::Farthest { count } => near.farthest(view, centers, count),
                 Question::Inertia { largest, scale } => {
                     let centroids = Centroids::new(dimension, centers).with_distances();
                     state.step(isa, points, &centroids, Scale::from_exponent(scale));
-                    inertia(points, state.assigned(), centers, Exact::new(largest))
+                    view.inertia(state.assigned(), centers, largest)
                 }
-                Question::Spread { stride } => {
-                    chosen(points, first, |row| row.is_multiple_of(stride))
-                }
-                Question::First { count } => chosen(points, first, |row| row < count),
+                Question::Spread { stride } => view.chosen(|row| row.is_multiple_of(stride)),
+                Question::First { count } => view.chosen(|row| row < count),
             }
         });
         let mut merged = Answer::default();
@@ -390,50 +420,64 @@ impl Part {
     }
 }
 
-/// The rows with the smallest draws.
-fn smallest(points: &Points, first: u64, seed: u64, count: usize) -> Answer {
-    let mut heap = BinaryHeap::with_capacity(count + 1);
-    for row in points.ids() {
-        heap.push((chance::bits(seed, 0, first + u64::from(row)) >> 11, row));
-        if heap.len() > count {
-            heap.pop();
+/// The points of a shard with their weights.
+#[derive(Clone, Copy)]
+struct View<'a> {
+    points: &'a Points,
+    weights: &'a Weights,
+    /// The number of the first row in the whole input.
+    first: u64,
+}
+
+impl View<'_> {
+    fn row(self, row: usize, key: f64, center: u32) -> Row {
+        Row {
+            row: self.first + row as u64,
+            key,
+            center,
+            mass: self.weights.mass(row),
+            values: self.points.row(row).to_vec(),
         }
     }
-    let rows = heap.into_iter().map(|(draw, row)| Row {
-        row: first + u64::from(row),
-        key: draw as f64,
-        center: 0,
-        values: points.row(row as usize).to_vec(),
-    });
-    Answer {
-        rows: rows.collect(),
-        ..Answer::default()
-    }
-}
 
-/// The rows whose number is chosen.
-fn chosen(points: &Points, first: u64, choose: impl Fn(u64) -> bool) -> Answer {
-    let rows = points.ids().filter(|&row| choose(first + u64::from(row)));
-    let rows = rows.map(|row| Row {
-        row: first + u64::from(row),
-        key: 0.0,
-        center: 0,
-        values: points.row(row as usize).to_vec(),
-    });
-    Answer {
-        rows: rows.collect(),
-        ..Answer::default()
+    /// A sample without replacement, in proportion to the weights: the rows with the smallest keys.
+    fn smallest(self, seed: u64, count: usize) -> Answer {
+        let mut heap = BinaryHeap::with_capacity(count + 1);
+        for row in 0..self.points.rows() {
+            let number = self.first + row as u64;
+            let key = if self.weights.is_uniform() {
+                (chance::bits(seed, 0, number) >> 11) as f64
+            } else {
+                (1.0 - chance::unit(seed, 0, number)).ln().abs() / self.weights.share(row)
+            };
+            // Floats that are not negative have the order of their bits.
+            heap.push((key.to_bits(), row));
+            if heap.len() > count {
+                heap.pop();
+            }
+        }
+        Answer::of(
+            heap.into_iter()
+                .map(|(key, row)| self.row(row, f64::from_bits(key), 0)),
+        )
     }
-}
 
-/// The sum of squared distances, in `f64`.
-fn inertia(points: &Points, assigned: &[u32], centers: &[f64], mut total: Exact) -> Answer {
-    for (row, &center) in assigned.iter().enumerate() {
-        total.add(distance(points, row, centers, center));
+    /// The rows whose number is chosen.
+    fn chosen(self, choose: impl Fn(u64) -> bool) -> Answer {
+        let rows = (0..self.points.rows()).filter(|&row| choose(self.first + row as u64));
+        Answer::of(rows.map(|row| self.row(row, 0.0, 0)))
     }
-    Answer {
-        total: total.raw(),
-        ..Answer::default()
+
+    /// The weighted sum of squared distances, none of which exceeds `largest`.
+    fn inertia(self, assigned: &[u32], centers: &[f64], largest: f64) -> Answer {
+        let mut total = Exact::new(largest);
+        for (row, &center) in assigned.iter().enumerate() {
+            total.add(self.weights.share(row) * distance(self.points, row, centers, center));
+        }
+        Answer {
+            total: total.raw(),
+            ..Answer::default()
+        }
     }
 }
 

@@ -67,7 +67,7 @@ enum Missing {
     Mean,
 }
 
-/// Preprocessing that becomes part of the model.
+/// Preprocessing that only `run` takes.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ModelArgs {
     /// Scale the columns before clustering. `predict` applies the same scaling.
@@ -76,6 +76,9 @@ pub(super) struct ModelArgs {
     /// How points are compared.
     #[arg(long, default_value = "euclidean", value_name = "METRIC")]
     distance: Distance,
+    /// Column of sample weights: a row of weight 3 counts like three rows.
+    #[arg(long, value_name = "COLUMN")]
+    weight_column: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -108,6 +111,7 @@ impl ModelArgs {
                 Distance::Euclidean => kmeans::Distance::Euclidean,
                 Distance::Cosine => kmeans::Distance::Cosine,
             },
+            weight_column: self.weight_column.clone(),
             ..reading.preprocessing()
         }
     }

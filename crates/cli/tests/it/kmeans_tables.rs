@@ -88,3 +88,17 @@ fn a_range_of_k_is_compared() {
     let refused = kmeans(directory.path(), "run --input - --k 4..2", b"");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("the range is empty"));
 }
+
+#[test]
+fn weights_reach_the_workers() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = "run --input - --weight-column w --init first --mappers 2 --reducers 2 --k 2";
+    // The second centroid starts empty, so it is reseeded with a weighted row.
+    succeeds(kmeans(
+        directory.path(),
+        run,
+        b"x,w\n0,3\n0,3\n4,2\n100,5\n",
+    ));
+    let centroids = fs::read_to_string(directory.path().join("kmeans-out/centroids.csv"));
+    assert_eq!(centroids.unwrap(), "x\n1\n100\n");
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 use crate::input::columns::Columns;
-use crate::input::transform::{Statistics, Transform};
+use crate::input::transform::{Statistics, Transform, Weighting};
 use crate::input::{
     Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
     VisitIds, cells, inspect, parquet, read_segment, share, spool, text,
@@ -15,6 +15,8 @@ use crate::model::Model;
 
 /// A column whose standard deviation is this many times the typical one dominates all distances.
 const DOMINANT: f64 = 100.0;
+/// The largest weight must be at least this, or its mass would overflow.
+const WEIGHT_MIN: f64 = 1e-200;
 
 /// The files of a job, their columns, and how their rows are preprocessed.
 #[derive(Clone, Debug)]
@@ -59,7 +61,7 @@ impl Dataset {
         Self::inspect_with(inputs, reading, &Preprocessing::default())
     }
 
-    /// The same with preprocessing. Scaling and [`Missing::Mean`] read the whole input once.
+    /// The same with preprocessing. Scaling, weights and [`Missing::Mean`] read the whole input once.
     ///
     /// # Errors
     ///
@@ -73,10 +75,13 @@ impl Dataset {
             let what = "--scale cannot be combined with --distance cosine";
             return Err(InputError::file(&inputs.join(", "), what));
         }
-        let mut dataset = Self::find(inputs, reading, &preprocessing.id_columns)?;
+        let mut dataset = Self::find(inputs, reading, preprocessing)?;
         dataset.transform.missing = preprocessing.missing;
         dataset.transform.distance = preprocessing.distance;
-        if preprocessing.missing == Missing::Mean || preprocessing.scaling != Scaling::None {
+        if preprocessing.missing == Missing::Mean
+            || preprocessing.scaling != Scaling::None
+            || preprocessing.weight_column.is_some()
+        {
             dataset.measure(preprocessing.scaling)?;
         }
         dataset.center()?;
@@ -84,7 +89,7 @@ impl Dataset {
     }
 
     /// Inspects points that are to be assigned to a model's centroids. Columns are matched by name;
-    /// scaling, distance and column means are the model's, not those of `preprocessing`.
+    /// scaling, distance and column means are the model's, and sample weights are ignored.
     ///
     /// # Errors
     ///
@@ -100,7 +105,11 @@ impl Dataset {
             like: like.cloned().collect(),
             ..reading.clone()
         };
-        let mut dataset = Self::find(inputs, &reading, &preprocessing.id_columns)?;
+        let ids = Preprocessing {
+            id_columns: preprocessing.id_columns.clone(),
+            ..Preprocessing::default()
+        };
+        let mut dataset = Self::find(inputs, &reading, &ids)?;
         let (expected, found) = (model.names.len(), dataset.dimension());
         if expected != found {
             let what = format!("the centroids have {expected} coordinates, the points {found}");
@@ -188,7 +197,7 @@ impl Dataset {
             match &file.format {
                 Format::Text(format) => {
                     let delimiter = format.cells.as_ref().and_then(|cells| cells.delimiter);
-                    text::read(file, format, (self.dimension(), true), |_, line| {
+                    text::read(file, format, (self.transform.width(), true), |_, line| {
                         let fields = cells::split(line, delimiter);
                         let id =
                             |&at: &usize| cells::text(fields.get(at).copied().unwrap_or_default());
@@ -203,9 +212,17 @@ impl Dataset {
     }
 
     /// Finds the files and their columns.
-    fn find(inputs: &[String], reading: &Reading, ids: &[String]) -> Result<Self, InputError> {
+    fn find(
+        inputs: &[String],
+        reading: &Reading,
+        preprocessing: &Preprocessing,
+    ) -> Result<Self, InputError> {
+        let (ids, weight) = (
+            &preprocessing.id_columns,
+            preprocessing.weight_column.as_slice(),
+        );
         let reading = Reading {
-            drop: [&reading.drop[..], ids].concat(),
+            drop: [&reading.drop[..], ids, weight].concat(),
             ..reading.clone()
         };
         let (locations, copies) = spool::spool(inputs)?;
@@ -230,7 +247,7 @@ impl Dataset {
                 };
                 (segments, facts) = inspect(&found, &reading)?.unwrap_or((segments, facts));
             }
-            dataset.add(&found.location, segments, facts, ids)?;
+            dataset.add(&found.location, segments, facts, (ids, weight))?;
         }
         if dataset.files.is_empty() {
             let inputs = inputs.join(", ");
@@ -279,7 +296,7 @@ impl Dataset {
         location: &str,
         mut segments: Vec<Segment>,
         facts: Facts,
-        ids: &[String],
+        (ids, weight): (&[String], &[String]),
     ) -> Result<(), InputError> {
         let wrong = |what: String| InputError::file(location, what);
         let columns = Columns {
@@ -306,6 +323,17 @@ impl Dataset {
                 "has {found} coordinates per point; the first file has {expected}"
             )));
         }
+        match columns.find_all(weight).map_err(wrong)?[..] {
+            [] => {}
+            [at] => {
+                // `measure` finds the real one.
+                self.transform.weighting = Some(Weighting::UNIFORM);
+                segments
+                    .iter_mut()
+                    .for_each(|segment| segment.append_column(at));
+            }
+            _ => return Err(wrong("--weight-column takes one column".to_owned())),
+        }
         if self.names.is_empty() {
             self.names = facts.names;
         }
@@ -328,22 +356,42 @@ impl Dataset {
         }
     }
 
-    /// Reads all rows, in order, for the column means and scale factors.
+    /// Reads all rows, in order, for the column means, the scale factors and the largest weight.
     fn measure(&mut self, scaling: Scaling) -> Result<(), InputError> {
         let missing = self.transform.missing;
         let mut columns = vec![Statistics::default(); self.dimension()];
-        let mut rows = 0;
+        let (mut rows, mut largest) = (0, 0.0_f64);
         for file in &self.files {
-            read_segment(file, self.dimension(), missing, |row| {
-                if missing != Missing::Skip || !row.iter().any(|value| value.is_nan()) {
-                    rows += 1;
-                    let pairs = columns.iter_mut().zip(row);
-                    for (column, &value) in pairs.filter(|(_, value)| !value.is_nan()) {
-                        column.add(value);
-                    }
+            let mut invalid = None;
+            read_segment(file, self.transform.width(), missing, |row| {
+                if missing == Missing::Skip && row.iter().any(|value| value.is_nan()) {
+                    return true;
                 }
-                true
+                rows += 1;
+                let pairs = columns.iter_mut().zip(row);
+                for (column, &value) in pairs.filter(|(_, value)| !value.is_nan()) {
+                    column.add(value);
+                }
+                let weight = row.get(columns.len()).copied().unwrap_or(1.0);
+                largest = largest.max(weight);
+                invalid = (weight.is_nan() || weight < 0.0).then_some(weight);
+                invalid.is_none()
             })?;
+            if let Some(weight) = invalid {
+                let what = format!(
+                    "point {rows} of the input has the weight {weight}; weights must be numbers from 0 up"
+                );
+                return Err(InputError::file(&file.location, what));
+            }
+        }
+        if let Some(weighting) = &mut self.transform.weighting {
+            if largest < WEIGHT_MIN {
+                return Err(InputError::file(
+                    &self.files[0].location,
+                    "all weights are 0",
+                ));
+            }
+            *weighting = Weighting::new(largest, rows);
         }
         if missing == Missing::Mean {
             if let Some(at) = columns.iter().position(|column| column.count == 0) {
@@ -366,12 +414,17 @@ impl Dataset {
         let limit = SHIFT_ROWS.min(SHIFT_VALUES_MAX / dimension) * dimension;
         let (mut sample, mut buffer) = (Vec::new(), vec![0.0; dimension]);
         for file in &self.files {
-            read_segment(file, dimension, self.transform.missing, |row| {
-                sample.extend_from_slice(
-                    self.transform.prepare(row, &mut buffer).unwrap_or_default(),
-                );
-                sample.len() < limit
-            })?;
+            read_segment(
+                file,
+                self.transform.width(),
+                self.transform.missing,
+                |row| {
+                    sample.extend_from_slice(
+                        self.transform.prepare(row, &mut buffer).unwrap_or_default(),
+                    );
+                    sample.len() < limit
+                },
+            )?;
             if sample.len() >= limit {
                 break;
             }
@@ -440,7 +493,7 @@ pub fn read_named(location: &str) -> Result<(Vec<String>, Vec<f64>), InputError>
         header: Header::Text,
         ..Reading::default()
     };
-    let dataset = Dataset::find(&[location.to_owned()], &reading, &[])?;
+    let dataset = Dataset::find(&[location.to_owned()], &reading, &Preprocessing::default())?;
     let dimension = dataset.dimension();
     let mut values = Vec::new();
     for file in &dataset.files {

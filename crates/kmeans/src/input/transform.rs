@@ -54,6 +54,51 @@ pub struct Preprocessing {
     pub distance: Distance,
     /// Columns that identify a row. They are not coordinates.
     pub id_columns: Vec<String>,
+    /// The column with each row's sample weight. It is not a coordinate.
+    pub weight_column: Option<String>,
+}
+
+/// How sample weights become integer masses. Both numbers are powers of two.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Weighting {
+    /// A weight times this, rounded, is a mass.
+    pub(crate) factor: f64,
+    /// A mass times this is a share of at most 1.
+    pub(crate) unit: f64,
+}
+
+impl Weighting {
+    /// Every row has mass 1.
+    pub(crate) const UNIFORM: Self = Self {
+        factor: 1.0,
+        unit: 1.0,
+    };
+
+    /// The finest masses whose sum over `rows` rows stays below 2^62.
+    pub(crate) fn new(largest: f64, rows: u64) -> Self {
+        let bits = (rows.leading_zeros().cast_signed() - 2).min(50);
+        let unit = 0.5_f64.powi(bits);
+        // The power of two above `largest`: its exponent alone, doubled.
+        let ceiling = 2.0 * f64::from_bits(largest.to_bits() >> 52 << 52);
+        Self {
+            factor: 1.0 / (unit * ceiling),
+            unit,
+        }
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "clamped first"
+    )]
+    pub(crate) fn mass(self, weight: f64) -> u64 {
+        (weight * self.factor).round().clamp(0.0, 1.0 / self.unit) as u64
+    }
+
+    /// Converts a sum that is weighted by shares into one weighted by the input's weights.
+    pub(crate) fn restore(self, sum: f64) -> f64 {
+        sum / (self.factor * self.unit)
+    }
 }
 
 /// Preprocessing with all its numbers, as every worker applies it.
@@ -67,6 +112,8 @@ pub(crate) struct Transform {
     pub(crate) shift: Vec<f64>,
     /// Each column is then multiplied by this.
     pub(crate) factors: Vec<f64>,
+    /// If set, each row is read with its sample weight after its coordinates.
+    pub(crate) weighting: Option<Weighting>,
 }
 
 impl Transform {
@@ -77,11 +124,26 @@ impl Transform {
             distance: Distance::Euclidean,
             shift: vec![0.0; dimension],
             factors: vec![1.0; dimension],
+            weighting: None,
         }
     }
 
     pub(crate) const fn dimension(&self) -> usize {
         self.shift.len()
+    }
+
+    /// How many values are read of each row.
+    pub(crate) fn width(&self) -> usize {
+        self.dimension() + usize::from(self.weighting.is_some())
+    }
+
+    pub(crate) fn weighting(&self) -> Weighting {
+        self.weighting.unwrap_or(Weighting::UNIFORM)
+    }
+
+    /// Whether complete rows are used as they are, apart from the shift.
+    pub(crate) fn is_only_shifted(&self) -> bool {
+        self.distance == Distance::Euclidean && !self.is_scaled() && self.weighting.is_none()
     }
 
     pub(crate) fn is_scaled(&self) -> bool {
@@ -90,7 +152,7 @@ impl Transform {
 
     /// Whether it does nothing but center the rows.
     pub(crate) fn is_plain(&self) -> bool {
-        self.missing == Missing::Refuse && self.distance == Distance::Euclidean && !self.is_scaled()
+        self.missing == Missing::Refuse && self.is_only_shifted()
     }
 
     /// Whether the numbers are usable: they may come from a file or another process.
@@ -100,7 +162,10 @@ impl Transform {
         } else {
             0
         };
+        let Weighting { factor, unit } = self.weighting();
         self.factors.len() == self.dimension()
+            && factor > 0.0
+            && (f64::EPSILON..=1.0).contains(&unit)
             && self.means.len() == means
             && self
                 .factors
@@ -113,12 +178,14 @@ impl Transform {
                 .all(|value| value.is_finite())
     }
 
-    /// Fills in and normalizes a row, using `buffer` if it changes; `None` if it is skipped.
+    /// The coordinates of a row, filled in and normalized in `buffer` if they change; `None` if the
+    /// row is skipped.
     pub(crate) fn prepare<'a>(&self, row: &'a [f64], buffer: &'a mut [f64]) -> Option<&'a [f64]> {
         let has_missing = self.missing != Missing::Refuse && row.iter().any(|value| value.is_nan());
         if has_missing && self.missing == Missing::Skip {
             return None;
         }
+        let row = &row[..self.dimension()];
         if !has_missing && self.distance == Distance::Euclidean {
             return Some(row);
         }

@@ -26,7 +26,8 @@ impl<C: Cluster> Job<'_, C> {
             .await?;
         let mut rows = answer.rows.into_iter();
         for target in empty {
-            let taken = rows.find(|row| row.key > 0.0 && sums.counts[row.center as usize] > 1);
+            let taken =
+                rows.find(|row| row.key > 0.0 && sums.counts[row.center as usize] > row.mass);
             let Some(row) = taken else {
                 report
                     .empty
@@ -34,13 +35,14 @@ impl<C: Cluster> Job<'_, C> {
                 continue;
             };
             let source = row.center as usize;
+            let share = row.mass as f64 * self.weighting.unit;
             for (j, &value) in row.values.iter().enumerate() {
-                let fixed = self.scale.fixed(value);
+                let fixed = self.scale.weighted(value, share);
                 sums.sums[source * dimension + j] -= fixed;
                 sums.sums[target * dimension + j] = fixed;
             }
-            sums.counts[source] -= 1;
-            sums.counts[target] = 1;
+            sums.counts[source] -= row.mass;
+            sums.counts[target] = row.mass;
             report
                 .reseeded
                 .push(u32::try_from(target).expect("centroids are bounded"));

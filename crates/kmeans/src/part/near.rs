@@ -5,7 +5,7 @@
 
 use kmeans_kernels::{Centroids, Isa, Points, for_each_block, narrow};
 
-use super::{Answer, Row, distance};
+use super::{Answer, View, distance};
 
 /// Distances from the centres so far.
 #[derive(Debug, Default)]
@@ -50,10 +50,10 @@ impl Near {
 
     /// The winner of a race in which every row takes `-ln(draw) / square`: the probability to
     /// win is proportional to `square`, however the rows are divided.
-    pub(super) fn race(&self, points: &Points, draw: impl Fn(u64) -> f64, first: u64) -> Answer {
+    pub(super) fn race(&self, view: View<'_>, draw: impl Fn(usize) -> f64) -> Answer {
         let mut best = (f64::INFINITY, 0);
-        for (row, &square) in (0u64..).zip(&self.squares) {
-            let square = f64::from(square);
+        for row in 0..self.squares.len() {
+            let square = self.weighted_square(view, row);
             // A draw is below 1 and has 53 bits, so `1 - draw` is exact and never 0; and as
             // `-ln(u) >= 1 - u`, the draw alone rules most rows out without a logarithm.
             let draw = draw(row);
@@ -65,29 +65,22 @@ impl Near {
             }
         }
         let (key, row) = best;
-        let rows = key.is_finite().then(|| self.row(points, row, key, first));
-        Answer {
-            rows: rows.into_iter().collect(),
-            ..Answer::default()
-        }
+        let winner = key
+            .is_finite()
+            .then(|| view.row(row, key, self.nearest[row]));
+        Answer::of(winner.into_iter())
     }
 
     /// Rows drawn independently.
     pub(super) fn oversample(
         &self,
-        points: &Points,
-        draw: impl Fn(u64) -> f64,
+        view: View<'_>,
+        draw: impl Fn(usize) -> f64,
         factor: f64,
-        first: u64,
     ) -> Answer {
-        let rows = (0u64..).zip(&self.squares);
-        let taken = rows.filter(|&(row, &square)| draw(row) < factor * f64::from(square));
-        Answer {
-            rows: taken
-                .map(|(row, _)| self.row(points, row, 0.0, first))
-                .collect(),
-            ..Answer::default()
-        }
+        let rows = 0..self.squares.len();
+        let taken = rows.filter(|&row| draw(row) < factor * self.weighted_square(view, row));
+        Answer::of(taken.map(|row| view.row(row, 0.0, self.nearest[row])))
     }
 
     /// The nearest centre of each row.
@@ -95,11 +88,11 @@ impl Near {
         &self.nearest
     }
 
-    /// How many rows are nearest to each centre.
-    pub(super) fn weights(&self, count: usize) -> Answer {
+    /// For each centre, the sum of `value` over the rows nearest to it.
+    pub(super) fn totals(&self, count: usize, value: impl Fn(usize) -> u64) -> Answer {
         let mut counts = vec![0; count];
-        for &center in &self.nearest {
-            counts[center as usize] += 1;
+        for (row, &center) in self.nearest.iter().enumerate() {
+            counts[center as usize] += value(row);
         }
         Answer {
             counts,
@@ -107,17 +100,12 @@ impl Near {
         }
     }
 
-    /// The rows with the largest distances, and those distances.
-    pub(super) fn farthest(
-        &self,
-        points: &Points,
-        centers: &[f64],
-        count: usize,
-        first: u64,
-    ) -> Answer {
+    /// The rows with the largest distances, and those distances. Rows of weight 0 are left out.
+    pub(super) fn farthest(&self, view: View<'_>, centers: &[f64], count: usize) -> Answer {
         let pairs = self.nearest.iter().enumerate();
         let mut ranked: Vec<(f64, usize)> = pairs
-            .map(|(row, &center)| (distance(points, row, centers, center), row))
+            .filter(|&(row, _)| view.weights.mass(row) > 0)
+            .map(|(row, &center)| (distance(view.points, row, centers, center), row))
             .collect();
         if count < ranked.len() {
             let order =
@@ -125,22 +113,14 @@ impl Near {
             ranked.select_nth_unstable_by(count, order);
             ranked.truncate(count);
         }
-        let rows = ranked.into_iter();
-        Answer {
-            rows: rows
-                .map(|(key, row)| self.row(points, row as u64, key, first))
-                .collect(),
-            ..Answer::default()
-        }
+        Answer::of(
+            ranked
+                .into_iter()
+                .map(|(key, row)| view.row(row, key, self.nearest[row])),
+        )
     }
 
-    fn row(&self, points: &Points, row: u64, key: f64, first: u64) -> Row {
-        let at = usize::try_from(row).expect("a row of this shard");
-        Row {
-            row: first + row,
-            key,
-            center: self.nearest[at],
-            values: points.row(at).to_vec(),
-        }
+    fn weighted_square(&self, view: View<'_>, row: usize) -> f64 {
+        f64::from(self.squares[row]) * view.weights.share(row)
     }
 }

@@ -62,7 +62,8 @@ fn travels<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<M> 
 
 /// A part is refused, or all its segments are what they were.
 fn part(part: Option<proto::Part>) {
-    let dimension = part.as_ref().map_or(0, |part| part.dimension as usize);
+    let transform = part.as_ref().and_then(segment::transform_from_proto);
+    let dimension = transform.map_or(0, |transform| transform.width());
     let segments = part.as_ref().map(|part| part.segments.clone());
     let Ok(_described) = worker::describe(part) else {
         return;
@@ -123,6 +124,7 @@ fn sample_part() -> Option<proto::Part> {
             missing: 2,
             means: vec![1.0, 2.0],
             normalize: false,
+            weighting: None,
             factors: vec![0.5, 4.0],
         }),
     })
@@ -179,6 +181,7 @@ pub fn samples() -> Vec<Vec<u8>> {
                     row: 3,
                     key: 0.5,
                     center: 1,
+                    mass: Some(2),
                     values: codec::from_f32(&[0.5, 1.5]),
                 }],
             },

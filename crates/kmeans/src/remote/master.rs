@@ -8,7 +8,7 @@ use kmeans_kernels::{Isa, Scale, Work};
 use listen::Tls;
 use tonic::Status;
 
-use crate::input::{Dataset, Distance};
+use crate::input::Dataset;
 use crate::job::{self, Cluster, Event, JobError, Outcome, join_all};
 use crate::limits::ATTEMPTS_MAX;
 use crate::options::Options;
@@ -104,9 +104,9 @@ impl<'a> Remote<'a> {
             None => Journal::default(),
             Some(directory) => {
                 output::check_directory(directory)?;
-                let transform = dataset.transform();
-                if transform.is_scaled() || transform.distance == Distance::Cosine {
-                    let what = "--compat-dir cannot be combined with --scale or --distance cosine";
+                if !dataset.transform().is_only_shifted() {
+                    let what = "--compat-dir cannot be combined with --scale, --distance cosine \
+                                or --weight-column";
                     return Err(JobError::Options(what.to_owned()));
                 }
                 let data = directory.join("Data");
@@ -430,6 +430,7 @@ fn answer_of(reply: proto::AskReply) -> Result<Reply<Answer>, Status> {
             row: row.row,
             key: row.key,
             center: row.center,
+            mass: row.mass.unwrap_or(1),
             values: codec::to_f32(&row.values)?,
         })
     };

@@ -5,7 +5,7 @@ use mapreduce_data::{Compression, Encoding};
 use crate::input::cells::Cells;
 use crate::input::npy::{Kind, Matrix, Order};
 use crate::input::text::{Lines, TextFormat};
-use crate::input::transform::Transform;
+use crate::input::transform::{Transform, Weighting};
 use crate::input::{Decimal, Distance, Format, Missing, Segment};
 use crate::remote::proto;
 
@@ -64,6 +64,9 @@ pub(super) fn part_to_proto(segments: &[Segment], transform: &Transform) -> prot
             means: transform.means.clone(),
             normalize: transform.distance == Distance::Cosine,
             factors: transform.factors.clone(),
+            weighting: transform
+                .weighting
+                .map(|Weighting { factor, unit }| proto::Weighting { factor, unit }),
         });
     }
     part
@@ -77,6 +80,9 @@ pub(super) fn transform_from_proto(part: &proto::Part) -> Option<Transform> {
         transform.missing = *MISSING.get(preprocessing.missing as usize)?;
         transform.means.clone_from(&preprocessing.means);
         transform.factors.clone_from(&preprocessing.factors);
+        transform.weighting = preprocessing
+            .weighting
+            .map(|proto::Weighting { factor, unit }| Weighting { factor, unit });
         if preprocessing.normalize {
             transform.distance = Distance::Cosine;
         }

@@ -125,17 +125,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
     let part = part.ok_or_else(|| Status::invalid_argument("the part is missing"))?;
     let dimension = part.dimension as usize;
-    let segments = part.segments.iter();
-    let segments: Option<Vec<Segment>> = segments
-        .map(|segment| segment::from_proto(segment, dimension))
-        .collect();
-    let segments =
-        segments.ok_or_else(|| Status::invalid_argument("a segment is of an unknown format"))?;
     let fits = (1..=DIMENSION_MAX).contains(&dimension) && part.shift.len() == dimension;
     let transform = segment::transform_from_proto(&part);
     let Some(transform) = transform.filter(|_| fits && (part.part as usize) < PARTS_MAX) else {
         return Err(Status::invalid_argument("the part is invalid"));
     };
+    let segments = part.segments.iter();
+    let segments: Option<Vec<Segment>> = segments
+        .map(|segment| segment::from_proto(segment, transform.width()))
+        .collect();
+    let segments =
+        segments.ok_or_else(|| Status::invalid_argument("a segment is of an unknown format"))?;
     Ok(Described {
         key: (part.run, part.part),
         segments,
@@ -311,6 +311,7 @@ impl Worker for Service {
             row: row.row,
             key: row.key,
             center: row.center,
+            mass: Some(row.mass),
             values: codec::from_f32(&row.values),
         });
         Ok(Response::new(proto::AskReply {

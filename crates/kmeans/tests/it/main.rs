@@ -16,6 +16,7 @@ mod results;
 mod rows;
 mod saved;
 mod scikit_learn;
+mod weights;
 mod world;
 
 use std::path::{Path, PathBuf};
