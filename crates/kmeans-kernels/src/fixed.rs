@@ -218,6 +218,13 @@ impl Exact {
         };
     }
 
+    /// A `largest` that gives the same steps, and still does if its last bits change on the way to
+    /// another process.
+    #[must_use]
+    pub fn largest(self) -> f64 {
+        0.75 * power_of_two(self.exponent)
+    }
+
     /// The sum as an integer, to send to another process.
     #[must_use]
     pub const fn raw(self) -> u128 {
@@ -295,6 +302,15 @@ mod tests {
         values.iter().rev().for_each(|&value| backward.add(value));
         assert_eq!(forward, backward);
         assert_eq!(forward.value(), 2_000_000_003.1);
+    }
+
+    #[test]
+    fn a_bound_survives_rounding() {
+        for largest in [0.0, 2f64.powi(-70), 1.0, 1e30] {
+            let sum = Exact::new(largest);
+            assert_eq!(Exact::new(sum.largest().next_down()), sum);
+            assert_eq!(Exact::new(sum.largest().next_up()), sum);
+        }
     }
 
     #[test]

@@ -528,20 +528,21 @@ impl<C: Cluster> Job<'_, C> {
         centers: &[f64],
     ) -> Result<f64, JobError> {
         let (largest, rows) = (self.largest(centers), self.facts.rows);
-        let mut total = self.sum(question(largest), centers, largest).await?;
+        let mut total = self.sum(&question, centers, largest).await?;
         if let Some(largest) = total.finer(rows) {
-            total = self.sum(question(largest), centers, largest).await?;
+            total = self.sum(&question, centers, largest).await?;
         }
         Ok(total.value())
     }
 
     async fn sum(
         &mut self,
-        question: Question,
+        question: &impl Fn(f64) -> Question,
         centers: &[f64],
         largest: f64,
     ) -> Result<Exact, JobError> {
         let mut total = Exact::new(largest);
+        let question = question(total.largest());
         total.add_raw(self.cluster.ask(question, centers).await?.total);
         Ok(total)
     }
