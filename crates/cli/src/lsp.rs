@@ -20,11 +20,11 @@ use lsp::{Client, Config, KEY_BYTES, Protocol, PublicKey, Server, Version};
 use crate::address::resolve;
 use crate::error::Hint;
 
-/// Send and receive messages over UDP: in order, exactly once, with lost peers noticed
+/// Send and receive messages over UDP: in order, exactly once, with failure detection
 ///
-/// The Live Sequence Protocol carries messages over UDP. Any end of the original course's
-/// protocol can be at the other side of these commands; between two of them, version 2
-/// encrypts and goes faster. Try it:
+/// The Live Sequence Protocol carries messages over UDP. These commands work with any
+/// implementation of the original course's protocol; with each other they use version 2,
+/// which is encrypted and faster. Try it:
 ///
 ///   kontiki lsp echo                          # in one terminal
 ///   kontiki lsp bench 127.0.0.1:7700          # in another
@@ -34,13 +34,13 @@ use crate::error::Hint;
 ///   kontiki lsp recv --into copy.bin
 ///   kontiki lsp send 127.0.0.1:7700 file.bin
 ///
-/// and when something is odd, put a relay in between that prints each packet:
+/// To debug, insert a relay that prints each packet:
 ///
 ///   kontiki lsp trace 127.0.0.1:7700 --listen 127.0.0.1:7701
 ///   kontiki lsp send 127.0.0.1:7701 file.bin
 ///
-/// Ctrl-C ends each of them cleanly: what was sent is delivered first, the last line says
-/// what became of it, and the exit code is 0 only if it arrived.
+/// Ctrl-C shuts down gracefully: data already sent is delivered first, the last line reports
+/// the outcome, and the exit code is 0 only if everything arrived.
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct LspArgs {
@@ -71,7 +71,7 @@ pub(crate) async fn run(args: LspArgs) -> Result<ExitCode> {
 /// Which versions are spoken.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum Spoken {
-    /// Version 2 with those who know it, version 1 with the others
+    /// Version 2 if the peer supports it, otherwise version 1
     #[default]
     Auto,
     /// Version 1 only
@@ -84,19 +84,19 @@ enum Spoken {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Protocol")]
 struct ProtocolArgs {
-    /// Which version to speak
+    /// Protocol version
     #[arg(long, value_enum, default_value_t)]
     protocol: Spoken,
-    /// Keep the original's timing to the letter: a window of one, repetition on epochs only
+    /// Use the original course's timing: a window of one, retransmission only at epoch boundaries
     #[arg(long)]
     original: bool,
-    /// Milliseconds of an epoch: how often a silent end shows that it lives
+    /// Epoch length in milliseconds: the heartbeat interval
     #[arg(long, default_value_t = 2_000, value_name = "MS")]
     epoch: u64,
-    /// Silent epochs after which the other end counts as lost
+    /// Silent epochs after which the peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "N")]
     epoch_limit: u32,
-    /// Messages under way at most, in version 1 [default: 200, with --original 1]
+    /// Maximum messages in flight, in version 1 [default: 200, with --original 1]
     #[arg(long, value_name = "N")]
     window: Option<usize>,
 }
@@ -126,10 +126,10 @@ impl ProtocolArgs {
 /// Where a server listens.
 #[derive(Args, Clone, Debug)]
 struct ListenArgs {
-    /// Where to listen
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7700", value_name = "ADDRESS")]
     listen: String,
-    /// Listen on an address that other machines can reach, though nobody is authenticated
+    /// Allow a non-loopback address, although clients are not authenticated
     #[arg(long)]
     insecure_listen: bool,
 }

@@ -54,10 +54,10 @@ enum MinerCommand {
 /// How connections are kept alive and given up.
 #[derive(Args, Clone, Debug)]
 struct LspArgs {
-    /// Milliseconds between two signs of life
+    /// Heartbeat interval in milliseconds
     #[arg(long, default_value_t = 2_000, value_name = "MS")]
     epoch_ms: u64,
-    /// A peer is lost after so many of them without any
+    /// Missed heartbeats after which a peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "COUNT")]
     epoch_limit: u32,
 }
@@ -76,11 +76,11 @@ impl LspArgs {
 
 #[derive(Args, Debug)]
 struct ServerArgs {
-    /// Where to listen (UDP): host:port, or a port of this machine
+    /// UDP address to listen on: host:port, or a port on loopback
     #[arg(default_value = "127.0.0.1:6060", value_name = "ADDR")]
     listen: String,
     /// Keep jobs that have a key in a database in this directory, or in a cluster
-    /// (host:port[,host:port..] of gRPC doors); without it they end with the server
+    /// (host:port[,host:port..] of gRPC listeners); without it they are lost when the server exits
     #[arg(
         long,
         alias = "store",
@@ -88,10 +88,10 @@ struct ServerArgs {
         value_name = "DIR|ADDR,.."
     )]
     data_dir: Option<Location>,
-    /// One result in so many is checked with the server's own kernel
+    /// Spot-check one in this many results on the server
     #[arg(long, default_value_t = 16, value_name = "COUNT")]
     check_one_in: u32,
-    /// Listen where other machines can reach it; there is no authentication
+    /// Allow a non-loopback address; there is no authentication
     #[arg(long)]
     insecure_listen: bool,
     #[command(flatten)]
@@ -106,10 +106,10 @@ struct WorkerArgs {
     /// Keep trying for this many seconds when the server is lost or not yet running
     #[arg(long, default_value_t = WORKER_RECONNECT.as_secs_f64(), value_name = "SECONDS")]
     reconnect: f64,
-    /// Threads that hash; all processors by default
+    /// Hashing threads [default: one per CPU]
     #[arg(long)]
     threads: Option<NonZeroUsize>,
-    /// portable, avx2, avx512 or sha-ni; by default the one that measures fastest
+    /// portable, avx2, avx512 or sha-ni; by default the fastest, by measurement
     #[arg(long)]
     kernel: Option<Kernel>,
     #[command(flatten)]
@@ -121,17 +121,17 @@ struct ClientArgs {
     /// The server's host:port
     #[arg(value_name = "ADDR")]
     server: String,
-    /// What is hashed with the nonces
+    /// The message to hash with each nonce
     message: String,
-    /// The last nonce to look at; the first is 0
+    /// The last nonce to try; the first is 0
     max_nonce: u64,
-    /// Show how far the job is, how fast, and how long it will take, on stderr
+    /// Show progress, hash rate and time left on stderr
     #[arg(long)]
     progress: bool,
     /// A name under which the job survives a lost connection and a restart of the server
     #[arg(long, value_name = "NAME")]
     job_key: Option<String>,
-    /// With --job-key: try to reach the server again for so many seconds
+    /// With --job-key: keep reconnecting for this many seconds
     #[arg(long, default_value_t = RECONNECT.as_secs_f64(), value_name = "SECONDS")]
     reconnect: f64,
     #[command(flatten)]
@@ -140,7 +140,7 @@ struct ClientArgs {
 
 #[derive(Args, Debug)]
 struct SpeedArgs {
-    /// Milliseconds for each kernel
+    /// Milliseconds to measure each kernel
     #[arg(long, default_value_t = 500, value_name = "MS")]
     span_ms: u64,
 }

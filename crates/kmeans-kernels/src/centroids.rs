@@ -1,4 +1,4 @@
-//! Centroids as the kernels want them, and what can be known from them alone.
+//! Centroids in the layout of the kernels, with their norms and mutual distances.
 
 use crate::number::{below, narrow, short};
 

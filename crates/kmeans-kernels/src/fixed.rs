@@ -1,4 +1,4 @@
-//! Sums that don't depend on the order: coordinates as integers, and wide sums of squares.
+//! Order-independent sums: fixed-point coordinates, and 128-bit sums of squares.
 
 use crate::number::{power_of_two, to_f64};
 use crate::points::Points;

@@ -1,4 +1,4 @@
-//! Which instructions this processor has.
+//! Detection of the SIMD instruction sets of this CPU.
 
 use std::fmt;
 use std::str::FromStr;
@@ -77,7 +77,7 @@ impl FromStr for Isa {
         if isa.is_here() {
             Ok(isa)
         } else {
-            Err("is not supported by this processor")
+            Err("is not supported by this CPU")
         }
     }
 }

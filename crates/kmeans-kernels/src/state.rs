@@ -1,4 +1,4 @@
-//! What a worker remembers about its points between iterations, and the step that uses it.
+//! One Lloyd iteration with Hamerly's bounds, and the state that it keeps for each point.
 
 use std::ops::Range;
 

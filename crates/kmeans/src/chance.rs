@@ -1,7 +1,6 @@
-//! Chance that depends on a seed, a round and a row number, and on nothing else.
+//! Counter-based random numbers: a pure function of a seed, a round and a row number.
 //!
-//! Whoever asks about a row gets the same answer, so a choice made by many workers over
-//! different divisions of the rows is one choice.
+//! Every worker gets the same draw for a row, so sampling does not depend on the partitioning.
 
 /// 64 random bits for a row.
 pub(crate) const fn bits(seed: u64, round: u64, row: u64) -> u64 {

@@ -1,9 +1,9 @@
 //! Points in files and objects: inspecting them, splitting them, and reading a part.
 //!
 //! `mapreduce-data` finds, opens and decompresses files and objects. Many processes read one file,
-//! each its own range. A line belongs to the range that has its first byte, so any split reads every
-//! line once. Rows are preprocessed as they are read ([`transform`]), with numbers that depend only
-//! on the files, never on the split.
+//! each its own range. A line belongs to the range that has its first byte, so any split reads
+//! every line once. Rows are preprocessed as they are read ([`transform`]), with numbers that
+//! depend only on the files, never on the split.
 
 use std::borrow::Cow;
 
@@ -328,7 +328,7 @@ fn inspect(found: &Found, reading: &Reading) -> Result<Option<(Vec<Segment>, Fac
     {
         return Err(InputError::file(
             location,
-            "is packed: unpack .npy files first",
+            "is compressed: decompress .npy files first",
         ));
     }
     let found = text::inspect(found, compression, reading)?;

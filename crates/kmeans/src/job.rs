@@ -1,8 +1,8 @@
-//! The job: seeding, iterations, when to stop, what becomes of empty clusters.
+//! The algorithm: seeding, iterations, convergence and empty clusters.
 //!
-//! It is the same whether the parts are in this process ([`crate::local`]) or behind gRPC
-//! ([`crate::remote`]): both are a [`Cluster`]. Everything that is decided here depends on exact
-//! sums and on rows in the order of their numbers, so the division into parts never shows.
+//! It runs on a [`Cluster`] of parts, in this process ([`crate::local`]) or over gRPC
+//! ([`crate::remote`]). Every decision depends only on exact sums and on rows in input order, so
+//! the partitioning never affects the result.
 
 use std::future::poll_fn;
 use std::path::PathBuf;

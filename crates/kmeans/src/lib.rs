@@ -1,14 +1,13 @@
-//! k-means as a MapReduce job: input, seeding, processes, plots.
+//! k-means as a MapReduce job: input, seeding, worker processes and plots.
 //!
-//! A job has a master, mappers and reducers, each a process. The master divides the input into
-//! ranges and sends centroids; mappers read their ranges themselves, keep the points, and assign
-//! them with `kmeans-kernels`; reducers fetch the sums of their centroids from all mappers, add
-//! them up and answer with the new centroids. [`remote::run`] does all of it on this machine; [`local::fit`]
-//! does the same work without processes.
+//! A job has a master, mappers and reducers, each a process. The master splits the input into
+//! ranges and broadcasts centroids. Mappers read their ranges, keep the points in memory and assign
+//! them with `kmeans-kernels`. Reducers fetch the partial sums of their centroids from all mappers
+//! and add them up. [`remote::run`] runs a job with processes, [`local::fit`] without.
 //!
-//! The result does not depend on the number of mappers, reducers or threads, on the processor's
-//! instruction set, or on anything that fails on the way: sums are integers, chance belongs to
-//! rows, and ties go to the lowest index. `docs/internals/kmeans.md` has the argument.
+//! The result does not depend on the number of mappers, reducers or threads, on the instruction
+//! set, or on worker failures: sums are integers, randomness is counter-based, and ties go to the
+//! lowest index. `docs/internals/kmeans.md` has the argument.
 
 mod chance;
 pub mod fuzz;

@@ -1,4 +1,4 @@
-//! Every bound of the job, by name.
+//! The limits of a job.
 
 /// Coordinates of a point.
 pub(crate) const DIMENSION_MAX: usize = 65_536;

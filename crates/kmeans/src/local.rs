@@ -1,4 +1,4 @@
-//! All parts in this process: for callers that have no use for others, and for tests.
+//! Runs a job in this process, without workers.
 
 use kmeans_kernels::{Isa, Scale};
 

@@ -1,4 +1,4 @@
-//! What a job is asked to do.
+//! The options of a job.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
-//! A part of the points, and everything that is ever asked about it.
+//! One partition of the points and all operations on it: a mapper's work, without the RPC layer.
 //!
-//! This is what a mapper does; nothing here knows of processes or messages. Every answer depends
-//! on the points and the question alone. What is remembered between questions only saves work.
+//! Every answer depends only on the points and the question. State kept between questions is a
+//! cache.
 
 use std::collections::BinaryHeap;
 use std::thread;

@@ -1,4 +1,4 @@
-//! A job with processes: the master's side, the worker's side, and what they say.
+//! Distributed jobs: the master, the workers and their gRPC protocol.
 
 use std::time::Duration;
 

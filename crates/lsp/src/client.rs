@@ -1,4 +1,4 @@
-//! One end of one connection.
+//! The client side of one connection.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

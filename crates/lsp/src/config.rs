@@ -1,4 +1,4 @@
-//! What can be chosen: the protocol's parameters, and the socket's.
+//! Protocol parameters and socket options.
 
 use std::net::SocketAddr;
 

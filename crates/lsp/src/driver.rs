@@ -1,8 +1,8 @@
 //! The task that owns the socket.
 //!
-//! Each turn receives what there is, gives it to the core, sends what the core has and
-//! tells who waits; then it sleeps until a datagram, a wish or a timer. A turn is bounded,
-//! so that one busy socket leaves the thread to others.
+//! Each turn passes received datagrams to the core, sends the core's output and wakes waiting
+//! tasks, then sleeps until a datagram, a write or a timer. A turn is bounded, so a busy socket
+//! cannot starve other tasks.
 
 use std::io;
 use std::sync::Arc;

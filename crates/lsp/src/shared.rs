@@ -1,8 +1,7 @@
-//! What applications and the driver share: the core behind a mutex, and who waits.
+//! State shared by the application and the driver: the core behind a mutex, and the notifiers.
 //!
-//! A lock is held for one message, or for one batch of datagrams, and never across a
-//! wait or a system call. Whoever finds nothing waits on a [`Notify`] that was armed before
-//! it looked, so no news is missed.
+//! The lock is held for one message or one batch of datagrams, never across a wait or a system
+//! call. A task registers with its [`Notify`] before it checks the state, so no wake-up is lost.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;

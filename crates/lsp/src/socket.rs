@@ -219,7 +219,7 @@ impl Socket {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return sent,
                 Err(error) if run.transmits > 1 => {
-                    tracing::debug!(to = %run.to, %error, "datagrams can't be joined");
+                    tracing::debug!(to = %run.to, %error, "segmentation offload failed");
                     self.segment_bytes_max = run.segment_bytes - 1;
                     continue;
                 }

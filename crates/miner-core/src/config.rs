@@ -1,4 +1,4 @@
-//! How the pool behaves.
+//! The configuration of the pool.
 
 use core::time::Duration;
 

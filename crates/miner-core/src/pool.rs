@@ -1,7 +1,7 @@
-//! The pool: who works for whom on what.
+//! The pool state machine: workers, clients and jobs.
 //!
-//! This file has the state and the comings and goings. What a worker claims is judged in
-//! `results`, who gets what next is decided in `schedule`.
+//! This file has the state and handles joins and departures. `results` verifies claims, and
+//! `schedule` assigns ranges.
 
 mod job;
 mod results;

@@ -1,4 +1,4 @@
-//! What is kept of a job across a restart of the server.
+//! The stored record of a job, which survives a server restart.
 
 use miner_kernels::{Best, Problem};
 use serde::{Deserialize, Serialize};

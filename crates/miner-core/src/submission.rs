@@ -1,4 +1,4 @@
-//! What clients ask for, and what of it is not taken.
+//! Job submissions and their validation.
 
 use miner_kernels::{Header, Message, Problem, Puzzle};
 use thiserror::Error;

@@ -1,4 +1,4 @@
-//! A client: has one job done.
+//! The pool client: submits one job and waits for its result.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

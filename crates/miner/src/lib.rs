@@ -44,8 +44,8 @@ const GOODBYE: Duration = Duration::from_secs(1);
 pub(crate) async fn leave(client: &lsp::Client) {
     match tokio::time::timeout(GOODBYE, client.close()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => debug!(%error, "the server was gone before"),
-        Err(_) => debug!("the server did not answer the goodbye"),
+        Ok(Err(error)) => debug!(%error, "the server was already lost"),
+        Err(_) => debug!("the server did not acknowledge the close"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! When to try again to reach a server that is gone, and when to give up.
+//! Reconnection with exponential backoff and a deadline.
 
 use std::time::{Duration, Instant};
 

@@ -153,8 +153,8 @@ impl Server {
         // The workers and clients see the connection end; what is under way is done again.
         match tokio::time::timeout(crate::GOODBYE, self.lsp.close()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%error, "some peers were gone before"),
-            Err(_) => debug!("not every peer answered the goodbye"),
+            Ok(Err(error)) => debug!(%error, "some peers were already lost"),
+            Err(_) => debug!("not every peer acknowledged the close"),
         }
         match self.saver.close().await? {
             0 => Ok(()),
@@ -240,7 +240,7 @@ impl Server {
         {
             return Err(format!("the message is {over} bytes too long for workers"));
         }
-        info!(client = %conn, ?problem, lower, upper, key, "job asked for");
+        info!(client = %conn, ?problem, lower, upper, key, "job submitted");
         let client = ClientId::new(conn.get());
         let submission = Submission {
             problem,
@@ -258,7 +258,7 @@ impl Server {
 
     /// Closes a connection whose other end does what it must not, or asks for what it can't have.
     async fn turn_away(&mut self, conn: ConnId, why: String) {
-        warn!(connection = %conn, why, "connection turned away");
+        warn!(connection = %conn, why, "connection rejected");
         self.refuse(conn, why).await;
         self.on_lost(conn);
     }
@@ -269,7 +269,7 @@ impl Server {
         if version == Some(Version::V2) {
             let refused = Message::Refused { why }.encode();
             if self.try_write(conn, refused).await.is_none() {
-                debug!(connection = %conn, "its queue is full: not told why");
+                debug!(connection = %conn, "send queue is full: rejection not sent");
             }
         }
         self.close(conn);

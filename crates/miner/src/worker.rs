@@ -1,4 +1,4 @@
-//! A worker: hashes what the server hands out.
+//! The pool worker: hashes the ranges that the server assigns.
 
 mod hashers;
 

@@ -39,19 +39,19 @@ pub(crate) struct BenchArgs {
     /// The echo server's address; without it, one is started in this process
     #[arg(value_name = "ADDRESS")]
     server: Option<String>,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long, default_value_t = 64, value_name = "N")]
     bytes: usize,
     /// How long to send
     #[arg(long, default_value_t = 5.0, value_name = "SECONDS")]
     seconds: f64,
-    /// Messages a second; without it, as many as --in-flight admits
+    /// Messages per second; by default limited only by --in-flight
     #[arg(long, value_name = "N")]
     rate: Option<f64>,
-    /// Messages that wait for their echo at most
+    /// Maximum messages awaiting their echo
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     in_flight: usize,
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]

@@ -18,7 +18,7 @@ use crate::serve::Signals;
 pub(crate) struct EchoArgs {
     #[command(flatten)]
     listen: ListenArgs,
-    /// Say nothing of clients that come and go
+    /// Do not report connections and disconnections
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]

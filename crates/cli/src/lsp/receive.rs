@@ -29,7 +29,7 @@ const LEFT_MESSAGES_MAX: usize = 4_096;
 pub(crate) struct ReceiveArgs {
     #[command(flatten)]
     listen: ListenArgs,
-    /// Store one file here and end; without it, messages are printed until interrupted
+    /// Store one file here and exit; without it, messages are printed until interrupted
     #[arg(long, value_name = "FILE")]
     into: Option<PathBuf>,
     #[command(flatten)]

@@ -47,13 +47,13 @@ pub(crate) struct TraceArgs {
     server: String,
     #[command(flatten)]
     listen: ListenArgs,
-    /// Lose so many percent of the packets, in each direction
+    /// Percentage of packets to drop in each direction
     #[arg(long, default_value_t = 0.0, value_name = "PERCENT")]
     lose: f64,
-    /// Which packets are lost
+    /// Seed that selects the dropped packets
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Leave heartbeats out
+    /// Do not print heartbeats
     #[arg(long)]
     no_heartbeats: bool,
 }

@@ -29,30 +29,30 @@ use crate::miner::{Asked, LspArgs};
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct BlockArgs {
-    /// The header: 160 hexadecimal digits; its nonce is what is looked for
+    /// The header: 160 hexadecimal digits; its nonce field is searched
     #[arg(required_unless_present = "template")]
     header: Option<Header>,
     #[command(flatten)]
     template: TemplateArgs,
-    /// The first nonce to look at
+    /// The first nonce to try
     #[arg(long, default_value_t = 0, value_name = "NONCE")]
     from: u32,
-    /// The last nonce to look at
+    /// The last nonce to try
     #[arg(long, default_value_t = u32::MAX, value_name = "NONCE")]
     to: u32,
-    /// Have it found by the pool of this server (host:port) instead of this machine
+    /// Search with the pool at this address (host:port) instead of locally
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
     server: Option<String>,
     /// With --server: a name under which the job survives a lost connection and a restart of the server
     #[arg(long, value_name = "NAME", requires = "server")]
     job_key: Option<String>,
-    /// Threads that hash; all processors by default
+    /// Hashing threads [default: one per CPU]
     #[arg(long)]
     threads: Option<NonZeroUsize>,
-    /// portable, avx2, avx512 or sha-ni; by default the one that measures fastest
+    /// portable, avx2, avx512 or sha-ni; by default the fastest, by measurement
     #[arg(long)]
     kernel: Option<Kernel>,
-    /// Show how far it is, on stderr
+    /// Show progress on stderr
     #[arg(long)]
     progress: bool,
     #[command(flatten)]
@@ -62,8 +62,8 @@ pub(crate) struct BlockArgs {
 /// Where a block's template comes from.
 #[derive(Args, Debug)]
 struct TemplateArgs {
-    /// Make a block of this answer of `getblocktemplate`, a file or - for standard input, and
-    /// print it
+    /// Build and print a block from this `getblocktemplate` reply: a file, or - for standard
+    /// input
     #[arg(long, value_name = "FILE", requires = "pay_to", conflicts_with_all = ["header", "job_key"])]
     template: Option<PathBuf>,
     /// Recipient of the reward: a Bitcoin address, or a complete output script in hex

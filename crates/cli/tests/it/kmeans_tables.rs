@@ -1,4 +1,5 @@
-//! `kontiki kmeans` on tables, with real workers: pipes, missing values, scaling, ids, a range of k.
+//! `kontiki kmeans` on tables, with real workers: pipes, missing values, scaling, ids, a range of
+//! k.
 
 use std::fs;
 use std::io::Write as _;

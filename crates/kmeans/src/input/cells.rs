@@ -1,4 +1,4 @@
-//! Cells of a line whose delimiter is known: what isn't a plain line of numbers is read by them.
+//! Field-by-field parsing of delimited lines, for text that is more than plain numbers.
 
 use std::borrow::Cow;
 

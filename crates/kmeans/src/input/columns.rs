@@ -1,4 +1,4 @@
-//! Which columns are coordinates, and other things that the caller may know about the files.
+//! Column selection, and the other options for reading files.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -61,7 +61,8 @@ impl Dataset {
         Self::inspect_with(inputs, reading, &Preprocessing::default())
     }
 
-    /// The same with preprocessing. Scaling, weights and [`Missing::Mean`] read the whole input once.
+    /// The same with preprocessing. Scaling, weights and [`Missing::Mean`] read the whole input
+    /// once.
     ///
     /// # Errors
     ///

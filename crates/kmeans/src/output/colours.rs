@@ -1,5 +1,4 @@
-//! Colours of clusters. Nobody tells thirty of them apart, but ten; so ten are used again and again, never
-//! near each other.
+//! Cluster colours. Only about ten are distinguishable, so ten are reused, never for neighbours.
 
 /// Far from each other, for most eyes too that see some colours alike.
 const PALETTE: [&str; 10] = [

@@ -1,4 +1,4 @@
-//! Two dimensions of many: the first two principal components of a sample.
+//! Projection onto the first two principal components of a sample.
 
 /// How points are seen from above.
 #[derive(Debug)]

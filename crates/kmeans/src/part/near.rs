@@ -1,7 +1,7 @@
 //! The distance of every row from its nearest centre, for seeding and for single questions.
 //!
-//! Seeding adds centres, so the distances are kept and only the new centres are looked at. If
-//! the centres are others than the ones known, everything is computed anew.
+//! Seeding only appends centres, so the distances are cached and just the new centres are scanned.
+//! Any other change of the centres invalidates the cache.
 
 use kmeans_kernels::{Centroids, Isa, Points, for_each_block, narrow};
 
@@ -36,7 +36,8 @@ impl Near {
                 let at = row as usize;
                 let exact = distance(points, at, fresh, center);
                 let (square, old) = (narrow(exact), self.squares[at]);
-                // Ties of the rounded squares are decided exactly, as one scan of all centres would.
+                // Ties of the rounded squares are decided exactly, as one scan of all centres
+                // would.
                 if square < old
                     || square == old && exact < distance(points, at, centers, self.nearest[at])
                 {

@@ -1,4 +1,4 @@
-//! Arrays of numbers as bytes, and back: little-endian, and nothing left over.
+//! Little-endian encoding of arrays of numbers.
 
 use bytes::Bytes;
 use tonic::Status;

@@ -1,4 +1,4 @@
-//! The worker processes of one kind: started here or by hand, called, lost, replaced.
+//! A pool of mappers or reducers: starting, calling, failure detection and replacement.
 
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -1,7 +1,7 @@
-//! A mapper or a reducer: answers the master, and other workers.
+//! The gRPC service of a mapper or reducer.
 //!
-//! A worker knows nothing that it can't make again: every request says what part it is about and
-//! how to read it. So a worker that replaces another one needs no introduction.
+//! All worker state is a cache: every request describes its part and how to read it, so a
+//! replacement worker needs no initialization.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -147,7 +147,7 @@ pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
 pub(super) fn centers_of(bytes: &[u8], dimension: usize) -> Result<Vec<f64>, Status> {
     let centers = codec::to_f64(bytes)?;
     if !centers.len().is_multiple_of(dimension) || centers.iter().any(|value| !value.is_finite()) {
-        return Err(Status::invalid_argument("the centroids make no sense"));
+        return Err(Status::invalid_argument("the centroids are invalid"));
     }
     Ok(centers)
 }

@@ -1,8 +1,8 @@
 //! Checksum negotiation with implementations from before 2021.
 //!
 //! They compute the checksum in several ways and drop Data whose checksum is not their own, so we
-//! reply with the variant that the peer uses. Only connections whose initial sequence number is zero
-//! take part; all others keep the standard checksum.
+//! reply with the variant that the peer uses. Only connections whose initial sequence number is
+//! zero take part; all others keep the standard checksum.
 
 use crate::checksum::{Variant, checksum};
 use crate::message::{Message, SeqNum};

@@ -1,4 +1,4 @@
-//! A job: what is left, what is under way, what is done and thanks to whom.
+//! A job: its remaining, in-flight and finished ranges, and which worker did each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What workers claim, and whether to believe it.
+//! Verification of the results that workers claim.
 
 use std::sync::Arc;
 

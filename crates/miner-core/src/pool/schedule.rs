@@ -1,4 +1,4 @@
-//! Who gets what next.
+//! Assignment of ranges to workers.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

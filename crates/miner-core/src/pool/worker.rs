@@ -1,4 +1,4 @@
-//! A worker: how fast it is, and what it holds in which order.
+//! A worker's speed estimate and its queue of ranges.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

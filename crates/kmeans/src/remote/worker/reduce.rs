@@ -24,7 +24,7 @@ pub(super) async fn reduce(
     let (count, dimension) = (request.count as usize, request.dimension as usize);
     let fits = count <= CENTERS_MAX && (1..=DIMENSION_MAX).contains(&dimension);
     if !fits || request.sources.len() > PARTS_MAX || request.reducers == 0 {
-        return Err(Status::invalid_argument("the task makes no sense"));
+        return Err(Status::invalid_argument("the task is invalid"));
     }
     let keys = (request.partition as usize..count).step_by(request.reducers as usize);
     let mut total = Sums::zero(keys.len(), dimension);
