@@ -15,9 +15,10 @@ fn weighted(missing: Missing, column: &str) -> World {
 
 #[test]
 fn weights_give_the_result_of_repeated_rows() {
-    let text = fs::read_to_string(testdata("iris.csv")).unwrap();
+    // Integers: the two inputs have different medians, so fractions would round differently.
+    let text = fs::read_to_string(testdata("digits.csv")).unwrap();
     let (mut with_weights, mut repeated) = (String::new(), String::new());
-    for (at, line) in text.lines().enumerate() {
+    for (at, line) in text.lines().take(150).enumerate() {
         let weight = if at < 4 { 1 } else { at % 5 };
         with_weights += &format!("{weight},{line}\n");
         repeated += &format!("{line}\n").repeat(weight);
