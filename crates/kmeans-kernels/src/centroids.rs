@@ -1,12 +1,10 @@
-//! Centroids as the kernels want them, and what can be known from them alone.
+//! Centroids in the layout of the kernels, with their norms and mutual distances.
 
-use crate::number::{above, below, narrow, short};
+use crate::number::{below, narrow, short};
 
 /// Beyond this many centroids their mutual distances are not kept: the square of it in floats
 /// is 64 MiB.
 const DISTANCES_MAX: usize = 4096;
-/// Half a unit in the last place of 1.
-const ROUNDING: f64 = 1.0 / 16_777_216.0;
 
 /// A set of centroids.
 #[derive(Clone, Debug)]
@@ -76,12 +74,14 @@ impl Centroids {
     }
 
     /// How many.
+    #[inline]
     #[must_use]
     pub const fn count(&self) -> usize {
         self.halves.len()
     }
 
     /// How many coordinates each has.
+    #[inline]
     #[must_use]
     pub const fn dimension(&self) -> usize {
         self.dimension
@@ -94,15 +94,18 @@ impl Centroids {
     }
 
     /// One of them.
+    #[inline]
     #[must_use]
     pub fn row(&self, at: usize) -> &[f32] {
         &self.values[at * self.dimension..(at + 1) * self.dimension]
     }
 
+    #[inline]
     pub(crate) fn values(&self) -> &[f32] {
         &self.values
     }
 
+    #[inline]
     pub(crate) fn halves(&self) -> &[f32] {
         &self.halves
     }
@@ -116,29 +119,21 @@ impl Centroids {
         self.nearest[from]
     }
 
-    /// What rounding can do to a squared distance that is computed as `|x|^2 + 2 score`, for
-    /// points no longer than `norm`.
-    ///
-    /// The score is a chain of `d` fused steps that starts from a rounded half square, so its
-    /// error is below `(d + 1) u (|x| |c| + |c|^2 / 2)` up to terms of `u^2`; `|x|^2` has
-    /// `(d + 1) u |x|^2`, and their sum one more rounding. The factor 8 covers all of it twice.
-    /// It is also how far the squares of the two bounds of a point must be apart before it is
-    /// certain that the scores, as computed, prefer the nearer centroid.
-    pub(crate) fn slop(&self, norm: f32) -> f32 {
-        let (x, c) = (f64::from(norm), self.norm);
-        let terms = (self.dimension + 8) as f64;
-        above(8.0 * terms * ROUNDING * (x * x + x * c + c * c)) + f32::MIN_POSITIVE * 1024.0
+    /// The length of the longest centroid.
+    pub(crate) const fn norm(&self) -> f64 {
+        self.norm
     }
 }
 
 /// The distance between two rows.
 pub(crate) fn apart(a: &[f32], b: &[f32]) -> f64 {
     let mut sums = [0.0f64; 8];
-    let (left, right) = (a.chunks_exact(8), b.chunks_exact(8));
-    for (at, (&a, &b)) in left.remainder().iter().zip(right.remainder()).enumerate() {
-        sums[at] = (f64::from(a) - f64::from(b)).powi(2);
+    let ((left, left_rest), (right, right_rest)) = (a.as_chunks::<8>(), b.as_chunks::<8>());
+    for at in 0..left_rest.len() {
+        sums[at] = (f64::from(left_rest[at]) - f64::from(right_rest[at])).powi(2);
     }
-    for (a, b) in left.zip(right) {
+    for chunk in 0..left.len() {
+        let (a, b) = (&left[chunk], &right[chunk]);
         for at in 0..8 {
             let difference = f64::from(a[at]) - f64::from(b[at]);
             sums[at] += difference * difference;

@@ -1,4 +1,4 @@
-//! Sums that don't depend on the order: coordinates as integers, and wide sums of squares.
+//! Order-independent sums: fixed-point coordinates, and 128-bit sums of squares.
 
 use crate::number::{power_of_two, to_f64};
 use crate::points::Points;
@@ -42,6 +42,7 @@ impl Scale {
         self.exponent
     }
 
+    #[inline]
     pub(crate) fn factor(self) -> f64 {
         power_of_two(self.exponent)
     }
@@ -50,6 +51,13 @@ impl Scale {
     #[must_use]
     pub fn fixed(self, value: f32) -> i64 {
         fixed(value, self.factor())
+    }
+
+    /// A coordinate times a weight from 0 to 1, as an integer.
+    #[inline]
+    #[must_use]
+    pub fn weighted(self, value: f32, weight: f64) -> i64 {
+        fixed(value, self.factor() * weight)
     }
 
     /// The mean of `count` coordinates with this sum.
@@ -94,20 +102,20 @@ pub(crate) struct Moved {
 /// The centroid of a row that has none yet.
 pub(crate) const NOWHERE: u32 = u32::MAX;
 
-/// Inlined into functions that enable wider instructions.
+/// Inlined into functions that enable wider instructions; see `simd` for why it has no `zip`.
 #[inline(always)]
 pub(crate) fn move_rows(points: &Points, moved: &[Moved], factor: f64, sums: &mut [i64]) {
     let dimension = points.dimension();
     for moved in moved {
-        let row = points.row(moved.row as usize);
-        let target = moved.target as usize * dimension;
-        for (sum, &value) in sums[target..target + dimension].iter_mut().zip(row) {
-            *sum = sum.wrapping_add(fixed(value, factor));
+        let row = &points.row(moved.row as usize)[..dimension];
+        let target = &mut sums[moved.target as usize * dimension..][..dimension];
+        for j in 0..dimension {
+            target[j] = target[j].wrapping_add(fixed(row[j], factor));
         }
         if moved.source != NOWHERE {
-            let source = moved.source as usize * dimension;
-            for (sum, &value) in sums[source..source + dimension].iter_mut().zip(row) {
-                *sum = sum.wrapping_sub(fixed(value, factor));
+            let source = &mut sums[moved.source as usize * dimension..][..dimension];
+            for j in 0..dimension {
+                source[j] = source[j].wrapping_sub(fixed(row[j], factor));
             }
         }
     }
@@ -136,22 +144,40 @@ pub fn add_rows(
     }
 }
 
-/// The squared distance of a row from a point, in `f64`: eight partial sums, in fixed order.
+/// The squared distance of a row from a point, in `f64`. The order of operations is fixed, so the
+/// result is the same for every instruction set.
+///
+/// # Panics
+///
+/// If the point has fewer coordinates than the row.
+#[inline(always)]
 #[must_use]
 pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
-    let mut sums = [0.0; 8];
-    let (rows, centers) = (row.chunks_exact(8), from.chunks_exact(8));
-    for (at, (&x, &c)) in rows.remainder().iter().zip(centers.remainder()).enumerate() {
-        sums[at] = (f64::from(x) - c) * (f64::from(x) - c);
-    }
-    for (x, c) in rows.zip(centers) {
-        for at in 0..8 {
-            let difference = f64::from(x[at]) - c[at];
-            sums[at] += difference * difference;
+    let (rows, row_rest) = row.as_chunks::<16>();
+    let (points, point_rest) = from[..row.len()].as_chunks::<16>();
+    let mut total = 0.0;
+    if !rows.is_empty() {
+        // Sixteen partial sums, so that an addition need not wait for the previous one.
+        let mut sums = [0.0; 16];
+        for chunk in 0..rows.len() {
+            let (x, c) = (&rows[chunk], &points[chunk]);
+            for at in 0..16 {
+                let difference = f64::from(x[at]) - c[at];
+                sums[at] += difference * difference;
+            }
         }
+        let mut halves = [0.0; 8];
+        for at in 0..8 {
+            halves[at] = sums[at] + sums[at + 8];
+        }
+        let [a, b, c, d, e, f, g, h] = halves;
+        total = ((a + e) + (c + g)) + ((b + f) + (d + h));
     }
-    let [a, b, c, d, e, f, g, h] = sums;
-    ((a + e) + (b + f)) + ((c + g) + (d + h))
+    for at in 0..row_rest.len() {
+        let difference = f64::from(row_rest[at]) - point_rest[at];
+        total += difference * difference;
+    }
+    total
 }
 
 /// A sum of non-negative numbers, kept as an integer of 128 bits so that its order does not
@@ -192,6 +218,13 @@ impl Exact {
         };
     }
 
+    /// A `largest` that gives the same steps, and still does if its last bits change on the way to
+    /// another process.
+    #[must_use]
+    pub fn largest(self) -> f64 {
+        0.75 * power_of_two(self.exponent)
+    }
+
     /// The sum as an integer, to send to another process.
     #[must_use]
     pub const fn raw(self) -> u128 {
@@ -201,6 +234,15 @@ impl Exact {
     /// Adds what another process has summed with the same bound.
     pub const fn add_raw(&mut self, raw: u128) {
         self.sum += raw;
+    }
+
+    /// If the sum of `terms` numbers has fewer than 30 reliable bits, a smaller bound on them with
+    /// which to sum again. That happens when an outlier sets the bound and adds nothing itself.
+    #[must_use]
+    pub fn finer(self, terms: u64) -> Option<f64> {
+        // Each term was rounded down by less than one step.
+        let lost = terms as f64 * power_of_two(self.exponent - Self::STEPS_BITS);
+        (self.sum >> 30 < u128::from(terms)).then(|| self.value() + lost)
     }
 
     /// The sum.
@@ -260,6 +302,15 @@ mod tests {
         values.iter().rev().for_each(|&value| backward.add(value));
         assert_eq!(forward, backward);
         assert_eq!(forward.value(), 2_000_000_003.1);
+    }
+
+    #[test]
+    fn a_bound_survives_rounding() {
+        for largest in [0.0, 2f64.powi(-70), 1.0, 1e30] {
+            let sum = Exact::new(largest);
+            assert_eq!(Exact::new(sum.largest().next_down()), sum);
+            assert_eq!(Exact::new(sum.largest().next_up()), sum);
+        }
     }
 
     #[test]

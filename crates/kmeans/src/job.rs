@@ -1,8 +1,8 @@
-//! The job: seeding, iterations, when to stop, what becomes of empty clusters.
+//! The algorithm: seeding, iterations, convergence and empty clusters.
 //!
-//! It is the same whether the parts are in this process ([`crate::local`]) or behind gRPC
-//! ([`crate::remote`]): both are a [`Cluster`]. Everything that is decided here depends on exact
-//! sums and on rows in the order of their numbers, so the division into parts never shows.
+//! It runs on a [`Cluster`] of parts, in this process ([`crate::local`]) or over gRPC
+//! ([`crate::remote`]). Every decision depends only on exact sums and on rows in input order, so
+//! the partitioning never affects the result.
 
 use std::future::poll_fn;
 use std::path::PathBuf;
@@ -12,12 +12,18 @@ use std::time::{Duration, Instant};
 use kmeans_kernels::{Exact, Scale, Work, to_f64};
 use serde::Serialize;
 
-use crate::input::InputError;
+use crate::input::transform::Weighting;
+use crate::input::{Dataset, InputError};
 use crate::options::{Init, Options};
 use crate::part::{Answer, Facts, Question, Sample, Sums};
 
 mod empty;
 mod seeding;
+
+/// The largest relative error of rounding to `f32`.
+const F32_ROUNDING: f64 = 1.0 / 16_777_216.0;
+/// Rounding is reported when it can account for this share of the inertia.
+const ROUNDING_SHARE_MAX: f64 = 0.01;
 
 /// Why a job failed.
 #[derive(Debug, thiserror::Error)]
@@ -181,15 +187,47 @@ pub struct Outcome {
     pub(crate) scale: Scale,
     /// `centers` as the parts have them.
     pub(crate) centred: Vec<f64>,
+    /// `sample` as the parts have it.
+    pub(crate) centred_sample: Vec<f64>,
+    /// The total sample weight of each cluster.
+    weights: Vec<f64>,
+}
+
+impl Outcome {
+    /// A warning if rounding the points may have changed the clusters. That takes values that are
+    /// about a million cluster radii from the median.
+    #[must_use]
+    pub fn precision_warning(&self) -> Option<String> {
+        let step = self.scale.mean(1, 1);
+        let (mut noise, mut worst) = (0.0, 0.0_f64);
+        for (at, center) in self.centred.chunks_exact(self.dimension).enumerate() {
+            // A cluster of one point has no shape to lose.
+            if self.counts[at] > 1 {
+                let errors = center.iter().map(|value| value.abs() * F32_ROUNDING + step);
+                let square: f64 = errors.map(|error| error * error).sum();
+                noise += self.weights[at] * square;
+                worst = worst.max(square.sqrt());
+            }
+        }
+        (self.inertia > 0.0 && noise > ROUNDING_SHARE_MAX * self.inertia).then(|| {
+            let radius = (self.inertia / self.weights.iter().sum::<f64>()).sqrt();
+            format!(
+                "some values are so far from the rest that they are rounded by up to {worst:.1e}, \
+                 and the typical cluster radius is {radius:.1e}, so clusters may be imprecise: \
+                 remove placeholder values, or cluster distant groups separately"
+            )
+        })
+    }
 }
 
 /// A job under way.
 pub(crate) struct Job<'a, C> {
     pub(crate) cluster: &'a mut C,
     pub(crate) options: &'a Options,
-    pub(crate) shift: &'a [f64],
+    pub(crate) dataset: &'a Dataset,
     pub(crate) facts: Facts,
     scale: Scale,
+    weighting: Weighting,
     /// The sum of the squared lengths of all (centred) points.
     squares: f64,
     observer: &'a mut dyn FnMut(Event<'_>),
@@ -233,12 +271,12 @@ fn round(value: f64, error: f64) -> f64 {
 pub(crate) async fn run<C: Cluster>(
     cluster: &mut C,
     options: &Options,
-    shift: &[f64],
+    dataset: &Dataset,
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
     let facts = cluster.load().await?;
-    let dimension = shift.len();
+    let dimension = dataset.dimension();
     observer(Event::Loaded {
         rows: facts.rows,
         dimension,
@@ -251,9 +289,10 @@ pub(crate) async fn run<C: Cluster>(
     }
     let mut job = Job {
         scale: Scale::new(facts.magnitude, facts.rows),
+        weighting: dataset.transform().weighting(),
         cluster,
         options,
-        shift,
+        dataset,
         facts,
         squares: 0.0,
         observer,
@@ -287,23 +326,37 @@ impl<C: Cluster> Job<'_, C> {
         iterating: Duration,
     ) -> Result<Outcome, JobError> {
         let sums = self.cluster.step(&run.centers, self.scale, None).await?;
+        let weights = sums
+            .counts
+            .iter()
+            .map(|&mass| mass as f64 / self.weighting.factor);
+        let weights = weights.collect();
+        let counts = match self.dataset.transform().weighting {
+            Some(_) => {
+                self.cluster
+                    .ask(Question::Counts, &run.centers)
+                    .await?
+                    .counts
+            }
+            None => sums.counts,
+        };
         let stride = self.facts.rows.div_ceil(crate::limits::PLOT_POINTS);
         let sample = self.cluster.ask(Question::Spread { stride }, &[]).await?;
-        let rows = sample.rows.iter().flat_map(|row| {
-            let pairs = row.values.iter().zip(self.shift);
-            pairs.map(|(&value, shift)| f64::from(value) + shift)
-        });
+        let values = sample.rows.iter().flat_map(|row| &row.values);
+        let centred_sample: Vec<f64> = values.copied().map(f64::from).collect();
         Ok(Outcome {
             rows: self.facts.rows,
-            dimension: self.shift.len(),
+            dimension: self.dataset.dimension(),
             centers: self.exact(&run.centers),
-            counts: sums.counts,
+            counts,
+            weights,
             inertia: run.inertia,
             converged: run.converged,
             iterations: run.iterations,
             best_run,
             runs,
-            sample: rows.collect(),
+            sample: self.uncentred(&centred_sample),
+            centred_sample,
             iterating,
             scale: self.scale,
             centred: run.centers,
@@ -313,6 +366,7 @@ impl<C: Cluster> Job<'_, C> {
     /// Seeds and iterates once.
     async fn once(&mut self, number: u32) -> Result<Run, JobError> {
         let mut centers = self.seed(number).await?;
+        self.dataset.transform().project(&mut centers);
         let uncentred = self.uncentred(&centers);
         (self.observer)(Event::Seeded {
             run: number,
@@ -325,13 +379,14 @@ impl<C: Cluster> Job<'_, C> {
         let mut converged = false;
         for iteration in 1..=self.options.max_iterations {
             let started = Instant::now();
-            let (next, sums, mut report) = match self.options.mini_batch {
+            let (mut next, sums, mut report) = match self.options.mini_batch {
                 None => self.iterate(&centers).await?,
                 Some(rows) => {
                     self.batch(&centers, &mut seen, rows, (number, iteration))
                         .await?
                 }
             };
+            self.dataset.transform().project(&mut next);
             if iteration == 1 {
                 threshold = self.options.tolerance * self.variance(&sums);
             }
@@ -370,7 +425,7 @@ impl<C: Cluster> Job<'_, C> {
         if sums.counts.contains(&0) {
             self.fill_empty(centers, &mut sums, &mut report).await?;
         }
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
         for (center, &count) in sums
             .counts
@@ -380,7 +435,7 @@ impl<C: Cluster> Job<'_, C> {
         {
             let range = center * dimension..(center + 1) * dimension;
             for (to, &sum) in next[range.clone()].iter_mut().zip(&sums.sums[range]) {
-                *to = self.scale.mean(sum, count);
+                *to = self.mean(sum, count);
             }
         }
         Ok((next, sums, report))
@@ -390,7 +445,7 @@ impl<C: Cluster> Job<'_, C> {
     async fn batch(
         &mut self,
         centers: &[f64],
-        seen: &mut [u64],
+        seen: &mut [u128],
         rows: u64,
         (run, iteration): (u32, u32),
     ) -> Result<(Vec<f64>, Sums, Iteration), JobError> {
@@ -400,7 +455,7 @@ impl<C: Cluster> Job<'_, C> {
             probability: rows as f64 / self.facts.rows as f64,
         };
         let sums = self.cluster.step(centers, self.scale, Some(sample)).await?;
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut next = centers.to_vec();
         for (center, &count) in sums
             .counts
@@ -408,34 +463,39 @@ impl<C: Cluster> Job<'_, C> {
             .enumerate()
             .filter(|(_, count)| **count > 0)
         {
-            seen[center] += count;
+            seen[center] += u128::from(count);
             let rate = count as f64 / seen[center] as f64;
             let range = center * dimension..(center + 1) * dimension;
             for (to, &sum) in next[range.clone()].iter_mut().zip(&sums.sums[range]) {
-                *to += rate * (self.scale.mean(sum, count) - *to);
+                *to += rate * (self.mean(sum, count) - *to);
             }
         }
         let report = Iteration::of(sums.work);
         Ok((next, sums, report))
     }
 
+    fn mean(&self, sum: i64, mass: u64) -> f64 {
+        self.scale.mean(sum, mass) / self.weighting.unit
+    }
+
     /// The inertia before a step, from its sums alone: `sum |x|^2 - 2 c.S + n |c|^2`.
     fn inertia_of_sums(&self, centers: &[f64], sums: &Sums) -> f64 {
-        let dimension = self.shift.len();
+        let dimension = self.dataset.dimension();
         let mut inertia = self.squares;
         for (center, &count) in sums.counts.iter().enumerate() {
             let range = center * dimension..(center + 1) * dimension;
             for (c, &sum) in centers[range.clone()].iter().zip(&sums.sums[range]) {
-                inertia += c * (count as f64 * c - 2.0 * self.scale.mean(sum, 1));
+                inertia +=
+                    c * (count as f64 * self.weighting.unit * c - 2.0 * self.scale.mean(sum, 1));
             }
         }
-        inertia.max(0.0)
+        self.weighting.restore(inertia.max(0.0))
     }
 
     /// The mean variance of a coordinate.
     fn variance(&self, sums: &Sums) -> f64 {
-        let dimension = self.shift.len();
-        let rows: u64 = sums.counts.iter().sum();
+        let dimension = self.dataset.dimension();
+        let mass = sums.counts.iter().sum::<u64>().max(1);
         let mut totals = vec![0.0; dimension];
         for row in sums.sums.chunks_exact(dimension) {
             totals
@@ -443,37 +503,48 @@ impl<C: Cluster> Job<'_, C> {
                 .zip(row)
                 .for_each(|(total, &sum)| *total += to_f64(sum));
         }
-        let factor = self.scale.mean(1, rows.max(1));
+        let factor = self.mean(1, mass);
         let mean: f64 = totals.iter().map(|total| (total * factor).powi(2)).sum();
-        (self.squares / self.facts.rows as f64 - mean).max(0.0) / dimension as f64
+        (self.squares / (mass as f64 * self.weighting.unit) - mean).max(0.0) / dimension as f64
     }
 
     async fn inertia(&mut self, centers: &[f64]) -> Result<f64, JobError> {
-        let largest = self.largest(centers);
-        let question = Question::Inertia {
-            largest,
-            scale: self.scale.exponent(),
-        };
-        self.total(question, centers, largest).await
+        let scale = self.scale.exponent();
+        let question = |largest| Question::Inertia { largest, scale };
+        let total = self.total(question, centers).await?;
+        Ok(self.weighting.restore(total))
     }
 
     /// The sum of squared distances from the nearest of some centres.
     pub(crate) async fn potential(&mut self, centers: &[f64]) -> Result<f64, JobError> {
-        let largest = self.largest(centers);
-        self.total(Question::Potential { largest }, centers, largest)
+        self.total(|largest| Question::Potential { largest }, centers)
             .await
     }
 
+    /// A sum of squared distances; `question` asks for it, given a bound on its terms.
     async fn total(
         &mut self,
-        question: Question,
+        question: impl Fn(f64) -> Question,
+        centers: &[f64],
+    ) -> Result<f64, JobError> {
+        let (largest, rows) = (self.largest(centers), self.facts.rows);
+        let mut total = self.sum(&question, centers, largest).await?;
+        if let Some(largest) = total.finer(rows) {
+            total = self.sum(&question, centers, largest).await?;
+        }
+        Ok(total.value())
+    }
+
+    async fn sum(
+        &mut self,
+        question: &impl Fn(f64) -> Question,
         centers: &[f64],
         largest: f64,
-    ) -> Result<f64, JobError> {
-        let answer = self.cluster.ask(question, centers).await?;
+    ) -> Result<Exact, JobError> {
         let mut total = Exact::new(largest);
-        total.add_raw(answer.total);
-        Ok(total.value())
+        let question = question(total.largest());
+        total.add_raw(self.cluster.ask(question, centers).await?.total);
+        Ok(total)
     }
 
     /// A bound on a squared distance between a point and a centre.
@@ -481,26 +552,21 @@ impl<C: Cluster> Job<'_, C> {
         let most = centers
             .iter()
             .fold(f64::from(self.facts.magnitude), |most, c| most.max(c.abs()));
-        8.0 * most * most * self.shift.len() as f64
+        8.0 * most * most * self.dataset.dimension() as f64
     }
 
     pub(crate) fn uncentred(&self, centers: &[f64]) -> Vec<f64> {
-        let shifts = self.shift.iter().cycle();
-        centers
-            .iter()
-            .zip(shifts)
-            .map(|(center, shift)| center + shift)
-            .collect()
+        self.dataset.transform().decode(centers)
     }
 
     /// Centroids without the digits that only come from rounding points to `f32`: 26, not 25.99997.
     fn exact(&self, centers: &[f64]) -> Vec<f64> {
         let step = self.scale.mean(1, 1);
-        let shifts = self.shift.iter().cycle();
-        let pairs = centers.iter().zip(shifts);
-        pairs
-            .map(|(center, shift)| round(center + shift, center.abs() * 2_f64.powi(-24) + step))
-            .collect()
+        let factors = self.dataset.transform().factors.iter().cycle();
+        let errors = centers.iter().zip(factors);
+        let errors = errors.map(|(center, factor)| (center.abs() * F32_ROUNDING + step) / factor);
+        let pairs = self.uncentred(centers).into_iter().zip(errors);
+        pairs.map(|(value, error)| round(value, error)).collect()
     }
 
     /// Another seed for every run.

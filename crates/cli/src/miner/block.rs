@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use miner::address::{self, AddressError};
+use miner::address::{self, AddressError, ScriptKind};
 use miner::block::{Hashed, search};
 use miner::client::{Job, Outcome};
 use miner::template::{self, Template};
@@ -29,30 +29,30 @@ use crate::miner::{Asked, LspArgs};
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct BlockArgs {
-    /// The header: 160 hexadecimal digits; its nonce is what is looked for
+    /// The header: 160 hexadecimal digits; its nonce field is searched
     #[arg(required_unless_present = "template")]
     header: Option<Header>,
     #[command(flatten)]
     template: TemplateArgs,
-    /// The first nonce to look at
+    /// The first nonce to try
     #[arg(long, default_value_t = 0, value_name = "NONCE")]
     from: u32,
-    /// The last nonce to look at
+    /// The last nonce to try
     #[arg(long, default_value_t = u32::MAX, value_name = "NONCE")]
     to: u32,
-    /// Have it found by the pool of this server (host:port) instead of this machine
+    /// Search with the pool at this address (host:port) instead of locally
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
     server: Option<String>,
     /// With --server: a name under which the job survives a lost connection and a restart of the server
     #[arg(long, value_name = "NAME", requires = "server")]
     job_key: Option<String>,
-    /// Threads that hash; all processors by default
+    /// Hashing threads [default: one per CPU]
     #[arg(long)]
     threads: Option<NonZeroUsize>,
-    /// portable, avx2, avx512 or sha-ni; by default the one that measures fastest
+    /// portable, avx2, avx512 or sha-ni; by default the fastest, by measurement
     #[arg(long)]
     kernel: Option<Kernel>,
-    /// Show how far it is, on stderr
+    /// Show progress on stderr
     #[arg(long)]
     progress: bool,
     #[command(flatten)]
@@ -62,11 +62,11 @@ pub(crate) struct BlockArgs {
 /// Where a block's template comes from.
 #[derive(Args, Debug)]
 struct TemplateArgs {
-    /// Make a block of this answer of `getblocktemplate`, a file or - for standard input, and
-    /// print it
+    /// Build and print a block from this `getblocktemplate` reply: a file, or - for standard
+    /// input
     #[arg(long, value_name = "FILE", requires = "pay_to", conflicts_with_all = ["header", "job_key"])]
     template: Option<PathBuf>,
-    /// Who gets the reward: a Bitcoin address, or an output script in hexadecimal digits
+    /// Recipient of the reward: a Bitcoin address, or a complete output script in hex
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "template")]
     pay_to: Option<Script>,
 }
@@ -141,8 +141,23 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
     }
 }
 
+/// Warns of a script that no wallet would recognize.
+fn warn_of(script: &[u8]) {
+    let what = match ScriptKind::of(script) {
+        ScriptKind::Standard => return,
+        ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
+        ScriptKind::BareKey => "looks like a bare public key, not an output script",
+        ScriptKind::Other => "is not a standard output script",
+    };
+    eprintln!(
+        "warning: --pay-to {what}. It is used as given, so the reward may be unspendable, or \
+         spendable by anyone: pass an address instead"
+    );
+}
+
 /// Solves one header after another of a template, until one has a nonce.
 async fn make_block(args: &BlockArgs, path: &Path, Script(pay_to): &Script) -> Result<ExitCode> {
+    warn_of(pay_to);
     let json = if path == Path::new("-") {
         std::io::read_to_string(std::io::stdin()).map(String::into_bytes)
     } else {

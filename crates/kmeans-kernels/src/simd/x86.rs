@@ -43,6 +43,16 @@ macro_rules! lanes {
             move_rows(points, moved, factor, sums);
         }
 
+        #[target_feature(enable = $features)]
+        pub(crate) fn bound(rounding: Rounding, scores: &mut Scores) {
+            rounding.bound(scores);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
+            rounding::nearest(point, centroids, candidates)
+        }
+
         // SAFETY, for every block below: only called from the functions above, which enable the
         // instructions; pointers are the caller's, and no load or store needs alignment.
         impl Lanes for $lanes {
@@ -115,13 +125,14 @@ macro_rules! lanes {
                     // SAFETY: see above; a row may be read beyond its end.
                     unsafe {
                         let mut r = [$splat(0.0); $width];
-                        for (lane, r) in r.iter_mut().enumerate() {
-                            *r = $load(rows[at + lane].add(start));
+                        for lane in 0..$width {
+                            r[lane] = $load(rows[at + lane].add(start));
                         }
                         let columns = $transposed(r);
-                        let columns = columns.into_iter().enumerate();
-                        for (j, column) in columns.take(dimension - start) {
-                            $store(to.add((start + j) * BLOCK), column);
+                        for j in 0..$width {
+                            if start + j < dimension {
+                                $store(to.add((start + j) * BLOCK), columns[j]);
+                            }
                         }
                     }
                     start += $width;

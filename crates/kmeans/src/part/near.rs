@@ -1,11 +1,11 @@
 //! The distance of every row from its nearest centre, for seeding and for single questions.
 //!
-//! Seeding adds centres, so the distances are kept and only the new centres are looked at. If
-//! the centres are others than the ones known, everything is computed anew.
+//! Seeding only appends centres, so the distances are cached and just the new centres are scanned.
+//! Any other change of the centres invalidates the cache.
 
 use kmeans_kernels::{Centroids, Isa, Points, for_each_block, narrow};
 
-use super::{Answer, Row, distance};
+use super::{Answer, View, distance};
 
 /// Distances from the centres so far.
 #[derive(Debug, Default)]
@@ -34,8 +34,13 @@ impl Near {
         for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
             for (&row, &center) in rows.iter().zip(block.indexes()) {
                 let at = row as usize;
-                let square = narrow(distance(points, at, fresh, center));
-                if square < self.squares[at] {
+                let exact = distance(points, at, fresh, center);
+                let (square, old) = (narrow(exact), self.squares[at]);
+                // Ties of the rounded squares are decided exactly, as one scan of all centres
+                // would.
+                if square < old
+                    || square == old && exact < distance(points, at, centers, self.nearest[at])
+                {
                     self.squares[at] = square;
                     self.nearest[at] = known + center;
                 }
@@ -44,19 +49,12 @@ impl Near {
         self.centers = centers.to_vec();
     }
 
-    /// The same, but nothing known is used: the nearest centre is then chosen as in a step,
-    /// which is not quite the same as by the smallest rounded distance.
-    pub(super) fn restart(&mut self, isa: Isa, points: &Points, centers: &[f64], dimension: usize) {
-        *self = Self::default();
-        self.update(isa, points, centers, dimension);
-    }
-
     /// The winner of a race in which every row takes `-ln(draw) / square`: the probability to
     /// win is proportional to `square`, however the rows are divided.
-    pub(super) fn race(&self, points: &Points, draw: impl Fn(u64) -> f64, first: u64) -> Answer {
+    pub(super) fn race(&self, view: View<'_>, draw: impl Fn(usize) -> f64) -> Answer {
         let mut best = (f64::INFINITY, 0);
-        for (row, &square) in (0u64..).zip(&self.squares) {
-            let square = f64::from(square);
+        for row in 0..self.squares.len() {
+            let square = self.weighted_square(view, row);
             // A draw is below 1 and has 53 bits, so `1 - draw` is exact and never 0; and as
             // `-ln(u) >= 1 - u`, the draw alone rules most rows out without a logarithm.
             let draw = draw(row);
@@ -68,29 +66,22 @@ impl Near {
             }
         }
         let (key, row) = best;
-        let rows = key.is_finite().then(|| self.row(points, row, key, first));
-        Answer {
-            rows: rows.into_iter().collect(),
-            ..Answer::default()
-        }
+        let winner = key
+            .is_finite()
+            .then(|| view.row(row, key, self.nearest[row]));
+        Answer::of(winner.into_iter())
     }
 
     /// Rows drawn independently.
     pub(super) fn oversample(
         &self,
-        points: &Points,
-        draw: impl Fn(u64) -> f64,
+        view: View<'_>,
+        draw: impl Fn(usize) -> f64,
         factor: f64,
-        first: u64,
     ) -> Answer {
-        let rows = (0u64..).zip(&self.squares);
-        let taken = rows.filter(|&(row, &square)| draw(row) < factor * f64::from(square));
-        Answer {
-            rows: taken
-                .map(|(row, _)| self.row(points, row, 0.0, first))
-                .collect(),
-            ..Answer::default()
-        }
+        let rows = 0..self.squares.len();
+        let taken = rows.filter(|&row| draw(row) < factor * self.weighted_square(view, row));
+        Answer::of(taken.map(|row| view.row(row, 0.0, self.nearest[row])))
     }
 
     /// The nearest centre of each row.
@@ -98,11 +89,11 @@ impl Near {
         &self.nearest
     }
 
-    /// How many rows are nearest to each centre.
-    pub(super) fn weights(&self, count: usize) -> Answer {
+    /// For each centre, the sum of `value` over the rows nearest to it.
+    pub(super) fn totals(&self, count: usize, value: impl Fn(usize) -> u64) -> Answer {
         let mut counts = vec![0; count];
-        for &center in &self.nearest {
-            counts[center as usize] += 1;
+        for (row, &center) in self.nearest.iter().enumerate() {
+            counts[center as usize] += value(row);
         }
         Answer {
             counts,
@@ -110,17 +101,12 @@ impl Near {
         }
     }
 
-    /// The rows with the largest distances, and those distances.
-    pub(super) fn farthest(
-        &self,
-        points: &Points,
-        centers: &[f64],
-        count: usize,
-        first: u64,
-    ) -> Answer {
+    /// The rows with the largest distances, and those distances. Rows of weight 0 are left out.
+    pub(super) fn farthest(&self, view: View<'_>, centers: &[f64], count: usize) -> Answer {
         let pairs = self.nearest.iter().enumerate();
         let mut ranked: Vec<(f64, usize)> = pairs
-            .map(|(row, &center)| (distance(points, row, centers, center), row))
+            .filter(|&(row, _)| view.weights.mass(row) > 0)
+            .map(|(row, &center)| (distance(view.points, row, centers, center), row))
             .collect();
         if count < ranked.len() {
             let order =
@@ -128,22 +114,14 @@ impl Near {
             ranked.select_nth_unstable_by(count, order);
             ranked.truncate(count);
         }
-        let rows = ranked.into_iter();
-        Answer {
-            rows: rows
-                .map(|(key, row)| self.row(points, row as u64, key, first))
-                .collect(),
-            ..Answer::default()
-        }
+        Answer::of(
+            ranked
+                .into_iter()
+                .map(|(key, row)| view.row(row, key, self.nearest[row])),
+        )
     }
 
-    fn row(&self, points: &Points, row: u64, key: f64, first: u64) -> Row {
-        let at = usize::try_from(row).expect("a row of this shard");
-        Row {
-            row: first + row,
-            key,
-            center: self.nearest[at],
-            values: points.row(at).to_vec(),
-        }
+    fn weighted_square(&self, view: View<'_>, row: usize) -> f64 {
+        f64::from(self.squares[row]) * view.weights.share(row)
     }
 }

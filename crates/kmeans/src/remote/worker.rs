@@ -1,7 +1,7 @@
-//! A mapper or a reducer: answers the master, and other workers.
+//! The gRPC service of a mapper or reducer.
 //!
-//! A worker knows nothing that it can't make again: every request says what part it is about and
-//! how to read it. So a worker that replaces another one needs no introduction.
+//! All worker state is a cache: every request describes its part and how to read it, so a
+//! replacement worker needs no initialization.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -21,6 +21,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
 use crate::input::Segment;
+use crate::input::transform::Transform;
 use crate::limits::{ASSIGNMENTS_PER_MESSAGE, DIMENSION_MAX, MESSAGE_BYTES_MAX, PARTS_MAX};
 use crate::part::{Part, Question, Sample, Sums};
 use crate::remote::journal::coordinates;
@@ -111,7 +112,7 @@ struct State {
 pub(super) struct Described {
     key: Key,
     segments: Vec<Segment>,
-    shift: Vec<f64>,
+    transform: Transform,
     first_row: u64,
 }
 
@@ -124,20 +125,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
     let part = part.ok_or_else(|| Status::invalid_argument("the part is missing"))?;
     let dimension = part.dimension as usize;
+    let fits = (1..=DIMENSION_MAX).contains(&dimension) && part.shift.len() == dimension;
+    let transform = segment::transform_from_proto(&part);
+    let Some(transform) = transform.filter(|_| fits && (part.part as usize) < PARTS_MAX) else {
+        return Err(Status::invalid_argument("the part is invalid"));
+    };
     let segments = part.segments.iter();
     let segments: Option<Vec<Segment>> = segments
-        .map(|segment| segment::from_proto(segment, dimension))
+        .map(|segment| segment::from_proto(segment, transform.width()))
         .collect();
     let segments =
         segments.ok_or_else(|| Status::invalid_argument("a segment is of an unknown format"))?;
-    let fits = (1..=DIMENSION_MAX).contains(&dimension) && part.shift.len() == dimension;
-    if !fits || part.part as usize >= PARTS_MAX {
-        return Err(Status::invalid_argument("the part makes no sense"));
-    }
     Ok(Described {
         key: (part.run, part.part),
         segments,
-        shift: part.shift,
+        transform,
         first_row: part.first_row,
     })
 }
@@ -145,7 +147,7 @@ pub(super) fn describe(part: Option<proto::Part>) -> Result<Described, Status> {
 pub(super) fn centers_of(bytes: &[u8], dimension: usize) -> Result<Vec<f64>, Status> {
     let centers = codec::to_f64(bytes)?;
     if !centers.len().is_multiple_of(dimension) || centers.iter().any(|value| !value.is_finite()) {
-        return Err(Status::invalid_argument("the centroids make no sense"));
+        return Err(Status::invalid_argument("the centroids are invalid"));
     }
     Ok(centers)
 }
@@ -169,7 +171,7 @@ impl State {
             let mut slot = lock(&slot);
             let mut part = match slot.take() {
                 Some(part) => part,
-                None => Part::read(&described.segments, &described.shift, threads, isa)
+                None => Part::read(&described.segments, &described.transform, threads, isa)
                     .map_err(|error| Status::invalid_argument(chain(&error)))?,
             };
             part.first_row = described.first_row;
@@ -213,7 +215,7 @@ impl Worker for Service {
         let request = request.into_inner();
         let described = describe(request.part)?;
         let key = described.key;
-        let shift = described.shift.clone();
+        let shift = described.transform.shift.clone();
         let centers = centers_of(&request.centers, shift.len())?;
         let scale = Scale::from_exponent(request.scale);
         let sample = request.sample.map(|sample| Sample {
@@ -297,7 +299,7 @@ impl Worker for Service {
     ) -> Result<Response<proto::AskReply>, Status> {
         let request = request.into_inner();
         let described = describe(request.part)?;
-        let centers = centers_of(&request.centers, described.shift.len())?;
+        let centers = centers_of(&request.centers, described.transform.dimension())?;
         let question: Question = serde_json::from_str(&request.question)
             .map_err(|error| Status::invalid_argument(format!("the question: {error}")))?;
         if centers.is_empty() && question.is_about_centers() {
@@ -309,6 +311,7 @@ impl Worker for Service {
             row: row.row,
             key: row.key,
             center: row.center,
+            mass: Some(row.mass),
             values: codec::from_f32(&row.values),
         });
         Ok(Response::new(proto::AskReply {
@@ -326,7 +329,7 @@ impl Worker for Service {
     ) -> Result<Response<Self::AssignStream>, Status> {
         let request = request.into_inner();
         let described = describe(request.part)?;
-        let centers = centers_of(&request.centers, described.shift.len())?;
+        let centers = centers_of(&request.centers, described.transform.dimension())?;
         if centers.is_empty() {
             return Err(Status::invalid_argument("there are no centroids"));
         }
