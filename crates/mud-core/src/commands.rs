@@ -38,7 +38,7 @@ impl Topic {
         (Self::Around, "Looking and going"),
         (Self::Talk, "Talking"),
         (Self::Things, "Things"),
-        (Self::Coins, "Coins and computers"),
+        (Self::Coins, "Coins and equipment"),
         (Self::Tasks, "Problems, quests and contests"),
         (Self::You, "You"),
         (Self::Build, "Building"),
@@ -76,6 +76,9 @@ const fn command(
         run,
     }
 }
+
+/// Commands that an exit of the same name cannot hide: players and builders need a way out.
+pub(crate) const ESSENTIAL: [&str; 5] = ["help", "home", "look", "quit", "undo"];
 
 /// All commands. Where several begin with what was typed, the first one is meant.
 pub(crate) const COMMANDS: &[Command] = &[
@@ -223,7 +226,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["mine"],
         "mine [TIMES]",
-        "Look for coins. Better computers find more.",
+        "Look for coins. Better equipment finds more.",
         Topic::Coins,
         Game::mine,
     ),
@@ -237,14 +240,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["shop"],
         "shop",
-        "List the computers that are sold to your level.",
+        "List the equipment that is sold to your level.",
         Topic::Coins,
         Game::shop,
     ),
     command(
         &["buy"],
-        "buy COMPUTER [COUNT]",
-        "Buy computers: as many as you can pay, if you don't say how many.",
+        "buy EQUIPMENT [COUNT]",
+        "Buy equipment: as many as you can pay, if you don't say how many.",
         Topic::Coins,
         Game::buy,
     ),
@@ -258,7 +261,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     command(
         &["ask", "talk"],
         "ask WHO about TOPIC",
-        "Ask somebody who is always here, such as the librarian.",
+        "Ask a character of the world, who may have a quest for you.",
         Topic::Tasks,
         Game::ask_folk,
     ),
@@ -310,6 +313,62 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Leave. Everything you have stays yours.",
         Topic::You,
         Game::quit,
+    ),
+    command(
+        &["use"],
+        "use THING",
+        "Use something that you carry, or that is here.",
+        Topic::Things,
+        Game::use_thing,
+    ),
+    command(
+        &["open"],
+        "open THING",
+        "Open something, or try whether an exit is locked.",
+        Topic::Things,
+        Game::open_thing,
+    ),
+    command(
+        &["wear"],
+        "wear THING",
+        "Put something on. Some things add to your power.",
+        Topic::Things,
+        Game::wear,
+    ),
+    command(
+        &["remove"],
+        "remove THING",
+        "Take something off.",
+        Topic::Things,
+        Game::take_off,
+    ),
+    command(
+        &["sell"],
+        "sell THING",
+        "Sell something to a shop.",
+        Topic::Coins,
+        Game::sell,
+    ),
+    command(
+        &["mail"],
+        "mail [WHO TEXT]",
+        "Read your mail, or write to a player, online or not. mail clear deletes what you have read.",
+        Topic::Talk,
+        Game::mail,
+    ),
+    command(
+        &["top", "leaderboard"],
+        "top",
+        "List the best players.",
+        Topic::You,
+        Game::top,
+    ),
+    command(
+        &["password"],
+        "password",
+        "Change your password.",
+        Topic::You,
+        Game::password,
     ),
     command(
         &["dig"],

@@ -15,23 +15,33 @@ use crate::records::{
     Audience, Beat, Character, Complaint, Edit, Presence, Standing, Talk, encode, key,
 };
 use crate::things::Things;
+use crate::words::normalized;
 use crate::world::{Room, World};
 
 mod bank;
 mod building;
 mod contests;
+mod folk;
+mod identity;
+mod items;
 mod login;
 mod looking;
+mod mail;
 mod map;
 mod merging;
 mod moving;
 mod order;
+mod password;
 mod quests;
+mod ranking;
+mod reconcile;
 mod resting;
+mod rewards;
 mod settings;
 mod talking;
 mod things;
 mod trading;
+mod triggers;
 mod working;
 
 use bank::Pending;
@@ -39,8 +49,12 @@ pub use bank::{Account, Deal, Refused, Ticket};
 use contests::Round;
 pub use login::NotSigned;
 use login::Stage;
+use mail::Letter;
 pub use map::{Exit, Scene, Spot};
+use password::Dialog;
+pub use password::PasswordChange;
 use resting::{Errand, Rest};
+use rewards::Rewards;
 use trading::Offer;
 use working::Work;
 
@@ -79,7 +93,8 @@ pub enum Shown {
     Secret(bool),
     /// Whether it is read aloud: no colours, no repeated prompts.
     Reader(bool),
-    /// Who plays. The connection can come back as them.
+    /// An opaque identity with which [`Game::on_return`] resumes this player. A password change
+    /// replaces it.
     Playing(String),
     /// Where they are, for programs.
     Scene(Scene),
@@ -120,6 +135,8 @@ pub struct Output {
     pub bank: Vec<(Ticket, Deal, Vec<Write>)>,
     /// Who wants to come in. The answer goes to [`Game::on_signed`].
     pub sign: Vec<(SessionId, Account)>,
+    /// Password changes. The answer goes to [`Game::on_password_changed`].
+    pub passwords: Vec<(SessionId, PasswordChange)>,
     /// An administrator wants the game to begin anew.
     pub restart: Option<SessionId>,
 }
@@ -132,6 +149,7 @@ impl Output {
             && self.show.is_empty()
             && self.bank.is_empty()
             && self.sign.is_empty()
+            && self.passwords.is_empty()
             && self.restart.is_none()
     }
 }
@@ -141,7 +159,13 @@ impl Output {
 pub struct Game {
     world: World,
     region: String,
+    topology: Topology,
     admins: BTreeSet<String>,
+    /// Registered names by their UTS 39 skeletons.
+    skeletons: BTreeMap<String, String>,
+    rewards: Rewards,
+    /// The character of each password change in flight.
+    changing: BTreeMap<SessionId, String>,
     now: Instant,
     prng: Prng,
     rooms: BTreeMap<String, Room>,
@@ -177,11 +201,23 @@ pub struct Game {
     output: Output,
 }
 
+/// How this region relates to others.
+#[derive(Debug, Default)]
+struct Topology {
+    joins: bool,
+    has_local_accounts: bool,
+}
+
 /// Somebody who was ever here.
 #[derive(Clone, Debug, Default)]
 struct Person {
     character: Character,
     standing: Standing,
+    mail: BTreeMap<String, Letter>,
+    /// Time of the last password change in Unix milliseconds, or zero.
+    password_ms: u64,
+    /// A restart interrupted a password change.
+    resumes_dialog: bool,
     /// Only who is in the world has one.
     presence: Option<Presence>,
     /// The room that lists them.
@@ -205,6 +241,8 @@ struct Person {
 #[derive(Debug)]
 struct Session {
     stage: Stage,
+    /// A password change in progress.
+    dialog: Option<Dialog>,
     queue: VecDeque<String>,
     is_flooding: bool,
     free_at: Instant,
@@ -219,6 +257,8 @@ enum Wake {
     Work(String),
     Leaves(String),
     Contest(usize),
+    Folk(usize),
+    Respawn(String),
     Beat,
 }
 
@@ -228,7 +268,11 @@ impl Game {
     pub fn new(world: World, region: &str, admins: &[String], seed: u64) -> Self {
         Self {
             region: region.to_owned(),
-            admins: admins.iter().map(|name| name.to_lowercase()).collect(),
+            topology: Topology::default(),
+            admins: admins.iter().map(|name| normalized(name)).collect(),
+            skeletons: BTreeMap::new(),
+            rewards: Rewards::default(),
+            changing: BTreeMap::new(),
             now: Instant::EPOCH,
             prng: Prng::from_seed(seed),
             rooms: world.rooms(),
@@ -273,6 +317,10 @@ impl Game {
             self.lose(&name);
         }
         self.go_on_from_rest();
+        self.reconcile();
+        for at in 0..self.world.folk.len() {
+            self.plan_stroll(at);
+        }
         self.beat();
         self.wake_after(BEAT, Wake::Beat);
     }
@@ -300,7 +348,10 @@ impl Game {
                 Wake::Work(who) => self.work_on(&who),
                 Wake::Leaves(who) => self.leave_if_due(&who),
                 Wake::Contest(at) => self.turn_contest(at),
+                Wake::Folk(at) => self.stroll(at),
+                Wake::Respawn(id) => self.respawn(&id),
                 Wake::Beat => {
+                    self.pay_claims();
                     if !self.regions.is_empty() {
                         self.beat();
                     }
@@ -356,7 +407,10 @@ impl Game {
             match &session.stage {
                 Stage::Playing(who) => {
                     let who = who.clone();
-                    self.obey(&who, &line);
+                    match session.dialog.take() {
+                        Some(dialog) => self.answer_dialog(id, &who, dialog, line),
+                        None => self.obey(&who, &line),
+                    }
                     self.update(&who);
                 }
                 _ => self.greet(id, &line),
@@ -466,7 +520,7 @@ impl Game {
         let Some(character) = self.character(who) else {
             return;
         };
-        let (room, name) = (character.room.clone(), person(&character.name));
+        let (room, name) = (character.room.clone(), person(&self.name_of(who)));
         self.spread(who, Audience::Room(room), &format!("{name} {text}"));
     }
 
@@ -483,11 +537,6 @@ impl Game {
         self.character(who)
             .map(|character| character.room.clone())
             .unwrap_or_default()
-    }
-
-    fn name_of(&self, who: &str) -> String {
-        self.character(who)
-            .map_or_else(|| who.to_owned(), |character| character.name.clone())
     }
 
     /// Milliseconds since 1970.
@@ -526,6 +575,10 @@ impl Game {
 }
 
 impl Person {
+    const fn is_registered(&self) -> bool {
+        !self.character.name.is_empty()
+    }
+
     /// Whether they are in the world, and connected to this region or last so.
     fn is_here(&self, region: &str) -> bool {
         let presence = self.presence.as_ref();

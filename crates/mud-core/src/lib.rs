@@ -6,6 +6,7 @@
 
 pub mod classic;
 pub mod commands;
+mod directions;
 mod game;
 mod names;
 pub mod paint;
@@ -15,8 +16,8 @@ mod words;
 mod world;
 
 pub use game::{
-    Account, Deal, Exit, Game, NotSigned, Output, Refused, Scene, SessionId, Shown, Spot, Ticket,
-    Vitals, Write,
+    Account, Deal, Exit, Game, NotSigned, Output, PasswordChange, Refused, Scene, SessionId, Shown,
+    Spot, Ticket, Vitals, Write,
 };
 pub use names::{NameError, folded};
 pub use records::PREFIX;

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::classic::{Computers, Level};
+use crate::classic::Hardware;
+use crate::world::Quest;
 
 /// What all keys of the game begin with.
 pub const PREFIX: &str = "mud/";
@@ -17,8 +18,21 @@ pub(crate) struct Character {
     /// As it is shown.
     pub(crate) name: String,
     pub(crate) room: String,
-    pub(crate) level: Level,
-    pub(crate) computers: Computers,
+    /// Name of the level in the world's rules.
+    pub(crate) level: String,
+    pub(crate) computers: Holdings,
+    /// The region that created the character. Empty in records that predate this field.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) home: String,
+    /// When the current level was reached, in Unix milliseconds.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) level_ms: u64,
+    /// Flags set by triggers.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) flags: BTreeSet<String>,
+    /// Kinds of things that were put on. They count only while they are carried.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) worn: BTreeSet<String>,
     /// What others see who look.
     pub(crate) about: String,
     pub(crate) settings: Settings,
@@ -29,6 +43,70 @@ pub(crate) struct Character {
     /// When this life began, and when it was last seen, in milliseconds since 1970.
     pub(crate) made_ms: u64,
     pub(crate) seen_ms: u64,
+}
+
+impl Character {
+    pub(crate) fn has_finished(&self, quest: &Quest) -> bool {
+        self.quests
+            .get(&quest.id)
+            .is_some_and(|done| *done >= quest.steps.len())
+    }
+}
+
+/// Units owned of each good, by id. No count is zero.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(from = "StoredHoldings", into = "StoredHoldings")]
+pub(crate) struct Holdings(BTreeMap<String, u64>);
+
+#[derive(Deserialize, Serialize)]
+#[serde(untagged)]
+enum StoredHoldings {
+    /// Counts of the five classic computers: the only form before worlds had their own goods.
+    Classic([u64; 5]),
+    ById(BTreeMap<String, u64>),
+}
+
+impl Holdings {
+    pub(crate) fn count(&self, good: &str) -> u64 {
+        self.0.get(good).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn set(&mut self, good: &str, count: u64) {
+        if count == 0 {
+            self.0.remove(good);
+        } else {
+            self.0.insert(good.to_owned(), count);
+        }
+    }
+
+    pub(crate) fn add(&mut self, good: &str, count: u64) {
+        self.set(good, self.count(good).saturating_add(count));
+    }
+}
+
+impl From<StoredHoldings> for Holdings {
+    fn from(stored: StoredHoldings) -> Self {
+        let mut counts = match stored {
+            StoredHoldings::Classic(counts) => {
+                let ids = Hardware::ALL.map(|kind| kind.name().to_owned());
+                ids.into_iter().zip(counts).collect()
+            }
+            StoredHoldings::ById(counts) => counts,
+        };
+        counts.retain(|_, count| *count > 0);
+        Self(counts)
+    }
+}
+
+impl From<Holdings> for StoredHoldings {
+    fn from(holdings: Holdings) -> Self {
+        let classic = Hardware::ALL.map(Hardware::name);
+        if holdings.0.keys().all(|id| classic.contains(&id.as_str())) {
+            Self::Classic(classic.map(|id| holdings.count(id)))
+        } else {
+            Self::ById(holdings.0)
+        }
+    }
 }
 
 /// How somebody wants to have it.
@@ -153,6 +231,14 @@ pub(crate) mod moment {
         let millis = Option::<u64>::deserialize(from)?;
         Ok(millis.map(|millis| Instant::from_nanos(millis.saturating_mul(NANOS))))
     }
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+pub(crate) const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 pub(crate) fn key(kind: &str, id: &str) -> String {

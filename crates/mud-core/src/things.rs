@@ -69,6 +69,11 @@ impl Things {
     }
 }
 
+/// The id in the world file of a thing or of a personal copy of it (`cup~ann`).
+pub(crate) fn kind_of(id: &str) -> &str {
+    id.split_once('~').map_or(id, |(kind, _)| kind)
+}
+
 impl FromIterator<(String, Thing)> for Things {
     fn from_iter<I: IntoIterator<Item = (String, Thing)>>(things: I) -> Self {
         let mut all = Self::default();
@@ -101,6 +106,7 @@ mod tests {
             place: room("hall"),
             fixed: false,
             many: false,
+            respawn_ms: 0,
         };
         let mut things = Things::from_iter([("lamp".to_owned(), lamp.clone())]);
         let ids = |things: &Things, place: &Place| -> Vec<String> {

@@ -1,18 +1,58 @@
 //! What somebody means who types a few words.
 
+use unicode_normalization::UnicodeNormalization as _;
+
 /// Words that say nothing about a thing.
 const ARTICLES: [&str; 6] = ["a", "an", "the", "some", "of", "at"];
 
-/// Whether `wanted` can mean something with this name: each of its words begins one of the name's.
+/// Collapses runs of whitespace, and of letters that render as blanks, into single spaces.
+pub(crate) fn collapsed(text: &str) -> String {
+    let is_blank = |letter: char| {
+        letter.is_whitespace()
+            || matches!(
+                letter,
+                '\u{115f}' | '\u{1160}' | '\u{2800}' | '\u{3164}' | '\u{ffa0}'
+            )
+    };
+    let words: Vec<&str> = text.split(is_blank).filter(|it| !it.is_empty()).collect();
+    words.join(" ")
+}
+
+/// The form in which typed text is compared: collapsed, lower case, NFC.
+pub(crate) fn normalized(text: &str) -> String {
+    let text = collapsed(text).to_lowercase();
+    if text.is_ascii() {
+        text
+    } else {
+        text.nfc().collect()
+    }
+}
+
+/// The normalized words of a name, without articles and surrounding punctuation.
+pub(crate) fn keywords(name: &str) -> Vec<String> {
+    let name = normalized(name);
+    let words = name.split([' ', '-']);
+    let words = words.map(|word| word.trim_matches(|it: char| it.is_ascii_punctuation()));
+    let words = words.filter(|word| !word.is_empty() && !ARTICLES.contains(word));
+    words.map(str::to_owned).collect()
+}
+
+/// Whether each word of `wanted` is a prefix of a word of `name`.
 pub(crate) fn means(name: &str, wanted: &str) -> bool {
-    let name = name.to_lowercase();
-    let wanted = wanted.to_lowercase();
-    let mut words = wanted
-        .split_whitespace()
-        .filter(|word| !ARTICLES.contains(word))
-        .peekable();
-    words.peek().is_some()
-        && words.all(|word| name.split([' ', '-']).any(|part| part.starts_with(word)))
+    let (name, wanted) = (keywords(name), keywords(wanted));
+    let is_prefix = |word: &String| name.iter().any(|part| part.starts_with(word));
+    !wanted.is_empty() && wanted.iter().all(is_prefix)
+}
+
+/// Whether each word of `wanted` is a whole word of `name`.
+pub(crate) fn spells(name: &str, wanted: &str) -> bool {
+    let (name, wanted) = (keywords(name), keywords(wanted));
+    !wanted.is_empty() && wanted.iter().all(|word| name.contains(word))
+}
+
+/// The only item, if there is exactly one.
+pub(crate) fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
 }
 
 /// `give lamp to bob`: what is before and after a small word.

@@ -1,9 +1,22 @@
-//! Worlds as files: rooms, things, folk, quests and contests, in TOML.
+//! World files: rooms, things, NPCs ("folk"), quests, contests, rules and triggers, in TOML.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod lint;
+mod phrases;
+mod rules;
+mod script;
+mod validate;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::directions::{canonicalize, direction};
+use crate::records::is_zero;
+use crate::words::normalized;
+pub(crate) use phrases::{Phrases, fill};
+pub(crate) use rules::{Attempt, Level, Rules};
+pub(crate) use script::{Condition, Event, Lock, Trigger};
 
 /// Everything that a file says.
 #[derive(Clone, Debug, Deserialize)]
@@ -30,6 +43,17 @@ pub struct World {
     pub(crate) quests: Vec<Quest>,
     #[serde(default, rename = "contest")]
     pub(crate) contests: Vec<Contest>,
+    #[serde(default, rename = "lock")]
+    pub(crate) locks: Vec<Lock>,
+    #[serde(default, rename = "trigger")]
+    pub(crate) triggers: Vec<Trigger>,
+    #[serde(default)]
+    pub(crate) rules: Rules,
+    #[serde(default)]
+    pub(crate) phrases: Phrases,
+    /// Additional names for commands.
+    #[serde(default)]
+    pub(crate) aliases: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -50,11 +74,37 @@ pub(crate) struct ThingEntry {
     id: String,
     name: String,
     text: String,
-    room: String,
+    /// Without one, only triggers hand it out.
+    pub(crate) room: Option<String>,
     #[serde(default)]
     fixed: bool,
     #[serde(default)]
     many: bool,
+    #[serde(default)]
+    pub(crate) wear: bool,
+    /// Power added while it is worn.
+    #[serde(default)]
+    pub(crate) bonus_percent: u64,
+    /// What shops pay for it.
+    #[serde(default)]
+    pub(crate) value: u64,
+    /// It returns to its room this long after it was sold or used up.
+    #[serde(default)]
+    pub(crate) respawn_minutes: u64,
+}
+
+impl ThingEntry {
+    /// Its initial state.
+    pub(crate) fn spawn(&self) -> Thing {
+        Thing {
+            name: self.name.clone(),
+            text: self.text.trim().to_owned(),
+            place: self.room.clone().map_or(Place::Gone, Place::Room),
+            fixed: self.fixed,
+            many: self.many,
+            respawn_ms: 0,
+        }
+    }
 }
 
 /// A place.
@@ -82,6 +132,9 @@ pub(crate) struct Thing {
     /// Everybody can take one, and it is still there.
     #[serde(default)]
     pub(crate) many: bool,
+    /// Time of its next respawn while it is gone, else of its last; in Unix milliseconds.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) respawn_ms: u64,
 }
 
 /// Where a thing is.
@@ -109,6 +162,30 @@ pub(crate) struct Folk {
     /// What they say about what.
     #[serde(default)]
     pub(crate) answers: BTreeMap<String, String>,
+    /// Rooms visited after `room`, in a cycle.
+    #[serde(default)]
+    route: Vec<String>,
+    /// Time spent in each room.
+    #[serde(default)]
+    move_minutes: u64,
+}
+
+impl Folk {
+    pub(crate) fn rooms(&self) -> impl Iterator<Item = &String> {
+        core::iter::once(&self.room).chain(&self.route)
+    }
+
+    /// Milliseconds between moves, if it moves.
+    pub(crate) fn period_ms(&self) -> Option<u64> {
+        (self.move_minutes > 0).then_some(self.move_minutes * 60_000)
+    }
+
+    /// Its room is a function of the time, so regions agree on it without storing anything.
+    pub(crate) fn room_at(&self, now_ms: u64) -> &str {
+        let moves = self.period_ms().map_or(0, |period| now_ms / period);
+        let stop = usize::try_from(moves % (self.route.len() as u64 + 1)).unwrap_or(0);
+        self.rooms().nth(stop).unwrap_or(&self.room)
+    }
 }
 
 /// Something to do, step by step.
@@ -122,6 +199,9 @@ pub(crate) struct Quest {
     /// What they say then.
     pub(crate) text: String,
     pub(crate) steps: Vec<Step>,
+    /// It is offered only to players who meet this.
+    #[serde(default)]
+    pub(crate) needs: Condition,
     /// What it brings.
     pub(crate) coins: u64,
 }
@@ -142,6 +222,8 @@ pub(crate) struct Step {
     pub(crate) say: Option<String>,
     /// .. in this room, or anywhere.
     pub(crate) at: Option<String>,
+    /// Or done as soon as this flag is set.
+    pub(crate) flag: Option<String>,
     /// What happens then.
     pub(crate) text: String,
 }
@@ -205,6 +287,9 @@ impl World {
     /// The file of the world that comes with the game.
     pub const GATES: &str = include_str!("../worlds/gates.toml");
 
+    /// The file of a small example world in another genre.
+    pub const SALTMARSH: &str = include_str!("../worlds/saltmarsh.toml");
+
     /// The world that comes with the game.
     ///
     /// # Panics
@@ -221,54 +306,52 @@ impl World {
     ///
     /// What is wrong with it, and where.
     pub fn parse(text: &str) -> Result<Self, WorldError> {
-        let world: Self =
-            toml::from_str(text).map_err(|error| WorldError::Syntax(error.to_string()))?;
-        world.check().map_err(WorldError::Sense)?;
+        // TOML keeps the carriage returns of CRLF files inside multi-line strings.
+        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let mut world: Self =
+            toml::from_str(&text).map_err(|error| WorldError::Syntax(error.to_string()))?;
+        world.normalize();
+        validate::validate(&world).map_err(WorldError::Sense)?;
         Ok(world)
     }
 
-    fn check(&self) -> Result<(), String> {
-        let rooms = unique("room", self.rooms.iter().map(|room| room.id.as_str()))?;
-        let things = unique("thing", self.things.iter().map(|thing| thing.id.as_str()))?;
-        let folk = unique("folk", self.folk.iter().map(|folk| folk.id.as_str()))?;
-        unique("quest", self.quests.iter().map(|quest| quest.id.as_str()))?;
-        let leads = |from: &str, to: &str| {
-            let there = rooms.contains(to);
-            there
-                .then_some(())
-                .ok_or_else(|| format!("{from}: there is no room `{to}`"))
-        };
-        leads("start", &self.start)?;
-        for room in &self.rooms {
-            for (way, to) in &room.exits {
-                leads(&format!("room `{}`, exit `{way}`", room.id), to)?;
-            }
+    /// Brings everything that is compared with typed text into the form that typed text gets.
+    fn normalize(&mut self) {
+        for room in &mut self.rooms {
+            canonicalize(&mut room.exits);
         }
-        for thing in &self.things {
-            leads(&format!("thing `{}`", thing.id), &thing.room)?;
+        for lock in &mut self.locks {
+            lock.exit = direction(&lock.exit);
         }
-        for folk in &self.folk {
-            leads(&format!("folk `{}`", folk.id), &folk.room)?;
+        let steps = self.quests.iter_mut().flat_map(|quest| &mut quest.steps);
+        let said = steps.map(|step| &mut step.say);
+        for words in said
+            .chain(self.triggers.iter_mut().map(|it| &mut it.words))
+            .flatten()
+        {
+            *words = normalized(words);
         }
-        for contest in &self.contests {
-            leads(&format!("contest `{}`", contest.name), &contest.room)?;
-            if contest.minutes == 0 || contest.minutes >= contest.every_minutes {
-                return Err(format!(
-                    "contest `{}`: `minutes` must be at least 1, and less than `every_minutes`",
-                    contest.name
-                ));
-            }
-        }
-        for quest in &self.quests {
-            let at = format!("quest `{}`", quest.id);
-            if !folk.contains(quest.giver.as_str()) {
-                return Err(format!("{at}: there is no folk `{}`", quest.giver));
-            }
-            for step in &quest.steps {
-                step.check(&at, &rooms, &things, &folk)?;
-            }
-        }
-        Ok(())
+        let aliases = core::mem::take(&mut self.aliases).into_iter();
+        self.aliases = aliases
+            .map(|(alias, to)| (normalized(&alias), to))
+            .collect();
+    }
+
+    pub(crate) fn thing(&self, id: &str) -> Option<&ThingEntry> {
+        self.things.iter().find(|thing| thing.id == id)
+    }
+
+    pub(crate) fn exits_of(&self, id: &str) -> Option<&BTreeMap<String, String>> {
+        self.rooms
+            .iter()
+            .find(|room| room.id == id)
+            .map(|room| &room.exits)
+    }
+
+    pub(crate) fn locks_of(&self, room: &str, exit: &str) -> impl Iterator<Item = &Lock> {
+        self.locks
+            .iter()
+            .filter(move |lock| lock.room == room && lock.exit == exit)
     }
 
     /// A text of a file as paragraphs: single ends of lines are only there to fit the file.
@@ -290,70 +373,11 @@ impl World {
     }
 
     pub(crate) fn things(&self) -> BTreeMap<String, Thing> {
-        let thing = |entry: &ThingEntry| Thing {
-            name: entry.name.clone(),
-            text: entry.text.trim().to_owned(),
-            place: Place::Room(entry.room.clone()),
-            fixed: entry.fixed,
-            many: entry.many,
-        };
         let things = self.things.iter();
         things
-            .map(|entry| (entry.id.clone(), thing(entry)))
+            .map(|entry| (entry.id.clone(), entry.spawn()))
             .collect()
     }
-}
-
-impl Step {
-    fn check(
-        &self,
-        at: &str,
-        rooms: &BTreeSet<&str>,
-        things: &BTreeSet<&str>,
-        folk: &BTreeSet<&str>,
-    ) -> Result<(), String> {
-        let known = |what: &str, name: &Option<String>, all: &BTreeSet<&str>| match name {
-            Some(name) if !all.contains(name.as_str()) => {
-                Err(format!("{at}: there is no {what} `{name}`"))
-            }
-            _ => Ok(()),
-        };
-        known("room", &self.visit, rooms)?;
-        known("thing", &self.bring, things)?;
-        known("folk", &self.to, folk)?;
-        known("room", &self.at, rooms)?;
-        let ways = [
-            self.visit.is_some(),
-            self.bring.is_some(),
-            self.say.is_some(),
-        ];
-        if ways.iter().filter(|way| **way).count() != 1 || self.bring.is_some() != self.to.is_some()
-        {
-            return Err(format!(
-                "{at}: a step has one of `visit`, `say`, or `bring` with `to`"
-            ));
-        }
-        Ok(())
-    }
-}
-
-fn unique<'a>(
-    what: &str,
-    names: impl Iterator<Item = &'a str>,
-) -> Result<BTreeSet<&'a str>, String> {
-    let mut seen = BTreeSet::new();
-    for name in names {
-        let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
-        if name.is_empty() || !name.chars().all(plain) {
-            return Err(format!(
-                "{what} `{name}`: an id has letters, digits and dashes"
-            ));
-        }
-        if !seen.insert(name) {
-            return Err(format!("{what} `{name}` is there twice"));
-        }
-    }
-    Ok(seen)
 }
 
 #[cfg(test)]
@@ -361,22 +385,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_world_that_comes_with_the_game_is_one() {
-        let world = World::gates();
-        let rooms = world.rooms();
-        assert!(rooms.contains_key(&world.start));
-        // Every room can be reached, and left.
-        let mut seen = BTreeSet::from([world.start.clone()]);
-        let mut ahead = vec![world.start.clone()];
-        while let Some(room) = ahead.pop() {
-            assert!(!rooms[&room].exits.is_empty(), "{room}");
-            for to in rooms[&room].exits.values() {
-                if seen.insert(to.clone()) {
-                    ahead.push(to.clone());
-                }
-            }
+    fn the_bundled_worlds_have_no_problems() {
+        for text in [World::GATES, World::SALTMARSH] {
+            assert_eq!(World::parse(text).unwrap().problems(), [""; 0]);
         }
-        assert_eq!(seen.len(), rooms.len());
+        let gates = World::gates();
+        assert!(
+            gates.rooms.len() >= 50 && gates.quests.len() >= 10,
+            "{gates}"
+        );
     }
 
     #[test]
@@ -424,8 +441,6 @@ mod tests {
         let small = World::parse(SMALL).unwrap();
         let text = "Small, with 1 room, 1 thing, 1 person, 1 quest and 1 contest";
         assert_eq!(small.to_string(), text);
-        let gates = "Gates, with 12 rooms, 5 things, 2 persons, 2 quests and 2 contests";
-        assert_eq!(World::gates().to_string(), gates);
     }
 
     /// Reads the world with a change that makes it none.
@@ -438,7 +453,7 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let steps = "quest `light`: a step has one of `visit`, `say`, or `bring` with `to`";
+        let steps = "quest `light`: a step has one of `visit`, `say`, `flag`, or `bring` with `to`";
         let minutes = "contest `Race`: `minutes` must be at least 1, and less than `every_minutes`";
         for (from, to, error) in [
             (

@@ -138,7 +138,15 @@ const LAYERS: &[Layer] = &[
     Layer {
         name: "mud-core",
         // Worlds are TOML, and what is kept is JSON: people read both.
-        uses: &["serde", "serde_json", "stdx", "thiserror", "toml"],
+        uses: &[
+            "serde",
+            "serde_json",
+            "stdx",
+            "thiserror",
+            "toml",
+            "unicode-normalization",
+            "unicode-security",
+        ],
         tests_use: &["expect-test"],
     },
     // Pure as well, with SIMD intrinsics.
@@ -349,6 +357,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         name: "mud",
         uses: &[
+            "accounts",
             "axum",
             "bytes",
             "files",
@@ -374,6 +383,8 @@ const LAYERS: &[Layer] = &[
             "tonic-prost",
             "tonic-prost-build",
             "tracing",
+            "unicode-segmentation",
+            "unicode-width",
         ],
         tests_use: &["tempfile"],
     },

@@ -2,10 +2,11 @@
 
 use stdx::Instant;
 
-use crate::classic::{Hardware, Level};
+use crate::game::rewards::Claim;
 use crate::game::trading::Offer;
 use crate::game::{Game, Write};
 use crate::paint::{bad, coins, good, person};
+use crate::records::Audience;
 
 /// The number of a question.
 pub type Ticket = u64;
@@ -84,7 +85,9 @@ pub(super) enum Pending {
     Known(String),
     /// Coins that were mined.
     Mined(String, u64),
-    Bought(String, Hardware, u64),
+    /// Units of the good with this index.
+    Bought(String, usize, u64),
+    Reward(Claim),
     Paid {
         from: String,
         to: String,
@@ -92,7 +95,7 @@ pub(super) enum Pending {
     },
     Traded(Offer),
     /// Steps of the problem of a level.
-    Worked(String, Level, u64),
+    Worked(String, usize, u64),
     /// A prize, and what it is for.
     Prize(String, u64, String),
 }
@@ -122,6 +125,7 @@ impl Game {
             }
         }
         match (pending, answer) {
+            (Pending::Reward(claim), answer) => self.claim_settled(claim, answer.ok()),
             (Pending::Worked(who, level, steps), Ok(done)) => {
                 self.worked(&who, level, steps, done);
             }
@@ -156,12 +160,13 @@ impl Game {
             | Pending::Worked(who, ..)
             | Pending::Prize(who, ..) => who.clone(),
             Pending::Traded(offer) => offer.buyer.clone(),
+            Pending::Reward(claim) => claim.who.clone(),
         };
         if let Some(person) = self.people.get_mut(&who) {
             person.coins = balance;
         }
         match pending {
-            Pending::Known(_) | Pending::Worked(..) => {}
+            Pending::Known(_) | Pending::Worked(..) | Pending::Reward(_) => {}
             Pending::Mined(who, found) => self.mined(&who, found, balance),
             Pending::Bought(who, kind, count) => self.bought(&who, kind, count, balance),
             Pending::Paid { from, to, amount } => {
@@ -172,18 +177,21 @@ impl Game {
                     format!("You give {} {}.", person(&name), coins(amount)),
                 );
                 let text = format!("{} gives you {}.", person(&payer), coins(amount));
-                self.spread(&from, crate::records::Audience::Person(to), &text);
+                self.spread(&from, Audience::Person(to), &text);
                 self.release(&from);
             }
             Pending::Traded(offer) => self.traded(&offer),
-            Pending::Prize(who, amount, what) => {
-                self.tell(
-                    &who,
-                    good(&format!("{what} brings you {}.", coins_plain(amount))),
-                );
-            }
+            Pending::Prize(who, amount, what) => self.announce_prize(&who, amount, &what),
         }
         self.update(&who);
+    }
+
+    /// Tells a player in any region about a payment. An empty `what` keeps it silent.
+    pub(super) fn announce_prize(&mut self, who: &str, amount: u64, what: &str) {
+        if !what.is_empty() {
+            let text = good(&format!("{what} brings you {}.", coins_plain(amount)));
+            self.spread("", Audience::Person(who.to_owned()), &text);
+        }
     }
 
     /// Somebody was given coins: what is known of theirs grows.

@@ -2,9 +2,9 @@
 
 use core::time::Duration;
 
+use crate::directions::{back_from, direction};
 use crate::game::Game;
 use crate::game::login::span;
-use crate::game::moving::{back_from, direction};
 use crate::paint::{bad, exit, good, person, thing, title};
 use crate::records::{Edit, decode, encode, key};
 use crate::words::around;
@@ -229,6 +229,7 @@ impl Game {
             place: Place::Room(self.room_of(who)),
             fixed: false,
             many: false,
+            respawn_ms: 0,
         };
         let id = self.new_id(name);
         self.edit(
@@ -249,7 +250,7 @@ impl Game {
             return self.tell(who, bad(&format!("There is no {rest} here.")));
         };
         let mut it = self.things[&id].clone();
-        it.place = Place::Gone;
+        (it.place, it.respawn_ms) = (Place::Gone, 0);
         let what = format!("{} is gone", it.name);
         self.edit(who, &what, vec![(format!("thing/{id}"), Some(encode(&it)))]);
     }
@@ -310,11 +311,13 @@ impl Game {
     fn stands(&self, edit: &Edit) -> bool {
         let stands = |(name, _, after): &(String, Option<String>, Option<String>)| {
             let Some(("thing", id)) = name.split_once('/') else {
-                return self.held(name) == *after;
+                let held = self.held(name);
+                return held == *after || held == self.reconciled(name, after.as_deref());
             };
             let after: Option<Thing> = decode(after.as_deref().map(str::as_bytes));
             let somewhere = |thing: &Thing| Thing {
                 place: Place::Gone,
+                respawn_ms: 0,
                 ..thing.clone()
             };
             self.things.get(id).map(somewhere) == after.as_ref().map(somewhere)
@@ -322,10 +325,19 @@ impl Game {
         edit.keys.iter().all(stands)
     }
 
+    /// A room record from the edit history, with the exits that the world file has gained since.
+    fn reconciled(&self, name: &str, record: Option<&str>) -> Option<String> {
+        let mut room: Room = decode(record.map(str::as_bytes))?;
+        crate::directions::canonicalize(&mut room.exits);
+        Some(encode(
+            &self.with_file_exits(name.strip_prefix("room/")?, room),
+        ))
+    }
+
     /// Makes a room or a thing what it was before a change. Who has got the thing since then keeps it, if there still is one.
     fn take_back(&mut self, name: &str, before: Option<&str>, after: Option<&str>) {
         let Some(("thing", id)) = name.split_once('/') else {
-            return self.hold_now(name, before.map(str::to_owned));
+            return self.hold_now(name, self.reconciled(name, before));
         };
         let now = self.things.get(id).cloned();
         let [was, made]: [Option<Thing>; 2] =

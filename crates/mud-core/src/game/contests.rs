@@ -138,7 +138,7 @@ impl Game {
         let steps = self.world.contests[at].steps.max(1);
         let round = &mut self.rounds[at];
         if round.scores.insert(who.to_owned(), 0).is_none() {
-            round.left += steps;
+            round.left = round.left.saturating_add(steps);
         }
         let text = format!(
             "You join {}. {}.",
@@ -158,7 +158,7 @@ impl Game {
             return false;
         }
         if !works {
-            self.tell(who, "It doesn't compile.");
+            self.tell(who, self.world.phrases.fight_fail.clone());
             return true;
         }
         round.left = round.left.saturating_sub(1);

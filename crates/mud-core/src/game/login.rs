@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
 use crate::game::bank::{Account, Pending};
+use crate::game::identity::base;
 use crate::game::{Deal, Game, LINGER, Session, SessionId, Shown, Wake};
 use crate::names::{folded, shown};
 use crate::paint::{bad, good, person, title};
@@ -14,10 +15,13 @@ use crate::records::{Audience, Character, Presence, Settings, key};
 use crate::world::World;
 
 /// The shortest password.
-const PASSWORD_MIN: usize = 6;
+pub(super) const PASSWORD_MIN: usize = 6;
 
 /// Wrong passwords after which a connection ends.
 const TRIES: u8 = 3;
+
+const ELSEWHERE: &str =
+    "This name belongs to somebody whose account is in another region. Connect there.";
 
 /// What a connection is about to learn.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -95,13 +99,9 @@ impl Game {
 
     /// A connection that was lost is back, and has shown whose it was.
     pub fn on_return(&mut self, now: Instant, id: SessionId, who: &str) {
-        if self
-            .people
-            .get(who)
-            .is_none_or(|it| it.character.name.is_empty())
-        {
+        let Some(who) = self.bearer(who) else {
             return self.on_connect(now, id, false);
-        }
+        };
         self.now = now;
         self.sessions.insert(id, Session::new(now));
         self.enter(id, who);
@@ -159,7 +159,8 @@ impl Game {
                 self.ask_for(id, Stage::Repeat(name, line.to_owned()));
             }
             Stage::Repeat(name, password) if password == line => {
-                let name = name.to_lowercase();
+                // A run before this one may have left the name as it is shown.
+                let name = crate::words::normalized(&name);
                 self.sign(
                     id,
                     Stage::Repeat(name.clone(), String::new()),
@@ -173,7 +174,7 @@ impl Game {
             Stage::Password(name, tries) => {
                 let password = line.to_owned();
                 let account = Account::SignIn {
-                    name: name.clone(),
+                    name: base(&name).to_owned(),
                     password,
                 };
                 self.sign(id, Stage::Password(name, tries), account);
@@ -190,24 +191,45 @@ impl Game {
         if line.is_empty() {
             return self.ask_for(id, Stage::Name);
         }
-        let who = match folded(line) {
-            Ok(who) => who,
-            Err(error) => {
-                self.say(id, &bad(&format!("{line} can't be a name: {error}.")));
-                return self.ask_for(id, Stage::Name);
+        // Registered names stay valid, even if they would be refused today.
+        if let Some(who) = self.character_for(line) {
+            if self.is_foreign(&who) {
+                return self.refuse(id, ELSEWHERE);
             }
+            return self.ask_for(id, Stage::Password(who, 0));
+        }
+        let name = match folded(line) {
+            Ok(name) => name,
+            Err(error) => return self.refuse(id, &format!("{line} can't be a name: {error}.")),
         };
-        let is_known = self
-            .people
-            .get(&who)
-            .is_some_and(|person| !person.character.name.is_empty());
-        if is_known {
-            self.ask_for(id, Stage::Password(who, 0));
-        } else {
-            let name = shown(line);
-            self.say(id, &format!("Nobody here is called {} yet.", person(&name)));
+        if self.is_distinct(id, &name) {
+            self.say(
+                id,
+                &format!("Nobody here is called {} yet.", person(&shown(&name))),
+            );
             self.ask_for(id, Stage::IsNew(name));
         }
+    }
+
+    /// Refuses a new name that could be mistaken for another. Returns whether it is acceptable.
+    fn is_distinct(&mut self, id: SessionId, name: &str) -> bool {
+        let other = self.lookalike(name);
+        if let Some(other) = &other {
+            self.refuse(
+                id,
+                &format!(
+                    "{} could be mistaken for {other}. Choose another name.",
+                    shown(name)
+                ),
+            );
+        }
+        other.is_none()
+    }
+
+    /// Says why, and asks for a name again.
+    fn refuse(&mut self, id: SessionId, why: &str) {
+        self.say(id, &bad(why));
+        self.ask_for(id, Stage::Name);
     }
 
     fn sign(&mut self, id: SessionId, stage: Stage, account: Account) {
@@ -224,23 +246,20 @@ impl Game {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
-        let (who, tries) = match &session.stage {
-            Stage::Password(who, tries) => (who.clone(), *tries),
-            Stage::Repeat(who, _) => (who.clone(), 0),
+        let (who, tries, is_new) = match &session.stage {
+            Stage::Password(who, tries) => (who.clone(), *tries, false),
+            Stage::Repeat(who, _) => (who.clone(), 0, true),
             _ => return,
         };
         match answer {
-            Ok(()) => {
-                let is_known = self
-                    .people
-                    .get(&who)
-                    .is_some_and(|it| !it.character.name.is_empty());
-                if is_known {
-                    self.enter(id, &who);
-                } else {
-                    self.ask_for(id, Stage::Reader(who));
-                }
-            }
+            // A new account never opens a character that another region has created meanwhile.
+            Ok(()) => match self
+                .character_for(&who)
+                .filter(|it| !is_new && !self.is_foreign(it))
+            {
+                Some(who) => self.enter(id, &who),
+                None => self.ask_for(id, Stage::Reader(base(&who).to_owned())),
+            },
             Err(NotSigned::Wrong) if tries + 1 >= TRIES => {
                 self.say(
                     id,
@@ -259,45 +278,48 @@ impl Game {
                 );
                 self.ask_for(id, Stage::Password(who, 0));
             }
-            Err(NotSigned::Elsewhere) => {
-                let text = "This name belongs to somebody whose account is in another region. Connect there.";
-                self.say(id, &bad(text));
-                self.ask_for(id, Stage::Name);
-            }
+            Err(NotSigned::Elsewhere) => self.refuse(id, ELSEWHERE),
             Err(NotSigned::Later(why)) => {
-                self.say(
-                    id,
-                    &bad(&format!("Nobody can come in for a moment ({why}).")),
-                );
-                self.ask_for(id, Stage::Name);
+                self.refuse(id, &format!("Nobody can come in for a moment ({why})."));
             }
         }
         self.go_on(id);
     }
 
-    /// A new life.
-    fn begin(&mut self, id: SessionId, who: &str, reader: bool) {
-        let made_ms = self.now_ms();
+    /// Creates the character of a new account.
+    fn begin(&mut self, id: SessionId, name: &str, reader: bool) {
+        let who = &self.new_character_id(name);
+        // A second connection of the same account was faster.
+        let own = [who.as_str(), name];
+        if let Some(who) = own
+            .into_iter()
+            .find(|it| self.is_registered(it) && !self.is_foreign(it))
+        {
+            return self.enter(id, who);
+        }
+        if !self.is_distinct(id, name) {
+            return;
+        }
         let character = Character {
-            name: shown(who),
+            name: shown(name),
             room: self.world.start.clone(),
+            level: self.world.rules.levels[0].name.clone(),
+            home: self.region.clone(),
             settings: Settings {
                 reader,
                 ..Settings::default()
             },
-            made_ms,
+            made_ms: self.now_ms(),
             ..Character::default()
         };
-        self.people.entry(who.to_owned()).or_default().character = character;
+        self.people.entry(who.clone()).or_default().character = character;
+        self.index_name(who);
         let intro = World::paragraphs(&self.world.intro);
         self.say(
             id,
-            &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(who)))),
+            &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(name)))),
         );
-        if self.world.coins > 0 {
-            let deal = Deal::Earn(who.to_owned(), self.world.coins);
-            self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
-        }
+        self.reward(who, ("start", 0), self.world.coins, "");
         self.enter(id, who);
     }
 
@@ -321,10 +343,8 @@ impl Game {
         if !self.rooms.contains_key(&person.character.room) {
             person.character.room.clone_from(&self.world.start);
         }
-        let (name, reader) = (
-            person.character.name.clone(),
-            person.character.settings.reader,
-        );
+        self.world.rules.equip(&mut person.character.computers);
+        let (reader, name) = (person.character.settings.reader, self.name_of(who));
         if let Some(old) = old.filter(|old| *old != id) {
             self.say(
                 old,
@@ -340,7 +360,7 @@ impl Game {
         self.save(who);
         self.show(id, Shown::Secret(false));
         self.show(id, Shown::Reader(reader));
-        self.show(id, Shown::Playing(who.to_owned()));
+        self.show(id, Shown::Playing(self.subject(who)));
         self.show(id, Shown::Prompt("> ".to_owned()));
         if was_here {
             self.say(
@@ -359,12 +379,15 @@ impl Game {
             }
         }
         self.look_around(who);
+        if self.handle(who) != base(who) {
+            let text =
+                format!("Another region had registered your name first. Others see you as {name}.");
+            self.tell(who, text);
+        }
+        self.mention_mail(who);
         let deal = Deal::Look(who.to_owned());
         self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
-        let level = self.character(who).map(|it| it.level).unwrap_or_default();
-        if level.steps().is_some() {
-            self.ask_problem(who, level, 0);
-        }
+        self.ask_problem(who, 0);
         self.update(who);
     }
 
@@ -469,6 +492,7 @@ impl Session {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             stage: Stage::Name,
+            dialog: None,
             queue: VecDeque::new(),
             is_flooding: false,
             free_at: now,

@@ -3,15 +3,15 @@
 use core::fmt::Write as _;
 use std::collections::BTreeSet;
 
-use crate::classic::Problem;
 use crate::commands::{self, Command};
+use crate::directions::direction;
 use crate::game::login::span;
-use crate::game::moving::direction;
 use crate::game::{Game, Shown, Vitals};
-use crate::paint::{bad, coins, exit, list, number, person, thing, title};
+use crate::paint::{bad, coins, exit, list, number, person, talk, thing, title};
 use crate::records::Role;
-use crate::words::{first, means};
-use crate::world::Place;
+use crate::things::kind_of;
+use crate::words::{collapsed, first, means, normalized};
+use crate::world::{Place, fill};
 
 /// People who are named in a room, and in a region. In a crowd nobody reads all names.
 const NAMED_MAX: usize = 30;
@@ -28,6 +28,8 @@ pub(super) enum Found {
 impl Game {
     /// Does what was typed.
     pub(super) fn obey(&mut self, who: &str, line: &str) {
+        // Padding could push a player's text to the start of a row, where it looks like the game's.
+        let line = &collapsed(line);
         if line.is_empty() {
             return;
         }
@@ -38,11 +40,10 @@ impl Game {
             None => first(line),
         };
         let may = self.rights(who);
-        let command = commands::find(word, &may);
-        let exact = command.is_some_and(|it| it.names.contains(&word.to_lowercase().as_str()));
-        if !exact && self.try_exit(who, line) {
+        if !commands::ESSENTIAL.contains(&normalized(line).as_str()) && self.try_exit(who, line) {
             return;
         }
+        let command = commands::find(self.unaliased(word), &may);
         if let Some(command) = command {
             return (command.run)(self, who, rest.trim());
         }
@@ -54,6 +55,14 @@ impl Game {
             ),
         };
         self.tell(who, text);
+    }
+
+    /// The command that a word stands for in this world.
+    fn unaliased<'a>(&'a self, word: &'a str) -> &'a str {
+        self.world
+            .aliases
+            .get(&normalized(word))
+            .map_or(word, String::as_str)
     }
 
     /// Which commands somebody may use.
@@ -72,8 +81,16 @@ impl Game {
     pub(crate) fn help(&mut self, who: &str, rest: &str) {
         let may = self.rights(who);
         let text = if rest.is_empty() {
-            commands::overview(may)
-        } else if let Some(command) = commands::find(first(rest).0, &may) {
+            let aliases = self.world.aliases.iter();
+            let aliases: Vec<String> = aliases
+                .map(|(alias, to)| format!("{} ({to})", exit(alias)))
+                .collect();
+            let mut text = commands::overview(may);
+            if !aliases.is_empty() {
+                text += &format!("\nAlso, in this world: {}", aliases.join(", "));
+            }
+            text
+        } else if let Some(command) = commands::find(self.unaliased(first(rest).0), &may) {
             commands::page(command)
         } else {
             format!("There is no {rest}. {} lists what there is.", exit("help"))
@@ -120,15 +137,12 @@ impl Game {
             return String::new();
         };
         let character = &it.character;
-        let mut text = format!("{}, {}.", person(&character.name), character.level);
+        let (name, level) = (person(&self.name_of(who)), &self.level_of(who).name);
+        let mut text = format!("{name}, {level}.");
         if !character.about.is_empty() {
-            text += &format!(" {}", character.about);
+            text += &format!(" {}", talk(&collapsed(&character.about)));
         }
-        let kinds = character.computers.kinds();
-        let owned: Vec<String> = kinds
-            .map(|(kind, count)| format!("{} {}", number(count), kind.name()))
-            .collect();
-        text += &format!("\nComputers: {}.", list(&owned));
+        text += &format!("\n{}", self.goods_of(who));
         let carried = self.carried(who);
         if !carried.is_empty() {
             text += &format!("\nWith {}.", list(&carried));
@@ -139,7 +153,16 @@ impl Game {
     /// The names of what somebody has.
     pub(super) fn carried(&self, who: &str) -> Vec<String> {
         let things = self.things.at(&Place::Person(who.to_owned()));
-        things.map(|(_, it)| thing(&it.name)).collect()
+        let worn = self.character(who).map(|it| &it.worn);
+        let name = |(id, it): (&String, &crate::world::Thing)| {
+            let is_worn = worn.is_some_and(|worn| worn.contains(kind_of(id)));
+            format!(
+                "{}{}",
+                thing(&it.name),
+                if is_worn { " (worn)" } else { "" }
+            )
+        };
+        things.map(name).collect()
     }
 
     /// What a few words mean to somebody: what they have, then what is in the room.
@@ -151,15 +174,17 @@ impl Game {
             return Some(Found::Thing(id));
         }
         let room = self.room_of(who);
+        // Before players, whose names could otherwise hide an NPC.
+        if let Some(at) = self.folk_named(wanted, &room) {
+            return Some(Found::Folk(at));
+        }
         if let Some(other) = self.find_person(wanted, Some(&room)) {
             return Some(Found::Person(other));
         }
         if let Some(id) = self.find_thing(wanted, &Place::Room(room.clone())) {
             return Some(Found::Thing(id));
         }
-        let mut folk = self.world.folk.iter();
-        let at = folk.position(|folk| folk.room == room && means(&folk.name, wanted))?;
-        Some(Found::Folk(at))
+        self.find_folk(wanted, &room).map(Found::Folk)
     }
 
     /// A thing at a place.
@@ -169,21 +194,13 @@ impl Game {
         found.map(|(id, _)| id.clone())
     }
 
-    /// Somebody who is in the world: by the whole name, or by how it begins. In one room, or anywhere.
+    /// A player who is online, in one room or anywhere; see [`Self::pick`].
     pub(super) fn find_person(&self, wanted: &str, room: Option<&str>) -> Option<String> {
-        let wanted = wanted.to_lowercase();
-        let rooms = self
-            .inside
-            .iter()
-            .filter(|(id, _)| room.is_none_or(|room| room == *id));
-        let people: Vec<&String> = rooms.flat_map(|(_, people)| people).collect();
-        let exact = people.iter().find(|name| ***name == wanted);
-        let begins = || {
-            people
-                .iter()
-                .find(|name| !wanted.is_empty() && name.starts_with(&wanted))
-        };
-        exact.or_else(begins).map(|name| (*name).clone())
+        match room {
+            _ if wanted.is_empty() => None,
+            Some(room) => self.pick(wanted, self.inside.get(room)?.iter()),
+            None => self.pick(wanted, self.inside.values().flatten()),
+        }
     }
 
     /// The room as whoever comes in sees it.
@@ -202,7 +219,7 @@ impl Game {
             text += &format!("\n{}", room.text.replace('\n', " "));
         }
         if room.shop {
-            text += &format!("\nComputers are sold here: {}.", exit("shop"));
+            text += &format!("\n{}: {}.", self.world.phrases.sold_here, exit("shop"));
         }
         let ways: Vec<String> = room.exits.keys().map(|way| exit(way)).collect();
         let ways = if ways.is_empty() {
@@ -216,8 +233,8 @@ impl Game {
         if !things.is_empty() {
             text += &format!("\nYou see {}.", list(&things));
         }
-        let folk = self.world.folk.iter().filter(|folk| folk.room == id);
-        let mut others: Vec<String> = folk.map(|folk| person(&folk.name)).collect();
+        let folk = self.folk_in(&id);
+        let mut others: Vec<String> = folk.map(|(_, folk)| person(&folk.name)).collect();
         let (named, more) = self.others_in(who, &id);
         others.extend(named);
         if more > 0 {
@@ -242,7 +259,7 @@ impl Game {
             let it = self.people.get(name)?;
             let lost = it.presence.as_ref().is_some_and(|presence| presence.lost);
             let mark = if lost { " (link lost)" } else { "" };
-            Some(format!("{}{mark}", person(&it.character.name)))
+            Some(format!("{}{mark}", person(&self.name_of(name))))
         });
         (others.collect(), more as u64)
     }
@@ -259,7 +276,8 @@ impl Game {
             .flatten();
         for (way, to) in ways {
             let name = self.rooms.get(to).map_or("nowhere", |room| &room.name);
-            write!(text, "\n{}: {name}", exit(way)).expect("a string takes everything");
+            let note = self.locked(who, way).map_or("", |_| " (locked)");
+            write!(text, "\n{}: {name}{note}", exit(way)).expect("a string takes everything");
         }
         self.tell(who, text);
     }
@@ -270,10 +288,10 @@ impl Game {
         let mut regions: Vec<&String> = self.regions.keys().collect();
         regions.insert(0, &self.region);
         for region in regions {
-            let is_in = |it: &&crate::game::Person| {
+            let is_in = |(_, it): &(&String, &crate::game::Person)| {
                 it.presence.as_ref().is_some_and(|it| it.region == *region)
             };
-            let people: Vec<_> = self.people.values().filter(is_in).collect();
+            let people: Vec<_> = self.people.iter().filter(is_in).collect();
             if *region != self.region {
                 let heard = self
                     .regions
@@ -290,7 +308,7 @@ impl Game {
             if people.is_empty() {
                 text += "\nNobody.";
             }
-            for it in people.iter().take(LISTED_MAX) {
+            for (id, it) in people.iter().take(LISTED_MAX) {
                 let place = self
                     .rooms
                     .get(&it.character.room)
@@ -303,7 +321,7 @@ impl Game {
                         span(core::time::Duration::from_millis(since))
                     )
                 });
-                let (name, level) = (person(&it.character.name), it.character.level);
+                let (name, level) = (person(&self.name_of(id)), &self.level_of(id).name);
                 write!(text, "\n{name}, {level}, {place}{note}")
                     .expect("a string takes everything");
             }
@@ -320,41 +338,37 @@ impl Game {
         let Some(it) = self.people.get(who) else {
             return;
         };
-        let character = &it.character;
-        let mut text = format!("{}, {}", title(&character.name), character.level);
-        text += &format!("\nYou have {}.", coins(it.coins));
-        let power = character.computers.power();
-        text += &format!("\nYour computers find up to {} at a time.", coins(power));
-        if let Some(steps) = character.level.steps() {
-            let left = it.problem_left;
-            text += &format!(
-                "\nThe problem of your level: {} of {} steps are left.",
-                number(left),
-                number(steps)
-            );
-        } else {
-            text += "\nYou have solved everything there was to solve.";
-        }
+        let (level, phrases) = (self.level_of(who), &self.world.phrases);
+        let mut text = format!("{}, {}", title(&self.name_of(who)), level.name);
+        text += &format!("\nYou have {}.\n", coins(it.coins));
+        text += &fill(&phrases.power, &[&coins(self.power_of(who))]);
+        text += &match level.steps {
+            Some(steps) => {
+                let (left, steps) = (number(it.problem_left), number(steps));
+                format!("\n{}: {left} of {steps} steps are left.", phrases.problem)
+            }
+            None => format!("\n{}", phrases.finished),
+        };
         self.tell(who, text);
     }
 
     /// Sends programs what has changed for them.
     pub(super) fn update(&mut self, who: &str) {
-        let maps = self.maps;
-        let Some(it) = self.people.get_mut(who) else {
+        let Some((id, it)) = self.people.get(who).and_then(|it| Some((it.session?, it))) else {
             return;
         };
-        let Some(id) = it.session else {
-            return;
-        };
-        let steps = it.character.level.steps().unwrap_or(0);
+        let (level, maps) = (self.level_of(who), self.maps);
+        let steps = level.steps.unwrap_or(0);
         let vitals = Vitals {
-            name: it.character.name.clone(),
-            level: it.character.level.name().to_owned(),
+            name: self.name_of(who),
+            level: level.name.clone(),
             coins: it.coins,
-            power: it.character.computers.power(),
+            power: self.power_of(who),
             left: it.problem_left.min(steps),
             steps,
+        };
+        let Some(it) = self.people.get_mut(who) else {
+            return;
         };
         let is_new = it.shown.1.as_ref() != Some(&vitals);
         if is_new {
@@ -370,15 +384,6 @@ impl Game {
         }
         if moved && let Some(scene) = self.scene(who, id) {
             self.show(id, Shown::Scene(scene));
-        }
-    }
-
-    /// What is left of somebody's problem, as far as is known.
-    pub(super) fn note_problem(&mut self, who: &str, done: u64) {
-        if let Some(it) = self.people.get_mut(who) {
-            let done = i64::try_from(done).unwrap_or(i64::MAX);
-            let problem = Problem::new(it.character.level, done);
-            it.problem_left = problem.map_or(0, Problem::left);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::game::moving::step_of;
+use crate::directions::step_of;
 use crate::game::{Game, SessionId};
 use crate::paint::{bad, title};
 

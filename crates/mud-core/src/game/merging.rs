@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use stdx::Instant;
 
+use crate::directions::canonicalize;
 use crate::game::bank::{Deal, Pending};
 use crate::game::building::{ELSEWHERE, OUT_OF_THE_WORLD};
 use crate::game::login::span;
@@ -18,7 +19,7 @@ use crate::world::{Place, Room, Thing};
 /// What was said in a room is of interest for so long.
 const ROOM_TALK: Duration = Duration::from_secs(15);
 /// What is older than this is said to be old.
-const FRESH: Duration = Duration::from_secs(20);
+pub(super) const FRESH: Duration = Duration::from_secs(20);
 /// What is older than this isn't told at all.
 const TALK_MAX: Duration = Duration::from_secs(24 * 3_600);
 
@@ -38,13 +39,21 @@ impl Game {
             .and_then(|name| name.split_once('/'));
         match name {
             // Whoever plays here is what this region says.
-            Some(("person", who)) if self.is_connected(who) => {}
+            Some(("person", who))
+                if self.people.get(who).is_some_and(|it| it.session.is_some()) => {}
             Some(("person", who)) => self.set_character(who, decode(value)),
             Some(("here", who)) => self.see_presence(who, decode(value)),
             Some(("standing", who)) => {
                 self.people.entry(who.to_owned()).or_default().standing =
                     decode(value).unwrap_or_default();
             }
+            Some(("password", who)) => {
+                self.people.entry(who.to_owned()).or_default().password_ms =
+                    decode(value).unwrap_or(0);
+            }
+            Some(("mail", id)) => self.see_mail(id, value),
+            Some(("claim", id)) => self.see_claim(id, value),
+            Some(("receipt", id)) => self.see_receipt(id, value),
             Some(("room", id)) => self.set_room(id, decode(value)),
             Some(("thing", id)) => self.see_thing(id, decode(value)),
             Some(("rest", id)) => self.see_rest(id, value),
@@ -95,6 +104,9 @@ impl Game {
         let Some(character) = character else {
             return;
         };
+        if !self.is_registered(who) {
+            self.index_name(who);
+        }
         let person = self.people.entry(who.to_owned()).or_default();
         if person.character == character {
             return;
@@ -130,7 +142,8 @@ impl Game {
     pub(super) fn set_room(&mut self, id: &str, room: Option<Room>) {
         self.maps += 1;
         let room = room.or_else(|| self.world.rooms().remove(id));
-        if let Some(room) = room {
+        if let Some(mut room) = room {
+            canonicalize(&mut room.exits);
             self.rooms.insert(id.to_owned(), room);
         } else if self.rooms.remove(id).is_some() {
             self.evacuate(id);
@@ -138,8 +151,11 @@ impl Game {
     }
 
     pub(super) fn set_thing(&mut self, id: &str, thing: Option<Thing>) {
-        match thing.or_else(|| self.world.things().remove(id)) {
-            Some(thing) => self.things.insert(id, thing),
+        match thing.or_else(|| self.world.thing(id).map(crate::world::ThingEntry::spawn)) {
+            Some(thing) => {
+                self.plan_respawn(id, &thing);
+                self.things.insert(id, thing);
+            }
             None => self.things.remove(id),
         }
     }
@@ -182,6 +198,7 @@ impl Game {
         };
         if let Audience::Person(who) = &talk.to {
             if let Some(person) = self.people.get_mut(who)
+                && !talk.from.is_empty()
                 && !person.character.ignored.contains(&talk.from)
             {
                 person.last_from = Some(talk.from.clone());
@@ -199,16 +216,15 @@ impl Game {
     /// The room where somebody is seen.
     #[must_use]
     pub fn place_of(&self, who: &str) -> Option<&str> {
-        let person = self.people.get(who)?;
+        let person = self.people.get(&self.registered(who)?)?;
         person.seen_in.as_deref()
     }
 
     /// Whether somebody plays with a connection to this region.
     #[must_use]
     pub fn is_connected(&self, who: &str) -> bool {
-        self.people
-            .get(who)
-            .is_some_and(|person| person.session.is_some())
+        self.registered(who)
+            .is_some_and(|who| self.people[&who].session.is_some())
     }
 
     /// All things, and where they are.

@@ -1,41 +1,10 @@
 //! Going from room to room.
 
+use crate::directions::{back_from, direction, step_of};
 use crate::game::Game;
+use crate::game::triggers::Cause;
 use crate::paint::{bad, exit};
 use crate::words::means;
-
-/// Directions: the name, the short one, the way back, and the step on a map (right, down).
-const DIRECTIONS: [(&str, &str, &str, (i32, i32)); 10] = [
-    ("north", "n", "south", (0, -1)),
-    ("east", "e", "west", (1, 0)),
-    ("south", "s", "north", (0, 1)),
-    ("west", "w", "east", (-1, 0)),
-    ("northeast", "ne", "southwest", (1, -1)),
-    ("southeast", "se", "northwest", (1, 1)),
-    ("southwest", "sw", "northeast", (-1, 1)),
-    ("northwest", "nw", "southeast", (-1, -1)),
-    ("up", "u", "down", (0, -1)),
-    ("down", "d", "up", (0, 1)),
-];
-
-/// The direction that a word means, or the word.
-pub(super) fn direction(word: &str) -> String {
-    let word = word.trim().to_lowercase();
-    let found = DIRECTIONS.iter().find(|(_, short, ..)| *short == word);
-    found.map_or(word, |(name, ..)| (*name).to_owned())
-}
-
-/// The way back from a direction.
-pub(super) fn back_from(way: &str) -> Option<&'static str> {
-    let found = DIRECTIONS.iter().find(|(name, ..)| *name == way);
-    found.map(|(_, _, back, _)| *back)
-}
-
-/// The step on a map.
-pub(super) fn step_of(way: &str) -> Option<(i32, i32)> {
-    let found = DIRECTIONS.iter().find(|(name, ..)| *name == way);
-    found.map(|(.., step)| *step)
-}
 
 impl Game {
     /// Goes where an exit leads that was typed as a whole. False if there is none.
@@ -103,6 +72,9 @@ impl Game {
         let Some(to) = to.filter(|to| self.rooms.contains_key(to)) else {
             return self.tell(who, bad("This way leads nowhere any more."));
         };
+        if let Some(text) = self.locked(who, way) {
+            return self.tell(who, text);
+        }
         self.act(who, &format!("leaves: {way}."));
         self.arrive(who, &to);
         let text = match back_from(way) {
@@ -112,15 +84,20 @@ impl Game {
             None => "comes in.".to_owned(),
         };
         self.act(who, &text);
+        self.entered(who, Cause::Enter);
+    }
+
+    /// Shows the room that a player has arrived in, and lets quests and triggers react.
+    pub(super) fn entered(&mut self, who: &str, cause: Cause<'_>) {
         self.look_around(who);
-        self.visited(who, &to);
+        let room = self.room_of(who);
+        self.progress(who, |step| step.visit.as_ref() == Some(&room));
+        self.trigger(who, cause);
     }
 
     /// Puts somebody into another room, and keeps that.
     pub(super) fn arrive(&mut self, who: &str, to: &str) {
-        if self.stop_work(who) {
-            self.tell(who, "You leave your computers alone, and they stop.");
-        }
+        self.interrupt_work(who);
         if let Some(character) = self.character_mut(who) {
             to.clone_into(&mut character.room);
         }
@@ -137,7 +114,7 @@ impl Game {
         self.act(who, "goes back to where everybody begins.");
         self.arrive(who, &start);
         self.act(who, "comes in.");
-        self.look_around(who);
+        self.entered(who, Cause::Enter);
     }
 
     /// Takes everybody out of a room that is no more.

@@ -15,26 +15,22 @@ impl Game {
     /// Whether somebody may do what others may not.
     pub(super) fn has_role(&self, who: &str, role: Role) -> bool {
         let has = |it: &super::Person| it.standing.roles.contains(&role);
-        self.admins.contains(who) || self.people.get(who).is_some_and(has)
+        self.is_admin(who) || self.people.get(who).is_some_and(has)
     }
 
     pub(super) fn tell_moderators(&mut self, text: &str) {
         let people: Vec<String> = self.inside.values().flatten().cloned().collect();
         for who in people {
             if self.has_role(&who, Role::Moderator) {
-                self.tell(&who, bad(&crate::paint::plain(text)));
+                self.tell(&who, text);
             }
         }
     }
 
     /// Somebody who was ever here, by the whole name.
-    fn known(&mut self, who: &str, name: &str, usage: &str) -> Option<String> {
-        let folded = name.to_lowercase();
-        let is_known = self
-            .people
-            .get(&folded)
-            .is_some_and(|it| !it.character.name.is_empty());
-        if !is_known {
+    pub(super) fn known(&mut self, who: &str, name: &str, usage: &str) -> Option<String> {
+        let found = self.registered(name);
+        if found.is_none() {
             let text = if name.is_empty() {
                 format!("Whom? {}", exit(usage))
             } else {
@@ -42,7 +38,7 @@ impl Game {
             };
             self.tell(who, text);
         }
-        is_known.then_some(folded)
+        found
     }
 
     fn set_standing(&mut self, who: &str, change: impl FnOnce(&mut Standing)) {
@@ -99,7 +95,7 @@ impl Game {
     /// `kick`
     pub(crate) fn kick(&mut self, who: &str, rest: &str) {
         let (name, why) = first(rest);
-        let Some(other) = self.find_person(name, None).filter(|_| !name.is_empty()) else {
+        let Some(other) = self.find_person(name, None) else {
             return self.tell(who, format!("Whom? {}", exit("kick bob take a break")));
         };
         if !self
@@ -170,7 +166,11 @@ impl Game {
                 .rooms
                 .get(&it.room)
                 .map_or("somewhere", |room| &room.name);
-            text += &format!("\n{}, {ago} ago, in {room}: {}", person(&it.by), it.text);
+            text += &format!(
+                "\n{}, {ago} ago, in {room}: {}",
+                person(&it.by),
+                crate::paint::talk(&it.text)
+            );
         }
         text += &if self.complaints.is_empty() {
             "\nNone.".to_owned()
@@ -192,7 +192,7 @@ impl Game {
         let (Some(role), "on" | "off") = (found, on) else {
             return self.tell(who, format!("Which role, on or off? {}", exit(usage)));
         };
-        if !self.admins.contains(who) {
+        if !self.is_admin(who) {
             return self.tell(
                 who,
                 "Only an administrator can do that: see --admin of the server.",
@@ -230,7 +230,7 @@ impl Game {
 
     /// `restart`
     pub(crate) fn restart(&mut self, who: &str, _: &str) {
-        if !self.admins.contains(who) {
+        if !self.is_admin(who) {
             return self.tell(who, bad("Only an administrator can do that."));
         }
         self.tell(who, "The game begins anew.");

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 
 use crate::game::Game;
-use crate::game::bank::{Deal, Pending};
-use crate::game::looking::{Found, capital};
+use crate::game::looking::capital;
+use crate::game::triggers::Cause;
 use crate::paint::{bad, exit, good, list, person, talk, thing, title};
-use crate::words::{around, first, means};
-use crate::world::{Place, Step};
+use crate::things::kind_of;
+use crate::words::{around, first, means, normalized};
+use crate::world::{Quest, Step};
+
+/// Quest givers that `quests` suggests at a time.
+const HINTS_MAX: usize = 3;
 
 impl Game {
     /// `ask`
@@ -19,16 +23,15 @@ impl Game {
             Some((name, topic)) => (name, topic),
             None => first(rest),
         };
-        let at = match self.find(who, name) {
-            Some(Found::Folk(at)) => at,
-            Some(Found::Person(other)) if other != who => {
-                let text = format!("Ask them yourself: {}", exit(&format!("say {topic}?")));
-                return self.tell(who, text);
-            }
-            _ => {
-                let text = self.whereabouts(name);
-                return self.tell(who, text);
-            }
+        let room = self.room_of(who);
+        let Some(at) = self.find_folk(name, &room) else {
+            let text = match self.find_person(name, Some(&room)) {
+                Some(other) if other != who => {
+                    format!("Ask them yourself: {}", exit(&format!("say {topic}?")))
+                }
+                _ => self.whereabouts(name),
+            };
+            return self.tell(who, text);
         };
         let folk = &self.world.folk[at];
         let shown = person(&folk.name);
@@ -57,16 +60,19 @@ impl Game {
             return format!("Whom, about what? {example}");
         }
         let mut folk = self.world.folk.iter();
-        match folk.find(|folk| means(&folk.name, name)) {
+        match folk.find(|folk| means(&folk.name, name) || means(&folk.id, name)) {
             Some(folk) => {
-                let (name, room) = (person(&folk.name), self.room_name(&folk.room));
+                let (name, room) = (
+                    person(&folk.name),
+                    self.room_name(folk.room_at(self.now_ms())),
+                );
                 capital(&format!("{name} is not here, but in {room}."))
             }
             None => bad(&format!("There is no {name} here.")),
         }
     }
 
-    fn room_name(&self, id: &str) -> String {
+    pub(super) fn room_name(&self, id: &str) -> String {
         let room = self.rooms.get(id);
         room.map_or_else(|| "no place at all".to_owned(), |room| title(&room.name))
     }
@@ -76,8 +82,9 @@ impl Game {
             return;
         };
         let mut quests = self.world.quests.iter();
-        let is_new = |id: &String| !character.quests.contains_key(id);
-        let Some(quest) = quests.find(|quest| quest.giver == giver && is_new(&quest.id)) else {
+        let is_new =
+            |it: &Quest| !character.quests.contains_key(&it.id) && self.meets(who, &it.needs);
+        let Some(quest) = quests.find(|quest| quest.giver == giver && is_new(quest)) else {
             return;
         };
         let (id, name, text) = (quest.id.clone(), quest.name.clone(), quest.text.clone());
@@ -94,6 +101,8 @@ impl Game {
                 exit("quests")
             ),
         );
+        let room = self.room_of(who);
+        self.progress(who, |step| step.visit.as_ref() == Some(&room));
     }
 
     /// `quests`
@@ -112,104 +121,125 @@ impl Game {
                 .map_or("Done.", |step| step.task.as_str());
             text += &format!("\n{}: {task}", quest.name);
         }
-        if character.quests.is_empty() {
-            let givers: BTreeSet<&str> = (self.world.quests.iter())
-                .map(|quest| quest.giver.as_str())
-                .collect();
-            let folk = self.world.folk.iter();
-            let folk = folk.filter(|folk| givers.contains(folk.id.as_str()));
-            let folk: Vec<String> = folk
-                .map(|folk| {
-                    let (way, room) = (format!("ask {}", folk.id), self.room_name(&folk.room));
-                    format!("{} in {room}", exit(&way))
-                })
-                .collect();
-            text += &if folk.is_empty() {
-                "\nNone, and nobody here has any.".to_owned()
-            } else {
-                format!("\nNone yet. You could {}.", list(&folk))
-            };
-        }
+        let is_open =
+            |it: &&Quest| !character.quests.contains_key(&it.id) && self.meets(who, &it.needs);
+        let open = self.world.quests.iter().filter(is_open);
+        let givers: BTreeSet<&str> = open.map(|quest| quest.giver.as_str()).collect();
+        let folk = self.world.folk.iter();
+        let hints: Vec<String> = folk
+            .filter(|folk| givers.contains(folk.id.as_str()))
+            .take(HINTS_MAX)
+            .map(|folk| {
+                let room = self.room_name(folk.room_at(self.now_ms()));
+                format!("{} in {room}", exit(&format!("ask {}", folk.id)))
+            })
+            .collect();
+        text += &match (character.quests.is_empty(), hints.is_empty()) {
+            (true, true) => "\nNone, and nobody here has any.".to_owned(),
+            (true, false) => format!("\nNone yet. You could {}.", list(&hints)),
+            (false, false) => format!("\nFor more, {}.", list(&hints)),
+            (false, true) => String::new(),
+        };
         self.tell(who, text);
     }
 
-    /// Goes on with all quests whose next step was just done.
-    fn progress(&mut self, who: &str, is_done: impl Fn(&Step) -> bool) -> bool {
-        let Some(character) = self.character(who) else {
-            return false;
-        };
-        let next = self.world.quests.iter().enumerate().find(|(_, quest)| {
-            let step = character
-                .quests
-                .get(&quest.id)
-                .and_then(|&at| quest.steps.get(at));
-            step.is_some_and(&is_done)
-        });
-        let Some(at) = next.map(|(at, _)| at) else {
-            return false;
-        };
+    /// The next step of a player's quest.
+    fn next_step(&self, who: &str, at: usize) -> Option<&Step> {
+        let quest = &self.world.quests[at];
+        quest
+            .steps
+            .get(*self.character(who)?.quests.get(&quest.id)?)
+    }
+
+    /// Advances each quest whose next step `is_done`, and past steps whose flag is set.
+    pub(super) fn progress(&mut self, who: &str, is_done: impl Fn(&Step) -> bool) {
+        for at in 0..self.world.quests.len() {
+            if self.next_step(who, at).is_some_and(&is_done) {
+                self.finish_step(who, at);
+            }
+            while let Some(flag) = self.next_step(who, at).and_then(|it| it.flag.as_ref())
+                && self
+                    .character(who)
+                    .is_some_and(|it| it.flags.contains(flag))
+            {
+                self.finish_step(who, at);
+            }
+        }
+    }
+
+    fn finish_step(&mut self, who: &str, at: usize) {
         let quest = self.world.quests[at].clone();
-        let mut done = 0;
-        if let Some(step) = self
-            .character_mut(who)
-            .and_then(|it| it.quests.get_mut(&quest.id))
-        {
-            done = *step;
-            *step += 1;
-        }
+        let Some(character) = self.character_mut(who) else {
+            return;
+        };
+        let done = character.quests.entry(quest.id.clone()).or_default();
+        *done += 1;
+        let done = *done;
         self.save(who);
-        self.tell(who, quest.steps[done].text.clone());
-        if done + 1 == quest.steps.len() {
+        self.tell(who, quest.steps[done - 1].text.clone());
+        if done == quest.steps.len() {
             self.tell(who, good(&format!("You have done it: {}.", quest.name)));
-            let pending = Pending::Prize(who.to_owned(), quest.coins, quest.name);
-            self.ask(pending, Deal::Earn(who.to_owned(), quest.coins), Vec::new());
+            self.reward(
+                who,
+                (&format!("quest/{}", quest.id), 0),
+                quest.coins,
+                &quest.name,
+            );
         }
-        true
     }
 
-    /// Somebody has come into a room.
-    pub(super) fn visited(&mut self, who: &str, room: &str) {
-        self.progress(who, |step| step.visit.as_deref() == Some(room));
-    }
-
-    /// Somebody has said something.
+    /// A player has said something.
     pub(super) fn said(&mut self, who: &str, text: &str) {
-        let (text, room) = (text.to_lowercase(), self.room_of(who));
+        let (text, room) = (normalized(text), self.room_of(who));
         self.progress(who, |step| {
-            let is_there = step.at.as_ref().is_none_or(|at| *at == room);
-            is_there
-                && step
-                    .say
-                    .as_ref()
-                    .is_some_and(|words| text.contains(words.as_str()))
+            step.at.as_ref().is_none_or(|at| *at == room)
+                && step.say.as_ref().is_some_and(|words| text.contains(words))
         });
+        self.trigger(who, Cause::Say(&text));
     }
 
-    /// Somebody gives a thing to one of the folk.
+    /// Whether any quest or trigger has an NPC accept a thing.
+    pub(super) fn collects(&self, at: usize, id: &str) -> bool {
+        let wanted = (Some(kind_of(id)), Some(self.world.folk[at].id.as_str()));
+        let mut steps = self.world.quests.iter().flat_map(|quest| &quest.steps);
+        let mut triggers = self.world.triggers.iter();
+        steps.any(|it| (it.bring.as_deref(), it.to.as_deref()) == wanted)
+            || triggers.any(|it| (it.thing.as_deref(), it.folk.as_deref()) == wanted)
+    }
+
+    /// A player gives a thing to an NPC.
     pub(super) fn bring(&mut self, who: &str, id: &str, at: usize) {
-        let (folk, name) = (
-            self.world.folk[at].id.clone(),
-            person(&self.world.folk[at].name),
-        );
-        let kind = id.split('~').next().unwrap_or(id).to_owned();
-        let shown = thing(&self.things[id].name);
-        let wants =
-            |step: &Step| step.bring.as_ref() == Some(&kind) && step.to.as_ref() == Some(&folk);
-        // Who brings it before being asked has understood what is wanted.
-        let is_first = |step: Option<&Step>| step.is_some_and(wants);
-        let mut quests = self.world.quests.iter();
-        let quest = quests.find(|quest| quest.giver == folk && is_first(quest.steps.first()));
-        if let Some(quest) = quest.map(|quest| quest.id.clone())
-            && let Some(character) = self.character_mut(who)
-        {
-            character.quests.entry(quest).or_insert(0);
-        }
-        if self.progress(who, wants) {
-            self.put(id, Place::Gone);
-            self.act(who, &format!("gives {shown} to {name}."));
-        } else {
-            let text = format!("{} doesn't want it.", crate::paint::plain(&name));
-            self.tell(who, bad(&capital(&text)));
+        let Some(character) = self.character(who) else {
+            return;
+        };
+        let folk = &self.world.folk[at];
+        let wants = |step: &Step| {
+            step.bring.as_deref() == Some(kind_of(id)) && step.to.as_ref() == Some(&folk.id)
+        };
+        // A first step also counts before the quest was offered.
+        let starts = |quest: &Quest| {
+            !character.quests.contains_key(&quest.id)
+                && quest.giver == folk.id
+                && quest.steps.first().is_some_and(wants)
+                && self.meets(who, &quest.needs)
+        };
+        let quests = &self.world.quests;
+        let running = (0..quests.len()).find(|at| self.next_step(who, *at).is_some_and(wants));
+        let name = folk.name.clone();
+        if let Some(quest) = running.or_else(|| quests.iter().position(starts)) {
+            self.finish_step(who, quest);
+            self.progress(who, |_| false);
+            self.consume(id);
+            self.act(
+                who,
+                &format!(
+                    "gives {} to {}.",
+                    thing(&self.things[id].name),
+                    person(&name)
+                ),
+            );
+        } else if !self.trigger(who, Cause::Give(id, at)) {
+            self.tell(who, bad(&capital(&format!("{name} doesn't want it."))));
         }
     }
 }

@@ -36,13 +36,17 @@ pub(super) struct Errand {
     last_from: Option<String>,
     /// Lines that were typed ahead.
     typed: VecDeque<String>,
+    /// A password change was in progress, and starts over.
+    resumes_dialog: bool,
 }
 
 impl Game {
     /// Whether an answer is awaited: an end now would leave something half done.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        !self.pending.is_empty() || self.sessions.values().any(|session| session.waits)
+        !self.pending.is_empty()
+            || !self.changing.is_empty()
+            || self.sessions.values().any(|session| session.waits)
     }
 
     /// This run ends. What is taken out of the game now is its last.
@@ -55,7 +59,7 @@ impl Game {
                     work: person.work.map(|work| work.kind),
                     missed: core::mem::take(&mut person.missed),
                     last_from: person.last_from.take(),
-                    typed: VecDeque::new(),
+                    ..Errand::default()
                 };
                 errands.insert(who.clone(), errand);
             }
@@ -69,7 +73,20 @@ impl Game {
         for (id, session) in core::mem::take(&mut self.sessions) {
             match session.stage {
                 Stage::Playing(who) => {
-                    errands.entry(who).or_default().typed = session.queue;
+                    // Lines after `password`, or inside its dialog, are secrets.
+                    let is_password = |line: &String| {
+                        let word = crate::words::first(line).0;
+                        let word = self.world.aliases.get(word).map_or(word, String::as_str);
+                        let command = crate::commands::find(word, |_| true);
+                        command.is_some_and(|it| it.names[0] == "password")
+                    };
+                    let mut typed = session.queue;
+                    let secrets = session
+                        .dialog
+                        .map_or_else(|| typed.iter().position(is_password), |_| Some(0));
+                    typed.truncate(secrets.unwrap_or(typed.len()));
+                    let errand = errands.entry(who).or_default();
+                    (errand.typed, errand.resumes_dialog) = (typed, secrets.is_some());
                 }
                 Stage::Repeat(name, _) => {
                     rest.stages.insert(id.0, Stage::Choose(name));
@@ -114,6 +131,7 @@ impl Game {
             person.missed = errand.missed;
             person.last_from = errand.last_from;
             person.typed = errand.typed;
+            person.resumes_dialog = errand.resumes_dialog;
             match errand.work.filter(|_| person.is_here(&self.region)) {
                 Some(Kind::Fight(at)) if self.rest_has_fight(at) => {
                     self.begin_work(&who, Kind::Fight(at));
@@ -121,8 +139,7 @@ impl Game {
                 Some(Kind::Fight(_)) | None => {}
                 Some(Kind::Read) => {
                     self.begin_work(&who, Kind::Read);
-                    let level = self.character(&who).map(|it| it.level).unwrap_or_default();
-                    self.ask_problem(&who, level, 0);
+                    self.ask_problem(&who, 0);
                 }
                 Some(kind) => self.begin_work(&who, kind),
             }
@@ -161,14 +178,14 @@ impl Game {
     pub fn on_resume(&mut self, now: Instant, id: SessionId, who: Option<&str>) {
         self.now = now;
         self.sessions.insert(id, Session::new(now));
-        let Some(who) = who else {
+        let Some((subject, who)) = who.and_then(|it| Some((it, self.bearer(it)?))) else {
             return self.resume_login(id);
         };
         let is_here =
             |person: &super::Person| person.is_here(&self.region) && person.session.is_none();
         if !self.people.get(who).is_some_and(is_here) {
             // Somebody has sent them home meanwhile, say.
-            return self.on_return(now, id, who);
+            return self.on_return(now, id, subject);
         }
         let Some(person) = self.people.get_mut(who) else {
             return;
@@ -176,6 +193,10 @@ impl Game {
         person.session = Some(id);
         person.leaves_at = None;
         person.shown = (None, None);
+        self.world.rules.equip(&mut person.character.computers);
+        if core::mem::take(&mut person.resumes_dialog) {
+            person.typed.push_back("password".to_owned());
+        }
         let (typed, missed) = (
             core::mem::take(&mut person.typed),
             core::mem::take(&mut person.missed),
@@ -193,15 +214,16 @@ impl Game {
         for text in missed {
             self.tell(who, text);
         }
+        // A crash may have interrupted a password change.
+        self.show(id, Shown::Secret(false));
         self.set_prompt(who, if is_solving { "(solving) > " } else { "> " });
         self.ask(
             Pending::Known(who.to_owned()),
             Deal::Look(who.to_owned()),
             Vec::new(),
         );
-        let level = self.character(who).map(|it| it.level).unwrap_or_default();
-        if !is_solving && level.steps().is_some() {
-            self.ask_problem(who, level, 0);
+        if !is_solving {
+            self.ask_problem(who, 0);
         }
         self.update(who);
         self.go_on(id);

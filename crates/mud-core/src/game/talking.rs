@@ -10,7 +10,7 @@ use crate::words::first;
 
 impl Game {
     /// Whether somebody may speak. If not, they are told why.
-    fn may_speak(&mut self, who: &str, text: &str, usage: &str) -> bool {
+    pub(super) fn may_speak(&mut self, who: &str, text: &str, usage: &str) -> bool {
         if text.is_empty() {
             self.tell(
                 who,
@@ -43,8 +43,8 @@ impl Game {
     pub(crate) fn emote(&mut self, who: &str, text: &str) {
         if self.may_speak(who, text, "emote smiles") {
             let name = person(&self.name_of(who));
-            self.tell(who, format!("{name} {text}"));
-            self.act(who, text);
+            self.tell(who, format!("{name} {}", talk(text)));
+            self.act(who, &talk(text));
         }
     }
 
@@ -60,7 +60,7 @@ impl Game {
     /// `tell`
     pub(crate) fn tell_one(&mut self, who: &str, rest: &str) {
         let (name, text) = first(rest);
-        let Some(other) = self.find_person(name, None).filter(|_| !name.is_empty()) else {
+        let Some(other) = self.find_person(name, None) else {
             let text = if name.is_empty() {
                 format!("Whom? {}", exit("tell ann hello"))
             } else {
@@ -187,21 +187,12 @@ impl Game {
             self.tell(who, text);
             return None;
         }
-        let name = name.to_lowercase();
-        let known = self
-            .people
-            .get(&name)
-            .is_some_and(|it| !it.character.name.is_empty());
-        if !known || name == who {
-            let text = if known {
-                "That is you.".to_owned()
-            } else {
-                format!("Nobody is called {name}.")
-            };
-            self.tell(who, bad(&text));
+        let other = self.known(who, name, "")?;
+        if other == who {
+            self.tell(who, bad("That is you."));
             return None;
         }
-        Some(name)
+        Some(other)
     }
 
     /// `report`
@@ -219,7 +210,11 @@ impl Game {
         self.keep(key("complaint", &id), Some(encode(&complaint)));
         self.complaints.insert(id, complaint);
         self.tell(who, "Thank you. The moderators read it.");
-        self.tell_moderators(&format!("{} reports: {text}", person(&self.name_of(who))));
+        self.tell_moderators(&format!(
+            "{} {}",
+            bad(&format!("{} reports:", self.name_of(who))),
+            talk(text)
+        ));
     }
 
     /// Changes what is shown before each line.

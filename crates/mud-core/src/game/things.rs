@@ -2,11 +2,11 @@
 
 use crate::game::Game;
 use crate::game::bank::{Deal, Pending};
-use crate::game::looking::Found;
+use crate::game::triggers::Cause;
 use crate::paint::{bad, coins, exit, list, person, thing};
 use crate::records::{encode, key};
 use crate::words::around;
-use crate::world::{Place, Thing};
+use crate::world::{Event, Place, Thing};
 
 /// Things that one can carry.
 const CARRIED_MAX: usize = 50;
@@ -18,6 +18,10 @@ impl Game {
             let record = encode(thing);
             self.keep(key("thing", id), Some(record));
         }
+    }
+
+    pub(super) fn can_carry(&self, who: &str, more: usize) -> bool {
+        more == 0 || self.things.at(&Place::Person(who.to_owned())).count() + more <= CARRIED_MAX
     }
 
     fn all_at(&self, place: &Place) -> Vec<String> {
@@ -42,7 +46,13 @@ impl Game {
             if loose.is_empty() {
                 return self.tell(who, "There is nothing to take.");
             }
-            return loose.iter().for_each(|id| self.take_thing(who, id));
+            for id in loose {
+                // A trigger may have moved the player.
+                if here == Place::Room(self.room_of(who)) {
+                    self.take_thing(who, &id);
+                }
+            }
+            return;
         }
         if rest.is_empty() {
             return self.tell(who, format!("What? {} takes everything.", exit("get all")));
@@ -67,7 +77,7 @@ impl Game {
         if it.fixed {
             return self.tell(who, format!("You can't take {name}."));
         }
-        if self.carried(who).len() >= CARRIED_MAX {
+        if !self.can_carry(who, 1) {
             return self.tell(who, bad("You can't carry more."));
         }
         if it.many {
@@ -95,6 +105,7 @@ impl Game {
         }
         self.tell(who, format!("You take {name}."));
         self.act(who, &format!("takes {name}."));
+        self.trigger(who, Cause::Handle(Event::Take, id));
     }
 
     /// `drop`
@@ -143,19 +154,26 @@ impl Game {
             return self.tell(who, bad(&format!("You have no {what}.")));
         };
         let name = thing(&self.things[&id].name);
-        match self.find(who, whom) {
-            Some(Found::Person(other)) if other == who => self.tell(who, "You have it already."),
-            Some(Found::Person(other)) => {
-                let shown = person(&self.name_of(&other));
-                if self.carried(&other).len() >= CARRIED_MAX {
-                    return self.tell(who, format!("{shown} can't carry more."));
-                }
-                self.put(&id, Place::Person(other.clone()));
-                self.tell(who, format!("You give {name} to {shown}."));
-                self.act(who, &format!("gives {name} to {shown}."));
-            }
-            Some(Found::Folk(at)) => self.bring(who, &id, at),
-            _ => self.tell(who, bad(&format!("There is no {whom} here."))),
+        let room = self.room_of(who);
+        let player = self.find_person(whom, Some(&room));
+        // A player never intercepts what an NPC collects, whatever their name.
+        let is_meant = |at: &usize| player.is_none() || self.collects(*at, &id);
+        let folk = self.folk_named(whom, &room);
+        if let Some(at) = folk.or_else(|| self.find_folk(whom, &room).filter(is_meant)) {
+            return self.bring(who, &id, at);
+        }
+        let Some(other) = player else {
+            return self.tell(who, bad(&format!("There is no {whom} here.")));
+        };
+        let shown = person(&self.name_of(&other));
+        if other == who {
+            self.tell(who, "You have it already.");
+        } else if self.can_carry(&other, 1) {
+            self.put(&id, Place::Person(other));
+            self.tell(who, format!("You give {name} to {shown}."));
+            self.act(who, &format!("gives {name} to {shown}."));
+        } else {
+            self.tell(who, format!("{shown} can't carry more."));
         }
     }
 
@@ -182,15 +200,7 @@ impl Game {
         let Some(it) = self.people.get(who) else {
             return;
         };
-        let kinds = it.character.computers.kinds();
-        let owned: Vec<String> = kinds
-            .map(|(kind, count)| format!("{} {}", crate::paint::number(count), kind.name()))
-            .collect();
-        let mut text = format!(
-            "You have {}.\nComputers: {}.",
-            coins(it.coins),
-            list(&owned)
-        );
+        let mut text = format!("You have {}.\n{}", coins(it.coins), self.goods_of(who));
         let carried = self.carried(who);
         if !carried.is_empty() {
             text += &format!("\nYou carry {}.", list(&carried));

@@ -16,6 +16,13 @@ pub(super) struct Offer {
     pub(super) buyer: String,
     pub(super) thing: String,
     pub(super) price: u64,
+    /// It replaced other terms that the buyer had not answered. `accept` may refer to those, so
+    /// the first one only repeats the new terms.
+    #[serde(default)]
+    is_changed: bool,
+    /// Kept until the buyer answers, so that withdrawing and offering again counts as a change.
+    #[serde(default)]
+    is_withdrawn: bool,
 }
 
 impl Game {
@@ -58,11 +65,15 @@ impl Game {
         let text = format!(
             "{} offers you {name} for {price_shown}. Type {} or {}.",
             person(&seller),
-            exit(&format!("accept {who}")),
-            exit(&format!("decline {who}"))
+            exit(&format!("accept {}", self.handle(who))),
+            exit(&format!("decline {}", self.handle(who)))
         );
         self.tell(&buyer, text);
+        let before = self.offers.get(&(who.to_owned(), buyer.clone()));
         let offer = Offer {
+            is_changed: before
+                .is_some_and(|it| it.is_changed || it.thing != id || it.price != price),
+            is_withdrawn: false,
             seller: who.to_owned(),
             buyer: buyer.clone(),
             thing: id,
@@ -71,24 +82,28 @@ impl Game {
         self.offers.insert((who.to_owned(), buyer), offer);
     }
 
-    fn offer_of(&self, who: &str, name: &str) -> Option<Offer> {
-        let name = name.to_lowercase();
-        let mut all = self.offers.values();
-        let found = all.find(|offer| {
-            offer.buyer == who && offer.seller.starts_with(&name)
-                || offer.seller == who && offer.buyer.starts_with(&name)
-        });
-        found.cloned()
+    /// The offer that a player has received from `name`. Without a name, the only one.
+    fn received(&self, who: &str, name: &str) -> Option<(String, String)> {
+        let sellers = self.offers.keys().filter(|(_, buyer)| buyer == who);
+        Some((
+            self.pick(name, sellers.map(|(seller, _)| seller))?,
+            who.to_owned(),
+        ))
     }
 
     /// `accept`
     pub(crate) fn accept(&mut self, who: &str, name: &str) {
-        let offer = self.offer_of(who, name).filter(|offer| offer.buyer == who);
-        let Some(offer) = offer else {
-            return self.tell(who, "Nobody has offered you anything like that.");
+        let offer = self
+            .received(who, name)
+            .and_then(|pair| self.offers.remove(&pair));
+        let Some(mut offer) = offer.filter(|it| !it.is_withdrawn) else {
+            let text = if name.is_empty() && self.offers.keys().any(|(_, buyer)| buyer == who) {
+                format!("Whose offer? {}", exit("accept .."))
+            } else {
+                "Nobody has offered you anything like that.".to_owned()
+            };
+            return self.tell(who, text);
         };
-        self.offers
-            .remove(&(offer.seller.clone(), offer.buyer.clone()));
         let owned = Place::Person(offer.seller.clone());
         let Some(mut it) = self
             .things
@@ -98,6 +113,22 @@ impl Game {
         else {
             return self.tell(who, "They don't have it any more.");
         };
+        if offer.is_changed {
+            let text = format!(
+                "{} has changed the offer: {} for {}. Type {} again to buy it.",
+                person(&self.name_of(&offer.seller)),
+                thing(&it.name),
+                coins(offer.price),
+                exit(&format!("accept {}", self.handle(&offer.seller)))
+            );
+            offer.is_changed = false;
+            self.offers
+                .insert((offer.seller.clone(), offer.buyer.clone()), offer);
+            return self.tell(who, text);
+        }
+        if !self.can_carry(who, 1) {
+            return self.tell(who, bad("You can't carry more."));
+        }
         // Nobody has it until the coins are there. It is kept as the buyer's together with the payment.
         self.things.put(&offer.thing, Place::Gone);
         it.place = Place::Person(offer.buyer.clone());
@@ -142,20 +173,30 @@ impl Game {
 
     /// `decline`
     pub(crate) fn decline(&mut self, who: &str, name: &str) {
-        let Some(offer) = self.offer_of(who, name) else {
+        let received = self
+            .received(who, name)
+            .and_then(|pair| self.offers.remove(&pair));
+        let seller = received.filter(|it| !it.is_withdrawn).map(|it| it.seller);
+        let Some(other) = seller.or_else(|| self.withdraw(who, name)) else {
             return self.tell(who, "There is no such offer.");
-        };
-        self.offers
-            .remove(&(offer.seller.clone(), offer.buyer.clone()));
-        let other = if offer.seller == who {
-            &offer.buyer
-        } else {
-            &offer.seller
         };
         self.tell(who, "The offer is gone.");
         self.tell(
-            other,
+            &other,
             format!("{} wants no trade.", person(&self.name_of(who))),
         );
+    }
+
+    /// Withdraws a player's offer to `name`, and returns the buyer.
+    fn withdraw(&mut self, who: &str, name: &str) -> Option<String> {
+        let own = self
+            .offers
+            .values()
+            .filter(|it| it.seller == who && !it.is_withdrawn);
+        let buyer = self.pick(name, own.map(|it| &it.buyer))?;
+        self.offers
+            .get_mut(&(who.to_owned(), buyer.clone()))?
+            .is_withdrawn = true;
+        Some(buyer)
     }
 }

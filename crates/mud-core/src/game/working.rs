@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::classic::{self, Attempt, Hardware, Level, Problem};
 use crate::game::bank::{Deal, Pending};
 use crate::game::{Game, Wake};
-use crate::paint::{bad, coins, exit, good, number, person, thing, title};
+use crate::paint::{bad, coins, exit, good, list, number, person, thing, title};
 use crate::records::{Audience, encode, key};
 use crate::words::first;
+use crate::world::{Attempt, Level, fill};
 
 /// Attempts to mine that one can ask for at once.
 const TIMES_MAX: u32 = 1_000;
@@ -33,8 +33,61 @@ pub(super) enum Kind {
 }
 
 impl Game {
+    fn rank_of(&self, who: &str) -> usize {
+        self.character(who)
+            .map_or(0, |it| self.world.rules.rank(&it.level))
+    }
+
+    pub(super) fn level_of(&self, who: &str) -> &Level {
+        &self.world.rules.levels[self.rank_of(who)]
+    }
+
+    /// The power of a player's goods, with the bonus of what they wear.
+    pub(super) fn power_of(&self, who: &str) -> u64 {
+        let Some(character) = self.character(who) else {
+            return 1;
+        };
+        let worn = character.worn.iter().filter(|kind| self.wears(who, kind));
+        let bonuses = worn.filter_map(|kind| Some(self.world.thing(kind)?.bonus_percent));
+        self.world
+            .rules
+            .power(&character.computers, bonuses.fold(0, u64::saturating_add))
+    }
+
+    /// A line that lists a player's goods.
+    pub(super) fn goods_of(&self, who: &str) -> String {
+        let rules = &self.world.rules;
+        let owned = self
+            .character(who)
+            .into_iter()
+            .flat_map(|it| rules.owned(&it.computers));
+        let owned: Vec<String> = owned
+            .map(|(index, count)| format!("{} {}", number(count), rules.goods[index].id))
+            .collect();
+        format!("{}: {}.", self.world.phrases.goods, list(&owned))
+    }
+
+    fn attempt(&mut self, who: &str) -> Attempt {
+        let holdings = self.people.get(who).map(|it| &it.character.computers);
+        holdings.map_or(Attempt::Fails, |it| {
+            self.world.rules.attempt(&mut self.prng, it)
+        })
+    }
+
+    /// Ends a player's work, if any, and says so.
+    pub(super) fn interrupt_work(&mut self, who: &str) {
+        if self.stop_work(who) {
+            self.tell(who, self.world.phrases.interrupted.clone());
+        }
+    }
+
+    fn is_solving(&self, who: &str) -> bool {
+        self.work_of(who)
+            .is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
+    }
+
     pub(super) fn begin_work(&mut self, who: &str, kind: Kind) {
-        let pause = classic::pause(&mut self.prng);
+        let pause = self.world.rules.pause(&mut self.prng);
         let due = self.now.after(pause);
         if let Some(it) = self.people.get_mut(who) {
             it.work = Some(Work { kind, due });
@@ -68,11 +121,7 @@ impl Game {
             Some(Kind::Mine(left)) => self.mine_once(who, left),
             Some(Kind::Solve(since)) => self.solve_once(who, since),
             Some(Kind::Fight(at)) => {
-                let computers = self
-                    .character(who)
-                    .map(|it| it.computers)
-                    .unwrap_or_default();
-                let works = classic::attempt(&mut self.prng, &computers) == Attempt::Works;
+                let works = self.attempt(who) == Attempt::Works;
                 if self.fight_once(who, at, works) {
                     self.begin_work(who, Kind::Fight(at));
                 }
@@ -85,9 +134,9 @@ impl Game {
     /// `stop`
     pub(crate) fn stop(&mut self, who: &str, _: &str) {
         let text = match self.work_of(who) {
-            Some(Kind::Mine(_)) => "You stop mining.",
-            Some(_) => "You leave the problem to the others.",
-            None => "You are doing nothing that could be stopped.",
+            Some(Kind::Mine(_)) => self.world.phrases.mine_stop.clone(),
+            Some(_) => self.world.phrases.solve_stop.clone(),
+            None => "You are doing nothing that could be stopped.".to_owned(),
         };
         self.stop_work(who);
         self.tell(who, text);
@@ -107,40 +156,29 @@ impl Game {
             );
             return self.tell(who, text);
         };
-        if self
-            .work_of(who)
-            .is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
-        {
-            let text = format!(
-                "Your computers are busy with the problem. Type {} first.",
-                exit("stop")
-            );
+        if self.is_solving(who) {
+            let text = format!("{} Type {} first.", self.world.phrases.busy, exit("stop"));
             return self.tell(who, text);
         }
+        let start = &self.world.phrases.mine_start;
         let text = if times == 1 {
-            "Your computers begin to hum.".to_owned()
+            format!("{start}.")
         } else {
-            format!(
-                "Your computers begin to hum, {times} times. {} ends it.",
-                exit("stop")
-            )
+            format!("{start}, {times} times. {} ends it.", exit("stop"))
         };
         self.tell(who, text);
         self.begin_work(who, Kind::Mine(times));
     }
 
     fn mine_once(&mut self, who: &str, left: u32) {
-        let computers = self
-            .character(who)
-            .map(|it| it.computers)
-            .unwrap_or_default();
-        match classic::mine(&mut self.prng, &computers) {
+        let power = self.power_of(who);
+        match self.world.rules.mine(&mut self.prng, power) {
             Some(found) => {
                 self.strike(who);
                 let deal = Deal::Earn(who.to_owned(), found);
                 self.ask(Pending::Mined(who.to_owned(), found), deal, Vec::new());
             }
-            None => self.tell(who, "Your computers find nothing."),
+            None => self.tell(who, self.world.phrases.mine_nothing.clone()),
         }
         if left > 1 {
             self.begin_work(who, Kind::Mine(left - 1));
@@ -158,40 +196,42 @@ impl Game {
 
     /// `shop`
     pub(crate) fn shop(&mut self, who: &str, _: &str) {
-        let Some(best) = self.character(who).map(|it| it.level.best()) else {
+        let Some(character) = self.character(who) else {
             return;
         };
-        let mut text = title("Computers");
-        for kind in Hardware::ALL {
-            let price = coins(kind.price());
-            text += &if kind <= best {
-                format!(
-                    "\n{}: {price}, finds up to {}",
-                    thing(kind.name()),
-                    coins(kind.power())
-                )
+        let (rules, rank) = (&self.world.rules, self.rank_of(who));
+        let (mut text, mut best) = (title(&self.world.phrases.goods), None);
+        for it in &rules.goods {
+            let (owned, from) = (character.computers.count(&it.id), rules.unlocks_at(it));
+            text += &if owned >= it.units_max() {
+                format!("\n{}: you have all that you can use", it.id)
+            } else if from <= rank {
+                best = Some(&it.id);
+                let (price, power) = (coins(it.cost(owned, 1)), coins(it.power));
+                format!("\n{}: {price}, finds up to {power}", thing(&it.id))
             } else {
-                let level = Level::ALL.into_iter().find(|level| level.best() == kind);
-                let level = level.map_or("nobody", Level::name);
-                format!("\n{}: {price}, from {level} on", kind.name())
+                let (price, level) = (coins(it.cost(owned, 1)), &rules.levels[from].name);
+                format!("\n{}: {price}, from {level} on", it.id)
             };
         }
-        text += &if self.sells(who) {
-            let buy = exit(&format!("buy {}", best.name()));
-            format!("\n{buy} buys as many as you can pay.")
-        } else {
-            format!("\nThey are sold in {}.", self.shop_name())
-        };
+        if !self.sells(who) {
+            text += &format!("\nThey are sold in {}.", self.shop_name());
+        } else if let Some(best) = best {
+            text += &format!(
+                "\n{} buys as many as you can pay.",
+                exit(&format!("buy {best}"))
+            );
+        }
         self.tell(who, text);
     }
 
-    fn sells(&self, who: &str) -> bool {
+    pub(super) fn sells(&self, who: &str) -> bool {
         self.rooms
             .get(&self.room_of(who))
             .is_some_and(|room| room.shop)
     }
 
-    fn shop_name(&self) -> String {
+    pub(super) fn shop_name(&self) -> String {
         let shop = self.rooms.values().find(|room| room.shop);
         shop.map_or_else(|| "no place at all".to_owned(), |room| title(&room.name))
     }
@@ -207,68 +247,76 @@ impl Game {
                 Err(_) => (rest, None),
             },
         };
-        let Some(kind) = Hardware::parse(name) else {
+        let Some(index) = self.world.rules.find_good(name) else {
             let text = format!("Which one? {} lists them.", exit("shop"));
             return self.tell(who, text);
         };
-        let Some(it) = self.people.get(who) else {
-            return;
+        let (count, price) = match self.quote(who, index, count) {
+            Ok(quote) => quote,
+            Err(text) => return self.tell(who, text),
         };
-        if !self.sells(who) {
-            return self.tell(who, format!("They are sold in {}.", self.shop_name()));
-        }
-        if kind > it.character.level.best() {
-            let text = format!(
-                "The seller shakes his head: no {} for your level yet.",
-                kind.name()
-            );
-            return self.tell(who, text);
-        }
-        if self
-            .work_of(who)
-            .is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
-        {
-            return self.tell(
-                who,
-                format!(
-                    "Not while you solve a problem. Type {} first.",
-                    exit("stop")
-                ),
-            );
-        }
-        let affordable = it.coins / kind.price();
-        let count = count.unwrap_or(affordable);
-        let price = kind.price().saturating_mul(count);
-        if count == 0 || count > affordable {
-            let needed = coins(price.max(kind.price()));
-            return self.tell(
-                who,
-                format!("That costs {needed}, and you have {}.", coins(it.coins)),
-            );
-        }
-        let mut character = it.character.clone();
-        character.computers.add(kind, count);
+        let mut character = self.people[who].character.clone();
+        character
+            .computers
+            .add(&self.world.rules.goods[index].id, count);
         let write = (key("person", who), Some(encode(&character)));
         self.hold(who);
-        let pending = Pending::Bought(who.to_owned(), kind, count);
+        let pending = Pending::Bought(who.to_owned(), index, count);
         self.ask(pending, Deal::Pay(who.to_owned(), price), vec![write]);
     }
 
-    pub(super) fn bought(&mut self, who: &str, kind: Hardware, count: u64, balance: u64) {
-        if let Some(character) = self.character_mut(who) {
-            character.computers.add(kind, count);
+    /// The units that a player would buy and their price, or why they cannot.
+    fn quote(&self, who: &str, index: usize, count: Option<u64>) -> Result<(u64, u64), String> {
+        let (buyer, good) = (&self.people[who], &self.world.rules.goods[index]);
+        if !self.sells(who) {
+            return Err(format!("They are sold in {}.", self.shop_name()));
         }
-        let bought = good(&format!("You buy {} {}.", number(count), kind.name()));
+        if self.world.rules.unlocks_at(good) > self.rank_of(who) {
+            return Err(format!(
+                "The seller shakes his head: no {} for your level yet.",
+                good.id
+            ));
+        }
+        if self.is_solving(who) {
+            return Err(format!(
+                "Not while you solve a problem. Type {} first.",
+                exit("stop")
+            ));
+        }
+        let owned = buyer.character.computers.count(&good.id);
+        let affordable = good.affordable(owned, buyer.coins);
+        let count = count.unwrap_or(affordable);
+        if owned.saturating_add(count.max(1)) > good.units_max() {
+            let (max, owned) = (number(good.units_max()), number(owned));
+            return Err(format!(
+                "You can use at most {max} {}, and have {owned}.",
+                good.id
+            ));
+        }
+        let price = good.cost(owned, count.max(1));
+        if count == 0 || count > affordable {
+            return Err(format!(
+                "That costs {}, and you have {}.",
+                coins(price),
+                coins(buyer.coins)
+            ));
+        }
+        Ok((count, price))
+    }
+
+    pub(super) fn bought(&mut self, who: &str, index: usize, count: u64, balance: u64) {
+        let id = self.world.rules.goods[index].id.clone();
+        if let Some(character) = self.character_mut(who) {
+            character.computers.add(&id, count);
+        }
+        let bought = good(&format!("You buy {} {id}.", number(count)));
         self.tell(who, format!("{bought} You have {} left.", coins(balance)));
         self.release(who);
     }
 
     /// `solve`
     pub(crate) fn solve(&mut self, who: &str, _: &str) {
-        if self
-            .work_of(who)
-            .is_some_and(|kind| !matches!(kind, Kind::Mine(_)))
-        {
+        if self.is_solving(who) {
             return self.tell(who, format!("You are at it. {} gives it up.", exit("stop")));
         }
         if let Some(at) = self.fight_in(&self.room_of(who)) {
@@ -276,77 +324,86 @@ impl Game {
             self.set_prompt(who, "(solving) > ");
             return self.begin_work(who, Kind::Fight(at));
         }
-        let level = self.character(who).map(|it| it.level).unwrap_or_default();
-        if level.steps().is_none() {
-            return self.tell(
-                who,
-                "You have solved everything there was to solve. Enjoy the roof.",
-            );
+        if self.level_of(who).steps.is_none() {
+            return self.tell(who, self.world.phrases.finished.clone());
         }
         self.begin_work(who, Kind::Read);
-        self.ask_problem(who, level, 0);
+        self.ask_problem(who, 0);
     }
 
-    pub(super) fn ask_problem(&mut self, who: &str, level: Level, steps: u64) {
-        let problem = level.name().to_owned();
-        let pending = Pending::Worked(who.to_owned(), level, steps);
-        self.ask(pending, Deal::Work { problem, steps }, Vec::new());
+    /// Adds steps to the problem of a player's level, if it has one, and reads its counter.
+    pub(super) fn ask_problem(&mut self, who: &str, steps: u64) {
+        let level = self.level_of(who);
+        if level.steps.is_some() {
+            let problem = level.name.clone();
+            let pending = Pending::Worked(who.to_owned(), self.rank_of(who), steps);
+            self.ask(pending, Deal::Work { problem, steps }, Vec::new());
+        } else if self
+            .work_of(who)
+            .is_some_and(|it| matches!(it, Kind::Read | Kind::Solve(_)))
+        {
+            // The world file has lost this level's problem.
+            self.stop_work(who);
+        }
     }
 
     fn solve_once(&mut self, who: &str, since: u64) {
-        let Some(character) = self.character_mut(who) else {
-            return;
-        };
-        let (level, mut computers) = (character.level, character.computers);
-        match classic::attempt(&mut self.prng, &computers) {
+        match self.attempt(who) {
             Attempt::Works => {
                 let left = self.people.get(who).map_or(0, |it| it.problem_left);
-                let steps = computers.power().min(left.max(1));
-                // Goes on when the answer is there.
-                return self.ask_problem(who, level, steps);
+                // Continues in `worked`.
+                return self.ask_problem(who, self.power_of(who).min(left.max(1)));
             }
-            Attempt::Fails => self.tell(who, "You follow an idea for a while. It leads nowhere."),
-            Attempt::Burns(kind) => {
-                let is_over = computers.burn(kind);
-                if let Some(character) = self.character_mut(who) {
-                    character.computers = computers;
-                }
+            Attempt::Fails => self.tell(who, self.world.phrases.solve_fail.clone()),
+            Attempt::Burns(index) => {
+                let Some(player) = self.people.get_mut(who) else {
+                    return;
+                };
+                let (rules, phrases) = (&self.world.rules, &self.world.phrases);
+                let left = rules.burn(&mut player.character.computers, index);
+                let is_over = rules.equip(&mut player.character.computers);
+                let text = if is_over {
+                    fill(&phrases.burn_all, &[&rules.goods[0].id])
+                } else {
+                    fill(&phrases.burn, &[&number(left), &rules.goods[index].id])
+                };
                 self.save(who);
                 if is_over {
                     self.stop_work(who);
-                    let text = "Your last computers burn. The problem has won this time. Somebody lends you a cpu.";
-                    return self.tell(who, bad(text));
+                    return self.tell(who, bad(&text));
                 }
-                let left = computers.count(kind);
-                let text = format!("Smoke! You have {} {} left.", number(left), kind.name());
                 self.tell(who, bad(&text));
             }
         }
         self.begin_work(who, Kind::Solve(since));
     }
 
-    /// So many steps of a problem were ever done, the last of them by somebody here.
-    pub(super) fn worked(&mut self, who: &str, level: Level, steps: u64, done: u64) {
-        self.note_problem(who, done);
-        let problem = Problem::new(level, i64::try_from(done).unwrap_or(i64::MAX));
-        let (Some(problem), Some(kind)) = (problem, self.work_of(who)) else {
-            return self.update(who);
+    /// The counter of the problem of level `rank` stands at `done`, after `steps` by this player.
+    pub(super) fn worked(&mut self, who: &str, rank: usize, steps: u64, done: u64) {
+        let level = self.world.rules.levels[rank].clone();
+        let Some(size) = level.steps.filter(|_| rank == self.rank_of(who)) else {
+            return;
         };
-        let left = number(problem.left());
-        match kind {
-            Kind::Read => {
-                let all = number(level.steps().unwrap_or(0));
-                let text = format!(
-                    "The {level} problem: {left} of {all} steps are left. Your computers begin."
+        // The counter only grows: each multiple of the size is one solution.
+        let (solved, left) = (done / size, size - done % size);
+        if let Some(it) = self.people.get_mut(who) {
+            it.problem_left = left;
+        }
+        let left = number(left);
+        match self.work_of(who) {
+            Some(Kind::Read) => {
+                let text = fill(
+                    &self.world.phrases.solve_start,
+                    &[&level.name, &left, &number(size)],
                 );
-                // Not before there is something to say: the prompt would stand there twice.
+                // Set only now, or the prompt would be printed twice.
                 self.set_prompt(who, "(solving) > ");
                 self.tell(who, text);
-                self.begin_work(who, Kind::Solve(problem.solved()));
+                self.begin_work(who, Kind::Solve(solved));
             }
-            // Whoever works on it when it is solved has solved it, whoever did the last step.
-            Kind::Solve(since) if problem.solved() > since => self.advance(who, level),
-            Kind::Solve(since) => {
+            // Every player who is working on it advances, not only the one who did the last step.
+            Some(Kind::Solve(since)) if solved > since => self.advance(who, rank),
+            Some(Kind::Solve(since)) => {
                 let unit = if steps == 1 { "step" } else { "steps" };
                 self.tell(
                     who,
@@ -354,33 +411,38 @@ impl Game {
                 );
                 self.begin_work(who, Kind::Solve(since));
             }
-            Kind::Mine(_) | Kind::Fight(_) => {}
+            Some(Kind::Mine(_) | Kind::Fight(_)) | None => {}
         }
         self.update(who);
     }
 
-    fn advance(&mut self, who: &str, level: Level) {
+    fn advance(&mut self, who: &str, rank: usize) {
         self.stop_work(who);
-        let next = level.next();
-        if let Some(character) = self.character_mut(who) {
-            character.level = next;
-        }
-        self.save(who);
+        let (now_ms, name) = (self.now_ms(), person(&self.name_of(who)));
+        let (rules, phrases) = (&self.world.rules, &self.world.phrases);
+        let next = &rules.levels[rank + 1];
         if let Some(it) = self.people.get_mut(who) {
-            it.problem_left = next.steps().unwrap_or(0);
+            it.character.level.clone_from(&next.name);
+            it.character.level_ms = now_ms;
+            it.problem_left = next.steps.unwrap_or(0);
         }
-        let name = person(&self.name_of(who));
-        let text = match next {
-            Level::Retired => {
-                "It is solved. There is nothing left to prove: you retire.".to_owned()
-            }
-            _ => format!(
-                "It is solved. You are {next} now, and may buy {}.",
-                next.best().name()
-            ),
+        let unlocked = rules
+            .goods
+            .iter()
+            .filter(|it| rules.unlocks_at(it) == rank + 1);
+        let unlocked: Vec<String> = unlocked.map(|it| it.id.clone()).collect();
+        let solved = fill(&phrases.solved, &[&next.name]);
+        let text = match next.steps {
+            None => phrases.solved_last.clone(),
+            Some(_) if unlocked.is_empty() => format!("{solved}."),
+            Some(_) => format!("{solved}, and may buy {}.", list(&unlocked)),
         };
+        let news = fill(
+            &phrases.solved_news,
+            &[&name, &rules.levels[rank].name, &next.name],
+        );
+        self.save(who);
         self.tell(who, good(&text));
-        let news = format!("{name} has solved the {level} problem, and is {next} now.");
         self.spread(who, Audience::All, &news);
     }
 }

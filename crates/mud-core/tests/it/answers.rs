@@ -25,7 +25,7 @@ fn texts(output: &Output) -> Vec<String> {
 impl Alone {
     /// Somebody who is connected, and nothing else.
     fn new() -> Self {
-        Self::in_world(World::gates())
+        Self::in_world(World::parse(crate::stage::OLD_GATES).unwrap())
     }
 
     fn in_world(world: World) -> Self {

@@ -3,11 +3,16 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod answers;
+mod balance;
 mod careers;
 mod crowd;
 mod limits;
+mod names;
+mod partitions;
+mod players;
 mod programs;
 mod stage;
+mod worlds;
 
 use expect_test::expect_file;
 

@@ -13,7 +13,7 @@ type Held = (u64, Option<String>);
 pub(crate) struct Region {
     pub(crate) name: String,
     pub(crate) game: Game,
-    store: BTreeMap<String, Held>,
+    pub(crate) store: BTreeMap<String, Held>,
 }
 
 pub(crate) struct Stage {
@@ -23,7 +23,11 @@ pub(crate) struct Stage {
     writes: u64,
     pub(crate) accounts: BTreeMap<String, u64>,
     pub(crate) problems: BTreeMap<String, u64>,
-    passwords: BTreeMap<String, String>,
+    /// By name, or by `region/name` with local accounts.
+    pub(crate) passwords: BTreeMap<String, String>,
+    has_local_accounts: bool,
+    /// Used by every game that starts from now on.
+    pub(crate) world: World,
     /// Where somebody is connected.
     players: BTreeMap<String, (usize, SessionId)>,
     connections: u64,
@@ -36,16 +40,24 @@ pub(crate) struct Stage {
     log: String,
 }
 
-fn game(region: &str) -> Game {
-    Game::new(World::gates(), region, &["ann".to_owned()], 7)
+/// The default world of commit 09b40e6. It has no rules of its own, so it plays by the classic ones.
+pub(crate) const OLD_GATES: &str = include_str!("../testdata/gates-09b40e6.toml");
+
+fn game(world: &World, region: &str) -> Game {
+    Game::new(world.clone(), region, &["ann".to_owned()], 7)
 }
 
 impl Stage {
     pub(crate) fn new(regions: &[&str]) -> Self {
+        Self::in_world(OLD_GATES, regions)
+    }
+
+    pub(crate) fn in_world(text: &str, regions: &[&str]) -> Self {
+        let world = World::parse(text).unwrap();
         let now = Instant::EPOCH.after(Duration::from_secs(1_700_000_000));
         let region = |name: &&str| Region {
             name: (*name).to_owned(),
-            game: game(name),
+            game: game(&world, name),
             store: BTreeMap::new(),
         };
         let mut stage = Self {
@@ -56,6 +68,8 @@ impl Stage {
             accounts: BTreeMap::new(),
             problems: BTreeMap::new(),
             passwords: BTreeMap::new(),
+            has_local_accounts: false,
+            world,
             players: BTreeMap::new(),
             connections: 0,
             playing: BTreeMap::new(),
@@ -68,6 +82,20 @@ impl Stage {
             stage.settle();
         }
         stage
+    }
+
+    /// Gives each region its own accounts.
+    pub(crate) fn use_local_accounts(&mut self) {
+        self.has_local_accounts = true;
+        for region in &mut self.regions {
+            region.game.use_local_accounts();
+        }
+    }
+
+    /// Forgets what has been seen.
+    pub(crate) fn clear(&mut self) {
+        self.log.clear();
+        self.unseen.clear();
     }
 
     /// What everybody has seen.
@@ -189,8 +217,11 @@ impl Stage {
 
     fn begin(&mut self, at: usize) {
         let name = self.regions[at].name.clone();
-        self.regions[at].game = game(&name);
+        self.regions[at].game = game(&self.world, &name);
         let region = &mut self.regions[at];
+        if self.has_local_accounts {
+            region.game.use_local_accounts();
+        }
         for (key, (_, value)) in &region.store {
             let value = value.as_deref().map(str::as_bytes);
             region.game.on_record(self.now, key, value, false);
@@ -258,8 +289,16 @@ impl Stage {
                 self.regions[at].game.on_banked(self.now, ticket, answer);
             }
             for (id, account) in output.sign {
-                let answer = self.sign(account);
+                let answer = self.sign(at, &account);
                 self.regions[at].game.on_signed(self.now, id, answer);
+            }
+            for (id, change) in output.passwords {
+                let key = self.account_key(at, &change.name);
+                let stored = self.passwords.get_mut(&key).filter(|it| **it == change.old);
+                let answer = stored.map(|it| *it = change.new).ok_or(NotSigned::Wrong);
+                self.regions[at]
+                    .game
+                    .on_password_changed(self.now, id, answer);
             }
             for (id, shown) in output.show {
                 self.see(at, id, &shown);
@@ -316,19 +355,25 @@ impl Stage {
         }
     }
 
-    fn sign(&mut self, account: Account) -> Result<(), NotSigned> {
-        match account {
-            Account::SignUp { name, .. } if self.passwords.contains_key(&name) => {
-                Err(NotSigned::Taken)
-            }
-            Account::SignUp { name, password } => {
-                self.passwords.insert(name, password);
+    fn account_key(&self, at: usize, name: &str) -> String {
+        if self.has_local_accounts {
+            format!("{}/{name}", self.regions[at].name)
+        } else {
+            name.to_owned()
+        }
+    }
+
+    fn sign(&mut self, at: usize, account: &Account) -> Result<(), NotSigned> {
+        let (Account::SignUp { name, password } | Account::SignIn { name, password }) = account;
+        let key = self.account_key(at, name);
+        match (account, self.passwords.get(&key)) {
+            (Account::SignUp { .. }, Some(_)) => Err(NotSigned::Taken),
+            (Account::SignUp { .. }, None) => {
+                self.passwords.insert(key, password.clone());
                 Ok(())
             }
-            Account::SignIn { name, password } if self.passwords.get(&name) == Some(&password) => {
-                Ok(())
-            }
-            Account::SignIn { .. } => Err(NotSigned::Wrong),
+            (Account::SignIn { .. }, Some(stored)) if stored == password => Ok(()),
+            (Account::SignIn { .. }, _) => Err(NotSigned::Wrong),
         }
     }
 

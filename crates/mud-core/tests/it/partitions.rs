@@ -1,0 +1,202 @@
+//! Rewards and registrations on both sides of a partition.
+
+use std::time::Duration;
+
+use crate::crowd::{sign_in, sign_up};
+use crate::stage::{OLD_GATES, Stage};
+
+const SECOND: Duration = Duration::from_secs(1);
+const ROBOT: &str = "east;ask barista;west;down;down;down;say hello world";
+
+/// Types lines separated by semicolons, a second apart, and returns what the player saw.
+pub(crate) fn play(stage: &mut Stage, name: &str, lines: &str) -> String {
+    let seen = stage.sees(name, |stage| {
+        for line in lines.split(';') {
+            stage.type_line(name, line);
+            stage.pass(SECOND);
+        }
+    });
+    seen.join("\n")
+}
+
+#[track_caller]
+pub(crate) fn expect(stage: &mut Stage, name: &str, lines: &str, text: &str) {
+    let seen = play(stage, name, lines);
+    assert!(seen.contains(text), "{lines:?} shows no {text:?}:\n{seen}");
+}
+
+fn coins(stage: &Stage) -> u64 {
+    stage.accounts.values().sum()
+}
+
+fn partitioned(world: &str, before: &str) -> Stage {
+    let mut stage = Stage::in_world(world, &["eu", "us"]);
+    sign_up(&mut stage, "bob");
+    play(&mut stage, "bob", before);
+    stage.direct("the regions are cut off");
+    stage.pass(60 * SECOND);
+    stage
+}
+
+#[test]
+fn a_quest_finished_on_both_sides_pays_once() {
+    for order in [[0, 1], [1, 0]] {
+        let mut stage = partitioned(OLD_GATES, "quit");
+        for at in order {
+            sign_in(&mut stage, "bob", at);
+            expect(
+                &mut stage,
+                "bob",
+                &format!("{ROBOT};quit"),
+                "You have done it",
+            );
+        }
+        stage.heal();
+        stage.pass(10 * SECOND);
+        assert_eq!(coins(&stage), 15);
+    }
+}
+
+#[test]
+fn a_quest_lost_in_the_merge_does_not_pay_again() {
+    let mut stage = partitioned(OLD_GATES, "look");
+    play(&mut stage, "bob", &format!("{ROBOT};quit"));
+    sign_in(&mut stage, "bob", 1);
+    stage.heal();
+    expect(
+        &mut stage,
+        "bob",
+        ROBOT,
+        "You have been paid for this before.",
+    );
+    assert_eq!(coins(&stage), 15);
+}
+
+#[test]
+fn a_reward_earned_away_from_home_survives_restarts_and_arrives_after_the_partition() {
+    let mut stage = partitioned(OLD_GATES, "quit");
+    sign_in(&mut stage, "bob", 1);
+    expect(
+        &mut stage,
+        "bob",
+        ROBOT,
+        "when the region eu can be reached",
+    );
+    stage.restart(0);
+    stage.hand_over(1, false);
+    assert_eq!(coins(&stage), 0);
+    stage.heal();
+    expect(
+        &mut stage,
+        "bob",
+        ";;",
+        "Half of a robot brings you 15 coins.",
+    );
+    expect(&mut stage, "bob", "stats", "You have 15 coins.");
+}
+
+#[test]
+fn a_region_that_stays_away_for_a_week_does_not_hold_rewards_back() {
+    let mut stage = partitioned(OLD_GATES, "quit");
+    sign_in(&mut stage, "bob", 1);
+    play(&mut stage, "bob", ROBOT);
+    for (days, paid) in [(6, 0), (1, 15)] {
+        stage.now = stage.now.after(days * 86_400 * SECOND);
+        stage.pass(5 * SECOND);
+        assert_eq!(coins(&stage), paid);
+    }
+    stage.heal();
+    stage.pass(5 * SECOND);
+    assert_eq!(coins(&stage), 15);
+}
+
+#[test]
+fn a_thing_sold_on_both_sides_pays_once_and_again_after_it_respawns() {
+    let paint = "room = \"fence\"\n";
+    let world = OLD_GATES.replace(paint, &format!("{paint}value = 7\nrespawn_minutes = 10\n"));
+    let fetch = "home;west;west;get paint;home;down;down";
+    let mut stage = partitioned(&world, &format!("{fetch};quit"));
+    for at in [0, 1] {
+        sign_in(&mut stage, "bob", at);
+        expect(&mut stage, "bob", "sell paint", "You sell");
+    }
+    stage.heal();
+    expect(&mut stage, "bob", fetch, "There is no paint here.");
+    assert_eq!(coins(&stage), 7);
+    stage.hand_over(1, true);
+    stage.pass(600 * SECOND);
+    expect(
+        &mut stage,
+        "bob",
+        &format!("{fetch};sell paint;;"),
+        "brings you 7 coins",
+    );
+    assert_eq!(coins(&stage), 14);
+}
+
+#[test]
+fn a_name_registered_on_both_sides_makes_two_characters() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    stage.use_local_accounts();
+    stage.direct("the regions are cut off");
+    for (at, player) in ["first", "second"].into_iter().enumerate() {
+        stage.connect(player, at);
+        play(
+            &mut stage,
+            player,
+            &format!("ann;yes;{player}-pw;{player}-pw;no"),
+        );
+    }
+    play(&mut stage, "first", &format!("{ROBOT};quit"));
+    play(&mut stage, "second", "east;get coffee;quit");
+    stage.heal();
+
+    stage.connect("first", 0);
+    expect(
+        &mut stage,
+        "first",
+        "ann;second-pw",
+        "That is not the password.",
+    );
+    expect(&mut stage, "first", "first-pw;i", "You have 15 coins.");
+    stage.connect("second", 1);
+    expect(
+        &mut stage,
+        "second",
+        "ann@eu",
+        "account is in another region",
+    );
+    expect(
+        &mut stage,
+        "second",
+        "ann;second-pw",
+        "Others see you as Ann@us.",
+    );
+    expect(
+        &mut stage,
+        "second",
+        "i",
+        "You have 0 coins.\nComputers: 1 cpu.\nYou carry a cup",
+    );
+    expect(&mut stage, "second", "tell ann hello", "You tell Ann,");
+    expect(&mut stage, "first", "tell ann@us hello", "You tell Ann@us,");
+    // Only the first is the administrator called ann.
+    expect(&mut stage, "second", "dig north to Cave", "There is no dig");
+    expect(&mut stage, "first", "dig north to Cave", "Done:");
+}
+
+#[test]
+fn a_new_account_does_not_open_a_character_that_appeared_meanwhile() {
+    let mut stage = Stage::new(&["eu", "us"]);
+    stage.use_local_accounts();
+    stage.connect("late", 1);
+    play(&mut stage, "late", "bob;yes;other-pw");
+    sign_up(&mut stage, "bob");
+    expect(
+        &mut stage,
+        "late",
+        "other-pw;no",
+        "Others see you as Bob@us.",
+    );
+    expect(&mut stage, "bob", "look", "Bob@us is here.");
+}
