@@ -32,6 +32,7 @@ const LAST_ANSWERS: Duration = Duration::from_secs(5);
 enum Input {
     Call(Call),
     Signed(SessionId, Result<(), NotSigned>),
+    PasswordChanged(SessionId, Result<(), NotSigned>),
     Banked(Ticket, Result<u64, Refused>),
 }
 
@@ -198,6 +199,7 @@ impl Heart {
             }
             Input::Call(Call::Rest(_)) => {}
             Input::Signed(id, answer) => self.game.on_signed(now, id, answer),
+            Input::PasswordChanged(id, answer) => self.game.on_password_changed(now, id, answer),
             Input::Banked(ticket, answer) => self.game.on_banked(now, ticket, answer),
         }
     }
@@ -221,6 +223,16 @@ impl Heart {
             self.tasks.spawn(async move {
                 let answer = accounts.check(&source, account).await;
                 let _gone = answers.send(Input::Signed(id, answer)).await.is_err();
+            });
+        }
+        for (id, change) in output.passwords {
+            let (accounts, answers) = (Arc::clone(&self.accounts), self.answers.clone());
+            self.tasks.spawn(async move {
+                let answer = accounts.change_password(change).await;
+                let _gone = answers
+                    .send(Input::PasswordChanged(id, answer))
+                    .await
+                    .is_err();
             });
         }
         // What belongs together arrives together.

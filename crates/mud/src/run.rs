@@ -3,8 +3,6 @@
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use kv::accounts::People;
-use kv::store::{Location, Store};
 use listen::Boxed;
 use mud_core::Game;
 
@@ -32,31 +30,37 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let dir = options
             .data_dir
             .expect("whoever starts a run says where everything is kept");
-        let location = options
-            .accounts
-            .unwrap_or_else(|| Location::Directory(dir.join("accounts")));
-        let store = Store::open(&location).await?;
-        let accounts = Accounts::new(People::open(&store, "mud")?);
+        let is_first_start = !dir.join("world").exists();
+        let accounts = Arc::new(Accounts::open(options.accounts, &dir, is_first_start).await?);
 
-        let region = format!("{}-mud", options.region);
-        let mut geo_options = geo::Options::new(&region, options.geo_port, 1);
-        geo_options.joins = options.joins;
-        geo_options.data_dir = Some(dir.join("world"));
-        geo_options.reach = options.reach;
-        let geo = geo::Server::start(geo_options).await?;
-
-        let game = Game::new(
+        let mut game = Game::new(
             options.world,
             &options.region,
             &options.admins,
             crate::random()?,
         );
+        if !options.joins.is_empty() {
+            game.expect_other_regions();
+        }
+        if !accounts.are_shared() {
+            game.use_local_accounts();
+        }
+
+        let region = format!("{}-mud", options.region);
+        let mut geo_options = geo::Options::new(&region, options.geo_port, 1);
+        geo_options.host = options.geo_host;
+        geo_options.advertise = options.geo_advertise;
+        geo_options.joins = options.joins;
+        geo_options.data_dir = Some(dir.join("world"));
+        geo_options.reach = options.reach;
+        let geo = geo::Server::start(geo_options).await?;
+
         let keeper = Keeper::new(geo.local());
         outbox.put(&News::Ready(geo.address().to_string()));
-        let heart = Heart::new(game, keeper, Arc::new(accounts), (inbox, outbox)).await?;
+        let heart = Heart::new(game, keeper, Arc::clone(&accounts), (inbox, outbox)).await?;
         let played = heart.run().await;
         geo.stop().await;
-        store.close().await?;
+        accounts.close().await?;
         Ok(played?)
     })
 }

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -54,6 +54,12 @@ pub struct Options {
     pub joins: Vec<String>,
     /// Where other regions reach this one; port 0 takes any free one.
     pub geo_port: u16,
+    /// The address on which `geo_port` is bound.
+    pub geo_host: String,
+    /// The host:port at which other regions reach `geo_port`, if it differs from the bound one.
+    pub geo_advertise: Option<String>,
+    /// Reverse proxies whose `X-Forwarded-For` header is trusted.
+    pub trusted_proxies: Vec<IpAddr>,
     /// Who may do everything.
     pub admins: Vec<String>,
     /// Who may connect without encryption.
@@ -75,6 +81,9 @@ impl Options {
             accounts: None,
             joins: Vec::new(),
             geo_port: 0,
+            geo_host: "127.0.0.1".to_owned(),
+            geo_advertise: None,
+            trusted_proxies: Vec::new(),
             admins: Vec::new(),
             reach: Reach::ThisMachine,
         }
@@ -187,6 +196,7 @@ impl Doors {
                 arrivals,
                 pulse.clone(),
                 passes,
+                options.trusted_proxies,
                 stop.subscribe(),
             ));
         }

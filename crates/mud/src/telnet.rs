@@ -93,6 +93,8 @@ pub(crate) struct Telnet {
     ours: BTreeMap<u8, bool>,
     theirs: BTreeMap<u8, bool>,
     types: Vec<Vec<u8>>,
+    /// The client has answered our offer of EOR with DO.
+    has_records: bool,
     /// Bytes to send.
     pub(crate) replies: Vec<u8>,
 }
@@ -159,23 +161,28 @@ impl Telnet {
                 b'\r' | b'\n' if !self.is_open(self.data.first()) => {
                     // Nobody would send this: it was a line of text.
                     let text = core::mem::take(&mut self.data);
-                    self.line.extend([IAC, SB]);
-                    self.line.extend(text);
+                    for byte in [IAC, SB].into_iter().chain(text) {
+                        self.add(byte);
+                    }
                     self.take_text(byte, heard);
                 }
-                _ => {
-                    if self.data.len() < DATA_MAX {
-                        self.data.push(byte);
-                    }
-                    self.state = State::Data;
-                }
+                _ => self.add_data(byte, heard),
             },
             State::DataCommand if byte == SE => self.take_data(heard),
-            State::DataCommand => {
-                self.data.push(byte);
-                self.state = State::Data;
-            }
+            State::DataCommand => self.add_data(byte, heard),
         }
+    }
+
+    /// Appends to a subnegotiation. An oversized one is discarded up to its end, or up to the end
+    /// of the line in case it has none.
+    fn add_data(&mut self, byte: u8, heard: &mut Vec<Heard>) {
+        if self.data.len() < DATA_MAX {
+            self.data.push(byte);
+        } else if matches!(byte, b'\r' | b'\n') {
+            self.data = Vec::new();
+            return self.take_text(byte, heard);
+        }
+        self.state = State::Data;
     }
 
     /// Whether data for an option can come: it is on, on either side.
@@ -237,6 +244,7 @@ impl Telnet {
                 self.replies.extend(b";UTF-8");
                 self.replies.extend([IAC, SE]);
             }
+            (true, EOR, _) => self.has_records = wants,
             (true, ..) => heard.push(Heard::Option(option, wants)),
             _ => {}
         }
@@ -249,6 +257,7 @@ impl Telnet {
     fn take_data(&mut self, heard: &mut Vec<Heard>) {
         let data = core::mem::take(&mut self.data);
         match data[..] {
+            _ if data.len() == DATA_MAX => {}
             [WINDOW, high, low, ..] => heard.push(Heard::Width(u16::from_be_bytes([high, low]))),
             [TERMINAL_TYPE, 0, ref name @ ..] => {
                 let is_last = self.types.last().is_some_and(|last| last == name);
@@ -289,8 +298,7 @@ impl Telnet {
 
     /// The mark behind a prompt: clients that wait for one show the line then.
     pub(crate) fn prompt_end(&self) -> [u8; 2] {
-        let has_records = self.ours.get(&EOR).copied().unwrap_or(false);
-        [IAC, if has_records { END_OF_RECORD } else { GA }]
+        [IAC, if self.has_records { END_OF_RECORD } else { GA }]
     }
 }
 
@@ -375,6 +383,32 @@ mod tests {
             telnet.take(&[IAC, DO, 99]);
         }
         assert!(telnet.replies.len() <= 6, "{:?}", telnet.replies);
+    }
+
+    #[test]
+    fn a_subnegotiation_is_bounded_and_an_oversized_one_is_dropped() {
+        for filler in [&b"aa"[..], &[IAC, IAC], &[IAC, b'a']] {
+            for (end, count) in [(&[IAC, SE][..], 0), (b"\r\n", 1)] {
+                let mut telnet = Telnet::default();
+                telnet.greet();
+                telnet.take(&[IAC, SB, GMCP]);
+                assert_eq!(telnet.take(&filler.repeat(4 * DATA_MAX)), []);
+                assert_eq!(telnet.data.len(), DATA_MAX);
+                assert_eq!(telnet.take(end).len(), count);
+                assert_eq!(lines(telnet.take(b"look\r\n")), ["look"]);
+            }
+        }
+    }
+
+    #[test]
+    fn prompts_end_with_eor_only_after_the_client_agreed() {
+        let mut telnet = Telnet::default();
+        telnet.greet();
+        assert_eq!(telnet.prompt_end(), [IAC, GA]);
+        telnet.take(&[IAC, DO, EOR]);
+        assert_eq!(telnet.prompt_end(), [IAC, END_OF_RECORD]);
+        telnet.take(&[IAC, DONT, EOR]);
+        assert_eq!(telnet.prompt_end(), [IAC, GA]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use listen::{Arrivals, Stream};
 use mud_core::paint::{Style, spans};
-use mud_core::{SessionId, Shown};
+use mud_core::{Scene, SessionId, Shown, Vitals};
 use serde_json::json;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -113,6 +113,9 @@ struct Terminal {
     is_reader: bool,
     /// Packages are wanted.
     has_data: bool,
+    /// The latest state, for a client that enables GMCP later.
+    scene: Option<Scene>,
+    vitals: Option<Vitals>,
     /// The client shows nothing of what is typed, as it was asked.
     hides: bool,
     is_playing: bool,
@@ -134,6 +137,8 @@ impl Terminal {
             look: Look::default(),
             is_reader: false,
             has_data: false,
+            scene: None,
+            vitals: None,
             hides: false,
             is_playing: false,
             prompt: String::new(),
@@ -260,7 +265,11 @@ impl Terminal {
                 }
                 self.send(&telnet::data(STATUS, &bytes));
             }
-            Heard::Option(GMCP, on) => self.has_data = on,
+            Heard::Option(GMCP, on) if on != self.has_data => {
+                self.has_data = on;
+                self.send_scene();
+                self.send_vitals();
+            }
             Heard::Option(ECHO, on) => self.hides = on,
             Heard::Data(package, data) if package == "Core.Ping" => {
                 self.send_data("Core.Ping", &data);
@@ -316,15 +325,28 @@ impl Terminal {
             }
             Shown::Reader(on) => self.read_aloud(on),
             Shown::Scene(scene) => {
-                let info = json!({"num": scene.id, "name": scene.name, "exits": scene.exits});
-                self.send_data("Room.Info", &info.to_string());
+                self.scene = Some(scene);
+                self.send_scene();
             }
             Shown::Vitals(vitals) => {
-                let value = serde_json::to_string(&vitals).unwrap_or_default();
-                self.send_data("Char.Vitals", &value);
+                self.vitals = Some(vitals);
+                self.send_vitals();
             }
             Shown::Playing(_) => self.is_playing = true,
             Shown::End => {}
+        }
+    }
+
+    fn send_scene(&mut self) {
+        if let Some(scene) = self.scene.as_ref().filter(|_| self.has_data) {
+            let info = json!({"num": scene.id, "name": scene.name, "exits": scene.exits});
+            self.send_data("Room.Info", &info.to_string());
+        }
+    }
+
+    fn send_vitals(&mut self) {
+        if let Some(vitals) = self.vitals.as_ref().filter(|_| self.has_data) {
+            self.send_data("Char.Vitals", &json!(vitals).to_string());
         }
     }
 

@@ -2,14 +2,14 @@
 
 use core::time::Duration;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
 use axum::extract::connect_info::{ConnectInfo, Connected};
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::http::header;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
@@ -18,7 +18,7 @@ use listen::{Arrivals, Stream};
 use mud_core::paint::spans;
 use mud_core::{SessionId, Shown};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, interval, timeout};
 
 use crate::link::Arrival;
@@ -35,8 +35,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// How long a browser has to say who it is, and to take something.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The longest message.
+/// Limit on an incoming frame, and on a message of several frames.
 const MESSAGE_BYTES: usize = 16 << 10;
+/// The library's default of 128 KiB per connection is far more than a line needs.
+const READ_BUFFER_BYTES: usize = 4 << 10;
+/// Limit on unsent data, including the pongs for a client that pings and does not read.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
+const CONNECTIONS_MAX: usize = 10_000;
 
 /// The listener as `axum` wants it.
 struct Incoming(Arrivals);
@@ -68,6 +73,8 @@ impl Connected<IncomingStream<'_, Incoming>> for Peer {
 struct Door {
     pulse: Pulse,
     passes: Arc<Passes>,
+    trusted_proxies: Arc<[IpAddr]>,
+    connections: Arc<Semaphore>,
     stop: watch::Receiver<bool>,
 }
 
@@ -76,11 +83,14 @@ pub(crate) async fn serve(
     arrivals: Arrivals,
     pulse: Pulse,
     passes: Arc<Passes>,
+    trusted_proxies: Vec<IpAddr>,
     mut stop: watch::Receiver<bool>,
 ) {
     let door = Door {
         pulse,
         passes,
+        trusted_proxies: trusted_proxies.into(),
+        connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         stop: stop.clone(),
     };
     let router = Router::new()
@@ -110,9 +120,17 @@ async fn page() -> impl IntoResponse {
 async fn play(
     State(door): State<Door>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
+    let Ok(permit) = Arc::clone(&door.connections).try_acquire_owned() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "The game is full.\n").into_response();
+    };
+    let peer = client_address(peer.ip(), &headers, &door.trusted_proxies);
     upgrade
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .max_write_buffer_size(UNSENT_BYTES_MAX)
+        .max_frame_size(MESSAGE_BYTES)
         .max_message_size(MESSAGE_BYTES)
         .on_upgrade(move |socket| async move {
             let id = door.pulse.next_id();
@@ -121,14 +139,36 @@ async fn play(
                 tracing::debug!("connection {} from {peer}: {error}", id.0);
             }
             pulse.send(Input::Gone(id)).await;
+            drop(permit);
         })
+}
+
+/// The client's address, by which password attempts are throttled.
+///
+/// Each proxy appends its peer to `X-Forwarded-For`, so the list is read from the end and only as
+/// far as trusted proxies wrote it. Anything before that comes from the client.
+fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[IpAddr]) -> IpAddr {
+    let lines = headers.get_all("x-forwarded-for").iter().rev();
+    let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let parse = |entry: &[u8]| {
+        let entry = core::str::from_utf8(entry).ok()?.trim();
+        let with_port = || Some(entry.parse::<SocketAddr>().ok()?.ip());
+        entry.parse::<IpAddr>().ok().or_else(with_port)
+    };
+    let mut address = peer.to_canonical();
+    while trusted.iter().any(|proxy| proxy.to_canonical() == address)
+        && let Some(previous) = entries.next().and_then(parse)
+    {
+        address = previous.to_canonical();
+    }
+    address
 }
 
 async fn talk(
     mut socket: WebSocket,
     id: SessionId,
     mut door: Door,
-    peer: SocketAddr,
+    peer: IpAddr,
 ) -> Result<(), axum::Error> {
     // The first message says whether somebody comes back.
     let Ok(Some(hello)) = timeout(PATIENCE, socket.recv()).await else {
@@ -138,7 +178,7 @@ async fn talk(
     let pass = hello.get("pass").and_then(Value::as_str);
     let returns = pass.and_then(|pass| door.passes.check(pass));
     let arrival = returns.map_or(Arrival::New(false), Arrival::Back);
-    let source = peer.ip().to_string();
+    let source = peer.to_string();
     let mut shown = door.pulse.connect(id, source, arrival, true).await;
     let mut heard = Instant::now();
     let mut pings = interval(PING);
@@ -228,6 +268,38 @@ impl Door {
             Shown::Scene(scene) => json!({ "scene": scene }),
             Shown::Vitals(vitals) => json!({ "vitals": vitals }),
             Shown::End => json!({ "end": true }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_entries_appended_by_trusted_proxies_count() {
+        let trusted = ["10.0.0.1", "10.0.0.2"].map(|it| it.parse().unwrap());
+        for (peer, lines, expected) in [
+            ("192.0.2.9", &["192.0.2.1"][..], "192.0.2.9"),
+            ("127.0.0.1", &["192.0.2.1"], "127.0.0.1"),
+            ("10.0.0.1", &[], "10.0.0.1"),
+            ("10.0.0.1", &["192.0.2.66, 192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &["192.0.2.66", "192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &["\u{e9}, 192.0.2.1:4711"], "192.0.2.1"),
+            (
+                "10.0.0.1",
+                &["192.0.2.66, 192.0.2.1, 10.0.0.2"],
+                "192.0.2.1",
+            ),
+            ("10.0.0.1", &["192.0.2.66, unknown"], "10.0.0.1"),
+            ("::ffff:10.0.0.1", &["2001:db8::1"], "2001:db8::1"),
+        ] {
+            let mut headers = HeaderMap::new();
+            for line in lines {
+                headers.append("x-forwarded-for", line.parse().unwrap());
+            }
+            let found = client_address(peer.parse().unwrap(), &headers, &trusted);
+            assert_eq!(found.to_string(), expected, "{peer} {lines:?}");
         }
     }
 }

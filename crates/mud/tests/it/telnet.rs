@@ -12,25 +12,25 @@ use tokio::time::timeout;
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Somebody with a terminal.
-struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     seen: Vec<u8>,
 }
 
 impl Client {
-    async fn connect(address: Option<SocketAddr>) -> Self {
+    pub(crate) async fn connect(address: Option<SocketAddr>) -> Self {
         Self {
             stream: TcpStream::connect(address.unwrap()).await.unwrap(),
             seen: Vec::new(),
         }
     }
 
-    async fn send(&mut self, bytes: &[u8]) {
+    pub(crate) async fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).await.unwrap();
     }
 
     /// Reads until some text has come, and forgets everything up to its end.
-    async fn until(&mut self, text: &str) -> String {
+    pub(crate) async fn until(&mut self, text: &str) -> String {
         let read = async {
             loop {
                 if let Some(at) = find(&self.seen, text.as_bytes()) {
@@ -48,12 +48,12 @@ impl Client {
         read.unwrap_or_else(|_| panic!("{text:?} doesn't come"))
     }
 
-    async fn say(&mut self, line: &str, answer: &str) -> String {
+    pub(crate) async fn say(&mut self, line: &str, answer: &str) -> String {
         self.send(format!("{line}\r\n").as_bytes()).await;
         self.until(answer).await
     }
 
-    async fn sign_up(&mut self, name: &str) {
+    pub(crate) async fn sign_up(&mut self, name: &str) {
         self.until("What is your name?").await;
         self.say(name, "Are you new here?").await;
         self.say("yes", "Password:").await;
@@ -69,7 +69,7 @@ fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
         .position(|window| window == wanted)
 }
 
-async fn start(dir: Option<&Path>) -> Server {
+pub(crate) async fn start(dir: Option<&Path>) -> Server {
     let mut options = Options::new(mud_core::World::gates());
     options.data_dir = dir.map(Path::to_owned);
     Server::start(options, Home::Here).await.unwrap()
