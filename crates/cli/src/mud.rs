@@ -4,12 +4,12 @@ mod classic;
 mod play;
 mod serve;
 
-use std::io::Write as _;
+use std::io::{BufRead as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context as _, Result};
-use clap::{Args, Subcommand};
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Subcommand, ValueEnum};
 use mud_core::World;
 
 /// Arguments of `kontiki mud`.
@@ -24,12 +24,23 @@ enum MudCommand {
     Serve(serve::ServeArgs),
     Play(play::PlayArgs),
     Classic(classic::ClassicArgs),
-    /// Print the world that comes with the game, to begin a world of your own; or check one.
+    /// Print a bundled world file as a starting point for your own, or check a world file.
     World {
-        /// Check this file instead
+        /// The bundled world to print
+        #[arg(value_enum, default_value_t = Bundled::Gates, conflicts_with = "check")]
+        name: Bundled,
+        /// Check this file instead: syntax, references, unreachable rooms and impossible quests
         #[arg(long, value_name = "FILE")]
         check: Option<PathBuf>,
     },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Bundled {
+    /// The default world: a university campus
+    Gates,
+    /// A small example with its own rules: a haunted fishing village
+    Saltmarsh,
 }
 
 pub(crate) async fn run(args: MudArgs) -> Result<ExitCode> {
@@ -37,23 +48,43 @@ pub(crate) async fn run(args: MudArgs) -> Result<ExitCode> {
         MudCommand::Serve(args) => serve::run(args).await,
         MudCommand::Play(args) => play::run(args).await,
         MudCommand::Classic(args) => classic::run(args).await,
-        MudCommand::World { check } => world(check),
+        MudCommand::World { name, check } => world(name, check),
     }
 }
 
-fn world(check: Option<PathBuf>) -> Result<ExitCode> {
-    match check {
-        Some(path) => {
-            let world = read_world(&path)?;
-            println!("{}: {world}", path.display());
-        }
-        None => std::io::stdout().write_all(World::GATES.as_bytes())?,
-    }
+fn world(name: Bundled, check: Option<PathBuf>) -> Result<ExitCode> {
+    let Some(path) = check else {
+        let text = match name {
+            Bundled::Gates => World::GATES,
+            Bundled::Saltmarsh => World::SALTMARSH,
+        };
+        std::io::stdout().write_all(text.as_bytes())?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    let world = read_world(&path)?;
+    let problems = world.problems();
+    ensure!(
+        problems.is_empty(),
+        "{} loads, but has problems:\n  {}",
+        path.display(),
+        problems.join("\n  ")
+    );
+    println!("{}: {world}", path.display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// The lines of standard input. Bytes that are not UTF-8 become replacement characters.
+fn input_lines() -> impl Iterator<Item = String> {
+    std::io::stdin().lock().split(b'\n').map_while(|line| {
+        let line = line.inspect_err(|error| eprintln!("cannot read standard input: {error}"));
+        let line = line.ok()?;
+        let line = line.strip_suffix(b"\r").unwrap_or(&line);
+        Some(String::from_utf8_lossy(line).into_owned())
+    })
 }
 
 fn read_world(path: &std::path::Path) -> Result<World> {
     let text = std::fs::read_to_string(path)
         .with_context(|| format!("cannot read the world {}", path.display()))?;
-    World::parse(&text).with_context(|| format!("{} is no world", path.display()))
+    World::parse(&text).with_context(|| format!("{} is not a valid world file", path.display()))
 }

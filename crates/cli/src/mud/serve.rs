@@ -2,13 +2,14 @@
 //! while people stay connected.
 
 use std::env;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use clap::builder::ArgPredicate;
 use kv::store::Location;
@@ -17,7 +18,11 @@ use mud::{Home, Options, Server, StartError};
 use mud_core::World;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::error::Hint;
 use crate::serve::{READY, Signals};
+
+/// Players wait during a restart, so an unreachable --geo address must not hold it up.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Run a text game for many: by telnet, and in the browser.
 ///
@@ -67,6 +72,15 @@ pub(crate) struct ServeArgs {
     /// Where other regions reach this one; 0: any free port
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     geo_port: u16,
+    /// The address on which --geo-port listens
+    #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
+    host: String,
+    /// The host:port at which other regions reach --geo-port, if it differs from the bound address
+    #[arg(long, value_name = "ADDR")]
+    advertise: Option<String>,
+    /// Reverse proxies in front of --web. X-Forwarded-For is ignored from any other address
+    #[arg(long, value_delimiter = ',', value_name = "IP,..")]
+    trusted_proxy: Vec<IpAddr>,
     /// Keep accounts in a cluster instead: its nodes' gRPC addresses. All regions of a world need the same one
     #[arg(long, value_name = "ADDR,..")]
     accounts: Option<Location>,
@@ -133,12 +147,30 @@ fn greet(server: &Server, data_dir: &Path) {
 }
 
 async fn options(args: ServeArgs) -> Result<Options> {
+    let host = args.host.parse::<IpAddr>();
+    ensure!(
+        !host.is_ok_and(|host| host.is_unspecified()) || args.advertise.is_some(),
+        Hint::new(
+            format!("other regions cannot connect to {}", args.host),
+            "pass --advertise with the address at which they reach this one, such as eu.example.org:6000"
+        )
+    );
+    ensure!(
+        args.advertise.is_none() || args.geo_port != 0,
+        Hint::new(
+            "--advertise needs a fixed port",
+            "pass --geo-port, such as --geo-port 6000"
+        )
+    );
     let world = match &args.world {
         Some(path) => super::read_world(path)?,
         None => World::gates(),
     };
     let mut options = Options::new(world);
     if args.as_game {
+        for problem in options.world.problems() {
+            tracing::warn!("world file: {problem}");
+        }
         options.joins = regions(args.geo).await?;
     } else {
         let tls = args.tls_dir.as_deref();
@@ -152,6 +184,9 @@ async fn options(args: ServeArgs) -> Result<Options> {
     options.data_dir = Some(args.data_dir);
     options.accounts = args.accounts;
     options.geo_port = args.geo_port;
+    options.geo_host = args.host;
+    options.geo_advertise = args.advertise;
+    options.trusted_proxies = args.trusted_proxy;
     options.admins = args.admin;
     options.reach = Reach::of_flag(args.insecure_listen);
     Ok(options)
@@ -192,7 +227,9 @@ async fn regions(addresses: Vec<String>) -> Result<Vec<String>> {
     let mut regions = Vec::new();
     for address in addresses {
         let mut stub = geo::Client::new(geo::Always::new(&address)).stub()?;
-        let status = stub.status(geo::proto::StatusRequest {}).await;
+        let status =
+            tokio::time::timeout(LOOKUP_TIMEOUT, stub.status(geo::proto::StatusRequest {}));
+        let status = status.await.ok().and_then(Result::ok);
         // The port for other regions knows no such call, and one that isn't there yet says nothing.
         regions.push(status.map_or(address, |status| status.into_inner().address));
     }

@@ -32,6 +32,7 @@ mod market_tls;
 mod miner;
 mod mr;
 mod mud;
+mod mud_operations;
 #[cfg(feature = "objects")]
 mod objects;
 mod python;

@@ -1,7 +1,7 @@
 //! The game line by line: on a pipe, and for screen readers.
 
 use core::time::Duration;
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -62,7 +62,7 @@ pub(super) async fn play(
 
 /// Until the end of the input, which `_end` tells by its own.
 fn read(typed: &mpsc::Sender<String>, _end: mpsc::Sender<()>) {
-    for line in io::stdin().lock().lines().map_while(Result::ok) {
+    for line in crate::mud::input_lines() {
         if typed.blocking_send(line).is_err() {
             return;
         }

@@ -162,30 +162,14 @@ fn draw_log(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     frame.render_widget(Paragraph::new(shown), area);
 }
 
-/// Breaks a paragraph into rows between words.
-fn wrap(paragraph: &[(String, String)], width: usize) -> Vec<Line<'_>> {
-    let mut rows = vec![Line::default()];
-    let mut column = 0;
-    for (name, text) in paragraph {
-        for (at, line) in text.split('\n').enumerate() {
-            if at > 0 {
-                rows.push(Line::default());
-                column = 0;
-            }
-            for word in line.split_inclusive(' ') {
-                let letters = Span::raw(word.trim_end()).width();
-                if column > 0 && column + letters > width {
-                    rows.push(Line::default());
-                    column = 0;
-                }
-                column += Span::raw(word).width();
-                if let Some(row) = rows.last_mut() {
-                    row.push_span(Span::styled(word, style(name)));
-                }
-            }
-        }
-    }
-    rows
+/// Breaks a paragraph into rows.
+fn wrap(paragraph: &[(String, String)], width: usize) -> Vec<Line<'static>> {
+    let pieces = paragraph.iter().map(|(name, text)| (&**name, &**text));
+    let rows = mud::ansi::wrap(&pieces.collect::<Vec<_>>(), width, |name| name == "talk");
+    let span = |(name, text): (&str, String)| Span::styled(text, style(name));
+    rows.into_iter()
+        .map(|row| row.into_iter().map(span).collect())
+        .collect()
 }
 
 fn draw_line(frame: &mut Frame<'_>, app: &App, area: Rect) {
@@ -234,13 +218,7 @@ fn draw_side(frame: &mut Frame<'_>, app: &App, area: Rect) {
 }
 
 fn wrap_words(text: &str, width: usize, name: &str) -> Vec<Line<'static>> {
-    let paragraph = [(name.to_owned(), text.to_owned())];
-    let owned = |row: Line<'_>| {
-        let spans = row.spans.into_iter();
-        let spans = spans.map(|span| Span::styled(span.content.into_owned(), span.style));
-        Line::from(spans.collect::<Vec<_>>())
-    };
-    wrap(&paragraph, width).into_iter().map(owned).collect()
+    wrap(&[(name.to_owned(), text.to_owned())], width)
 }
 
 fn draw_map(
@@ -290,7 +268,7 @@ fn draw_problem(frame: &mut Frame<'_>, vitals: &Vitals, area: Rect) {
         number(vitals.steps)
     );
     frame.render_widget(Line::from(text), left);
-    let text = format!("Your computers: {} at a time", number(vitals.power));
+    let text = format!("Your power: {}", number(vitals.power));
     frame.render_widget(Line::from(text), power);
 }
 
@@ -325,6 +303,17 @@ mod tests {
         ];
         let rows = wrap(&paragraph, 14);
         let rows: Vec<String> = rows.iter().map(ToString::to_string).collect();
-        assert_eq!(rows, ["You see a ", "brass lamp.", "Yes"]);
+        assert_eq!(rows, ["You see a", "brass lamp.", "Yes"]);
+    }
+
+    #[test]
+    fn a_long_chinese_sentence_is_shown_whole() {
+        let mut app = App::default();
+        app.hear(News::Text(vec![("talk".to_owned(), "\u{4e2d}".repeat(90))]));
+        let mut terminal =
+            ratatui::Terminal::new(ratatui::backend::TestBackend::new(64, 12)).unwrap();
+        terminal.draw(|frame| draw(frame, &mut app)).unwrap();
+        let cells = terminal.backend().buffer().content().iter();
+        assert_eq!(cells.filter(|cell| cell.symbol() == "\u{4e2d}").count(), 90);
     }
 }
