@@ -1,4 +1,4 @@
-//! `kontiki mud`: a text game for many, and the course's game.
+//! `kontiki mud`: the multiplayer text game, its clients, and the course's game.
 
 mod classic;
 mod play;

@@ -1,4 +1,4 @@
-//! The rules of the course's game: what computers cost and do, how far a career goes, and the odds.
+//! The rules of the course's game: hardware, levels and odds.
 
 use core::fmt;
 use core::time::Duration;
@@ -6,18 +6,18 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use stdx::Prng;
 
-/// Where one can be. Numbers are floors of a building.
+/// The locations. Numbers are floors of a building.
 pub const PLACES: [&str; 11] = [
     "fence", "bridge", "1", "2", "3", "4", "5", "6", "7", "8", "9",
 ];
 
-/// Where everybody begins.
+/// The starting location.
 pub const START: &str = "5";
 
 /// Each attempt to mine or to solve takes less than this.
 const ATTEMPT: Duration = Duration::from_secs(4);
 
-/// What mines coins and solves problems.
+/// A kind of computer.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Hardware {
     /// The first.
@@ -60,13 +60,13 @@ impl Hardware {
         [1, 5, 25, 125, 625][self as usize]
     }
 
-    /// What one can do.
+    /// The power of one unit.
     #[must_use]
     pub const fn power(self) -> u64 {
         [1, 10, 100, 1_000, 10_000][self as usize]
     }
 
-    /// The one that somebody means: its name, however it is written, or the beginning of it.
+    /// Parses a name, its plural or a prefix, in any case.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim().to_lowercase().replace([' ', '-'], "_");
@@ -76,19 +76,19 @@ impl Hardware {
     }
 }
 
-/// How many of each kind somebody has.
+/// A player's number of computers of each kind.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Computers([u64; 5]);
 
 impl Default for Computers {
-    /// What everybody begins with: one cpu.
+    /// The starting equipment: one cpu.
     fn default() -> Self {
         Self([1, 0, 0, 0, 0])
     }
 }
 
 impl Computers {
-    /// So many of each kind, from the cheapest to the best. Nobody has less than one cpu.
+    /// Takes counts from the cheapest kind to the best. All zeros become one cpu.
     #[must_use]
     pub fn new(counts: [u64; 5]) -> Self {
         if counts.iter().all(|&count| count == 0) {
@@ -97,7 +97,7 @@ impl Computers {
         Self(counts)
     }
 
-    /// How many of one kind.
+    /// The number owned of one kind.
     #[must_use]
     pub const fn count(&self, kind: Hardware) -> u64 {
         self.0[kind as usize]
@@ -108,7 +108,7 @@ impl Computers {
         self.0[kind as usize] = self.0[kind as usize].saturating_add(count);
     }
 
-    /// What all together can do.
+    /// The total power.
     #[must_use]
     pub fn power(&self) -> u64 {
         let each = Hardware::ALL.map(|kind| self.count(kind).saturating_mul(kind.power()));
@@ -132,10 +132,10 @@ impl Computers {
     }
 }
 
-/// How far somebody has come. Each level has a problem, and who solves it reaches the next one.
+/// A player's level. Solving its problem leads to the next one.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Level {
-    /// Everybody's first.
+    /// The starting level.
     #[default]
     Undergraduate,
     /// The second.
@@ -224,12 +224,11 @@ impl fmt::Display for Level {
     }
 }
 
-/// A problem that everybody of a level works on together. It is a number of steps, again and again: once it is solved
-/// the next one begins.
+/// The problem that all players of a level share. It restarts each time it is solved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Problem {
     steps: u64,
-    /// Steps that everybody together ever did.
+    /// Steps done by all players, over all solutions.
     done: u64,
 }
 
@@ -241,7 +240,7 @@ impl Problem {
         level.steps().map(|steps| Self { steps, done })
     }
 
-    /// How often it was solved.
+    /// The number of times it has been solved.
     #[must_use]
     pub const fn solved(self) -> u64 {
         self.done / self.steps
@@ -254,18 +253,18 @@ impl Problem {
     }
 }
 
-/// How long an attempt takes.
+/// Draws the duration of an attempt.
 pub fn pause(prng: &mut Prng) -> Duration {
     prng.duration(Duration::ZERO..ATTEMPT)
 }
 
-/// What mining brings: nothing in one of ten cases.
+/// Draws the coins that mining finds: none with a chance of 10%.
 pub fn mine(prng: &mut Prng, computers: &Computers) -> Option<u64> {
     let found = prng.chance(9, 10);
     found.then(|| 1 + prng.below(computers.power().max(1)))
 }
 
-/// How an attempt at a problem goes.
+/// The outcome of an attempt to solve.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Attempt {
     /// Three of four computers of a kind burn.

@@ -1,4 +1,4 @@
-//! Everything that can be typed: names, what they are for, and what they do.
+//! The command table: names, help texts and handlers.
 
 use std::fmt::Write as _;
 
@@ -7,12 +7,12 @@ use crate::paint::{exit, title};
 use crate::records::Role;
 use crate::words::closest;
 
-/// What somebody does who types a command. `who` is in the world, the rest is what follows the name.
+/// A command handler. `who` is the player's id, and `rest` the text after the command.
 type Run = fn(&mut Game, who: &str, rest: &str);
 
 /// Something that can be typed.
 pub(crate) struct Command {
-    /// The name, then shorter ones. The beginning of a name is enough, too: the first of this table counts.
+    /// The name, then its aliases. A prefix of the name selects the first match in the table.
     pub(crate) names: &'static [&'static str],
     /// With what follows it.
     usage: &'static str,
@@ -45,7 +45,7 @@ impl Topic {
         (Self::Order, "Keeping order"),
     ];
 
-    /// Who may use its commands; `None`: everybody.
+    /// The role required for its commands, if any.
     const fn role(self) -> Option<Role> {
         match self {
             Self::Build => Some(Role::Builder),
@@ -484,7 +484,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
 ];
 
-/// The names of everything that everybody can type, for programs that complete them.
+/// The names of all commands that need no role, for completion in clients.
 pub fn names() -> impl Iterator<Item = &'static str> {
     let all = COMMANDS.iter().filter(|command| command.role().is_none());
     all.map(|command| command.names[0])
@@ -505,7 +505,7 @@ pub(crate) fn meant(word: &str, may: impl Fn(&Command) -> bool) -> Option<&'stat
     closest(word, all.flat_map(|command| command.names).copied())
 }
 
-/// Everything that somebody can type.
+/// Lists the commands that a player may use.
 pub(crate) fn overview(may: impl Fn(&Command) -> bool) -> String {
     let mut text = title("What you can type");
     for (topic, name) in Topic::ALL {

@@ -1,8 +1,8 @@
-//! The world with everybody in it.
+//! The state machine of one region's game.
 //!
-//! Inputs are `on_..` methods with the time since 1970, which never runs back. [`Game::take`] then says what follows:
-//! what has to be kept, what everybody sees, and what has to be asked. Nobody may see anything before what was to be
-//! kept with it is durable; so a restart takes nothing back that somebody has seen.
+//! Inputs are the `on_..` methods, which take a monotonic Unix time. [`Game::take`] returns the
+//! resulting writes, messages and requests. The driver must make the writes durable before it shows
+//! the messages, so that a crash never undoes anything a player has seen.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -63,13 +63,13 @@ const QUEUE_MAX: usize = 100;
 /// Letters of one line that are read.
 const LINE_MAX: usize = 1_000;
 
-/// Everybody can do so much at once, and then one thing after the other. Who floods the game slows nobody else.
+/// Rate limit per connection: a token bucket with this cost per command, and this burst.
 const COMMAND_COST: Duration = Duration::from_millis(150);
 const COMMAND_CREDIT: Duration = Duration::from_secs(3);
 
-/// Who has lost the connection stays for so long.
+/// Time for which a disconnected player stays in the world.
 const LINGER: Duration = Duration::from_secs(10 * 60);
-/// Lines that are kept for them.
+/// Lines buffered for a disconnected player.
 const MISSED_MAX: usize = 200;
 
 /// Between two signs of life to other regions.
@@ -81,30 +81,30 @@ const TALKS: u64 = 256;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct SessionId(pub u64);
 
-/// What somebody gets to see.
+/// A message to a client.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shown {
     /// A paragraph; see [`crate::paint`].
     Text(String),
-    /// What stands before the line that is typed, from now on.
+    /// Sets the prompt.
     Prompt(String),
-    /// Whether what is typed is a secret, from now on.
+    /// Turns hidden input on or off.
     Secret(bool),
-    /// Whether it is read aloud: no colours, no repeated prompts.
+    /// Turns screen reader mode on or off: no colours, no repeated prompts.
     Reader(bool),
     /// An opaque identity with which [`Game::on_return`] resumes this player. A password change
     /// replaces it.
     Playing(String),
-    /// Where they are, for programs.
+    /// The player's room, as structured data.
     Scene(Scene),
-    /// How they are, for programs.
+    /// The player's status, as structured data.
     Vitals(Vitals),
     /// The end of the connection.
     End,
 }
 
-/// How somebody is, for programs.
+/// A player's status, for clients to display.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Vitals {
     /// The name.
@@ -113,7 +113,7 @@ pub struct Vitals {
     pub level: String,
     /// Coins, as far as they are known.
     pub coins: u64,
-    /// What their computers can do.
+    /// The player's power.
     pub power: u64,
     /// Steps until the problem of the level is solved.
     pub left: u64,
@@ -124,25 +124,25 @@ pub struct Vitals {
 /// A key and its new value.
 pub type Write = (String, Option<String>);
 
-/// What follows from some inputs.
+/// The effects of a batch of inputs.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// To be kept, all at once.
+    /// Writes, to be stored atomically.
     pub keep: Vec<Write>,
     /// To be shown in this order, once everything above is durable.
     pub show: Vec<(SessionId, Shown)>,
     /// Business with coins. The answer goes to [`Game::on_banked`].
     pub bank: Vec<(Ticket, Deal, Vec<Write>)>,
-    /// Who wants to come in. The answer goes to [`Game::on_signed`].
+    /// Sign-ins and sign-ups. The answer goes to [`Game::on_signed`].
     pub sign: Vec<(SessionId, Account)>,
     /// Password changes. The answer goes to [`Game::on_password_changed`].
     pub passwords: Vec<(SessionId, PasswordChange)>,
-    /// An administrator wants the game to begin anew.
+    /// The connection of an administrator who has requested a restart.
     pub restart: Option<SessionId>,
 }
 
 impl Output {
-    /// Whether nothing follows.
+    /// Whether there is nothing to do.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.keep.is_empty()
@@ -169,11 +169,11 @@ pub struct Game {
     now: Instant,
     prng: Prng,
     rooms: BTreeMap<String, Room>,
-    /// How often a room has changed: maps are drawn anew then.
+    /// Counts room changes, so that clients' maps are refreshed.
     maps: u64,
     things: Things,
     people: BTreeMap<String, Person>,
-    /// Who is in which room.
+    /// The players in each room.
     inside: BTreeMap<String, BTreeSet<String>>,
     sessions: BTreeMap<SessionId, Session>,
     /// Connections that draw no maps.
@@ -191,7 +191,7 @@ pub struct Game {
     unheard: BTreeMap<String, u32>,
     wakes: BTreeSet<(Instant, Wake)>,
     is_open: bool,
-    /// What the last run has left behind, until the game is open.
+    /// State saved by the previous run; consumed by `open`.
     rest: Option<Rest>,
     errands: BTreeMap<String, Errand>,
     /// The last run ended as planned, ..
@@ -208,7 +208,7 @@ struct Topology {
     has_local_accounts: bool,
 }
 
-/// Somebody who was ever here.
+/// A player, online or not.
 #[derive(Clone, Debug, Default)]
 struct Person {
     character: Character,
@@ -218,7 +218,7 @@ struct Person {
     password_ms: u64,
     /// A restart interrupted a password change.
     resumes_dialog: bool,
-    /// Only who is in the world has one.
+    /// Set while the player is in the world.
     presence: Option<Presence>,
     /// The room that lists them.
     seen_in: Option<String>,
@@ -228,7 +228,7 @@ struct Person {
     typed: VecDeque<String>,
     leaves_at: Option<Instant>,
     work: Option<Work>,
-    /// Who told them something last.
+    /// The target of `reply`.
     last_from: Option<String>,
     /// As far as is known.
     coins: u64,
@@ -250,7 +250,7 @@ struct Session {
     waits: bool,
 }
 
-/// What happens at a time.
+/// A timer.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Wake {
     Session(SessionId),
@@ -263,7 +263,7 @@ enum Wake {
 }
 
 impl Game {
-    /// A world in which nobody is yet. `admins` may do everything.
+    /// Creates a game without players. `admins` have every role.
     #[must_use]
     pub fn new(world: World, region: &str, admins: &[String], seed: u64) -> Self {
         Self {
@@ -302,8 +302,8 @@ impl Game {
         }
     }
 
-    /// Everything that was kept has been told with [`Self::on_record`]: from now on people may come. Who was here when
-    /// the last run ended is still here, without a connection.
+    /// Starts the game, after all stored records were passed to [`Self::on_record`]. Players who
+    /// were present when the last run ended are present and disconnected.
     pub fn open(&mut self, now: Instant) {
         self.now = now;
         self.is_open = true;
@@ -325,12 +325,12 @@ impl Game {
         self.wake_after(BEAT, Wake::Beat);
     }
 
-    /// What follows from everything since the last call.
+    /// Takes the output accumulated since the last call.
     pub fn take(&mut self) -> Output {
         core::mem::take(&mut self.output)
     }
 
-    /// When [`Self::on_tick`] has something to do.
+    /// The time at which [`Self::on_tick`] is next due.
     #[must_use]
     pub fn next(&self) -> Option<Instant> {
         self.wakes.first().map(|(at, _)| *at)
@@ -371,7 +371,7 @@ impl Game {
         self.keep(key("region", &self.region), Some(encode(&Beat { at_ms })));
     }
 
-    /// Somebody has typed a line.
+    /// Handles a line of input.
     pub fn on_line(&mut self, now: Instant, id: SessionId, line: &str) {
         self.now = now;
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -386,7 +386,7 @@ impl Game {
         self.serve(id);
     }
 
-    /// Carries out what somebody has typed, as quickly as they may.
+    /// Runs a connection's queued lines, within its rate limit.
     fn serve(&mut self, id: SessionId) {
         while let Some(session) = self.sessions.get_mut(&id) {
             if session.waits || session.queue.is_empty() {
@@ -426,7 +426,7 @@ impl Game {
         }
     }
 
-    /// Has somebody's next command wait until an answer comes.
+    /// Blocks a player's input until `release`.
     fn hold(&mut self, who: &str) {
         let session = self.people.get(who).and_then(|person| person.session);
         if let Some(session) = session.and_then(|id| self.sessions.get_mut(&id)) {
@@ -445,7 +445,7 @@ impl Game {
         self.output.keep.push((key, value));
     }
 
-    /// Keeps what somebody is.
+    /// Stores a player's character.
     fn save(&mut self, who: &str) {
         let seen_ms = self.now_ms();
         if let Some(person) = self.people.get_mut(who) {
@@ -459,7 +459,7 @@ impl Game {
         self.output.show.push((id, shown));
     }
 
-    /// Tells somebody something, now or when they are back.
+    /// Sends a player text, or buffers it while they are disconnected.
     fn tell(&mut self, who: &str, text: impl Into<String>) {
         let Some(person) = self.people.get_mut(who) else {
             return;
@@ -475,7 +475,7 @@ impl Game {
         }
     }
 
-    /// Tells others something that somebody does or says, here and in other regions.
+    /// Delivers a player's message in this region, and publishes it to the others.
     fn spread(&mut self, from: &str, to: Audience, text: &str) {
         self.deliver(from, &to, text);
         if !self.regions.is_empty() {
@@ -491,7 +491,7 @@ impl Game {
         }
     }
 
-    /// Tells everybody of this region whom it concerns.
+    /// Delivers a message to its audience in this region.
     fn deliver(&mut self, from: &str, to: &Audience, text: &str) {
         let names: Vec<String> = match to {
             Audience::Room(room) => self
@@ -515,7 +515,7 @@ impl Game {
         }
     }
 
-    /// Tells the room of somebody what they do. `text` goes on after the name.
+    /// Tells a player's room what they do. `text` follows the name.
     fn act(&mut self, who: &str, text: &str) {
         let Some(character) = self.character(who) else {
             return;
@@ -532,7 +532,7 @@ impl Game {
         self.people.get_mut(who).map(|person| &mut person.character)
     }
 
-    /// The room where somebody is.
+    /// A player's room.
     fn room_of(&self, who: &str) -> String {
         self.character(who)
             .map(|character| character.room.clone())
@@ -544,7 +544,7 @@ impl Game {
         self.now.as_nanos() / 1_000_000
     }
 
-    /// Somebody's presence, and so the room that they are seen in.
+    /// Sets a player's presence, and updates the room index.
     fn set_presence(&mut self, who: &str, presence: Option<Presence>) {
         let person = self.people.entry(who.to_owned()).or_default();
         let is_in = presence.is_some();
@@ -553,7 +553,7 @@ impl Game {
         self.place(who, is_in.then_some(room));
     }
 
-    /// Has somebody seen in a room, or nowhere.
+    /// Moves a player in the room index, or removes them from it.
     fn place(&mut self, who: &str, room: Option<String>) {
         let person = self.people.entry(who.to_owned()).or_default();
         if person.seen_in == room {
@@ -579,7 +579,7 @@ impl Person {
         !self.character.name.is_empty()
     }
 
-    /// Whether they are in the world, and connected to this region or last so.
+    /// Whether they are in the world through this region, connected or not.
     fn is_here(&self, region: &str) -> bool {
         let presence = self.presence.as_ref();
         presence.is_some_and(|presence| presence.region == region)

@@ -1,8 +1,8 @@
-//! The text game as state machines: no connection, no store, no clock.
+//! The text game as a pure state machine, without I/O or a clock.
 //!
-//! [`Game`] is a world with everybody in it. Lines that people type go in, and what they see comes out, with what
-//! has to be kept and what has to be asked. [`classic`] has the rules that the game is built on: places, computers,
-//! levels and odds of a course's text game, which can be played by itself, too.
+//! [`Game`] takes players' input and returns their output, the writes to store, and requests for
+//! coins and accounts. [`World`] is a parsed world file. [`classic`] has the rules of the course's
+//! game, which are also the defaults for world files.
 
 pub mod classic;
 pub mod commands;

@@ -20,7 +20,7 @@ const TAKEN: [&str; 9] = [
     "quit",
 ];
 
-/// Why a name can't be one.
+/// The reason a name is refused.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum NameError {
     /// Too short, too long, or not made of ordinary letters of one writing system.

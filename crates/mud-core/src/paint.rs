@@ -1,16 +1,16 @@
-//! Text with colours: marks inside a string. Players can't type them, as [`clean`] takes control characters out.
+//! Styled text, encoded with control characters. Players cannot forge them: [`clean`] strips them.
 
 const BEGIN: char = '\u{1}';
 const END: char = '\u{2}';
 
-/// What a piece of text is. Doors decide how it looks.
+/// The role of a piece of text. Frontends choose its appearance.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Style {
     /// Ordinary text.
     Plain,
     /// The name of a room, or a heading.
     Title,
-    /// Somebody.
+    /// A player or NPC.
     Person,
     /// Something.
     Thing,
@@ -18,7 +18,7 @@ pub enum Style {
     Exit,
     /// Coins.
     Coins,
-    /// What somebody said.
+    /// Words written by a player or spoken by an NPC.
     Talk,
     /// It went well.
     Good,
@@ -131,8 +131,7 @@ pub fn plain(text: &str) -> String {
     spans(text).into_iter().map(|(_, text)| text).collect()
 }
 
-/// What somebody typed, as it can be shown to others: in one line, without control characters, and not longer
-/// than `max` letters.
+/// Sanitizes input for display: one line, no control characters, at most `max` characters.
 #[must_use]
 pub fn clean(text: &str, max: usize) -> String {
     let space = |letter: char| if letter == '\t' { ' ' } else { letter };

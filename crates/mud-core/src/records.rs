@@ -1,4 +1,4 @@
-//! What is kept of the world, and under which keys. Values are JSON, so that people can read them, too.
+//! The stored records and their keys. Values are JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::classic::Hardware;
 use crate::world::Quest;
 
-/// What all keys of the game begin with.
+/// The prefix of all of the game's keys.
 pub const PREFIX: &str = "mud/";
 
-/// What one person is and has, apart from coins and things. Written by the region where the person is.
+/// A player's state, apart from coins and things. Written by the region where the player is.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct Character {
@@ -33,14 +33,14 @@ pub(crate) struct Character {
     /// Kinds of things that were put on. They count only while they are carried.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) worn: BTreeSet<String>,
-    /// What others see who look.
+    /// The description shown to other players.
     pub(crate) about: String,
     pub(crate) settings: Settings,
     pub(crate) friends: BTreeSet<String>,
     pub(crate) ignored: BTreeSet<String>,
     /// Quests, and how many of their steps are done.
     pub(crate) quests: BTreeMap<String, usize>,
-    /// When this life began, and when it was last seen, in milliseconds since 1970.
+    /// Creation and last activity, in Unix milliseconds.
     pub(crate) made_ms: u64,
     pub(crate) seen_ms: u64,
 }
@@ -109,7 +109,7 @@ impl From<Holdings> for StoredHoldings {
     }
 }
 
-/// How somebody wants to have it.
+/// A player's preferences.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct Settings {
@@ -121,7 +121,7 @@ pub(crate) struct Settings {
     pub(crate) quiet: bool,
 }
 
-/// That somebody is in the world, and where they are connected.
+/// Marks a player as present in the world through a region.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Presence {
     pub(crate) region: String,
@@ -130,19 +130,19 @@ pub(crate) struct Presence {
     pub(crate) since_ms: u64,
 }
 
-/// What moderators decided about somebody.
+/// A player's roles and sanctions.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(crate) struct Standing {
     pub(crate) roles: BTreeSet<Role>,
     pub(crate) muted_until_ms: u64,
     pub(crate) banned_until_ms: u64,
-    /// Who decided it last, and why.
+    /// The moderator and the reason of the last sanction.
     pub(crate) by: String,
     pub(crate) why: String,
 }
 
-/// What somebody may do besides playing.
+/// A set of permissions.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
@@ -173,7 +173,7 @@ pub(crate) struct Talk {
     pub(crate) text: String,
 }
 
-/// Who hears something.
+/// The recipients of a message.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Audience {
@@ -201,7 +201,7 @@ pub(crate) struct Edit {
     pub(crate) undone: bool,
 }
 
-/// What somebody wants moderators to see.
+/// A report to the moderators.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Complaint {
     pub(crate) at_ms: u64,

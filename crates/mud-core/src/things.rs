@@ -1,4 +1,4 @@
-//! All things, found by their names and by where they are: with thousands of people there are thousands of cups.
+//! All things, indexed by id and by location: thousands of players carry thousands of copies.
 
 use core::ops::Index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ impl Things {
         self.all.contains_key(id)
     }
 
-    /// What is at a place, in the order of the ids.
+    /// The things at a location, ordered by id.
     pub(crate) fn at<'a>(
         &'a self,
         place: &Place,
@@ -84,7 +84,7 @@ impl FromIterator<(String, Thing)> for Things {
     }
 }
 
-/// For who has just found it.
+/// Panics on an unknown id.
 impl<Id: AsRef<str> + ?Sized> Index<&Id> for Things {
     type Output = Thing;
 

@@ -1,4 +1,4 @@
-//! What somebody means who types a few words.
+//! Matching and splitting of typed text.
 
 use unicode_normalization::UnicodeNormalization as _;
 
@@ -69,7 +69,7 @@ pub(crate) fn first(text: &str) -> (&str, &str) {
     (word, rest.trim())
 }
 
-/// How many letters have to change until one word is the other. Two that changed places count once.
+/// Edit distance, with a transposition counting as one edit.
 fn distance(one: &str, other: &str) -> usize {
     let (one, other): (Vec<char>, Vec<char>) = (one.chars().collect(), other.chars().collect());
     let mut rows: Vec<Vec<usize>> = vec![(0..=other.len()).collect()];
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(closest("lokk", known.into_iter()), Some("look"));
         assert_eq!(closest("inventroy", known.into_iter()), Some("inventory"));
         assert_eq!(closest("dance", known.into_iter()), None);
-        // One letter in a short word, two in a longer one; two that changed places count once.
+        // One edit in a short word, two in a longer one.
         for (typed, meant) in [
             ("olok", Some("look")),
             ("lo", None),

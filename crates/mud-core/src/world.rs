@@ -24,13 +24,13 @@ pub(crate) use script::{Condition, Event, Lock, Trigger};
 pub struct World {
     /// Its name.
     pub name: String,
-    /// Where everybody begins.
+    /// The id of the starting room.
     pub start: String,
-    /// What is shown to who connects.
+    /// Shown on connecting.
     pub welcome: String,
-    /// What is shown to who is new.
+    /// Shown to new players.
     pub intro: String,
-    /// Coins that everybody has at the beginning.
+    /// A new player's coins.
     #[serde(default)]
     pub coins: u64,
     #[serde(rename = "room")]
@@ -126,10 +126,10 @@ pub(crate) struct Thing {
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) place: Place,
-    /// Nobody can take it.
+    /// It cannot be taken.
     #[serde(default)]
     pub(crate) fixed: bool,
-    /// Everybody can take one, and it is still there.
+    /// Each player can take a personal copy.
     #[serde(default)]
     pub(crate) many: bool,
     /// Time of its next respawn while it is gone, else of its last; in Unix milliseconds.
@@ -137,19 +137,19 @@ pub(crate) struct Thing {
     pub(crate) respawn_ms: u64,
 }
 
-/// Where a thing is.
+/// The location of a thing.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Place {
     /// In a room.
     Room(String),
-    /// With somebody.
+    /// Carried by a player.
     Person(String),
     /// It was used up, or torn down.
     Gone,
 }
 
-/// Somebody who is always there, and answers.
+/// A non-player character (NPC).
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Folk {
@@ -157,9 +157,9 @@ pub(crate) struct Folk {
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) room: String,
-    /// Said to whoever asks about something else.
+    /// The answer to an unknown topic.
     pub(crate) shrug: String,
-    /// What they say about what.
+    /// Answers by topic.
     #[serde(default)]
     pub(crate) answers: BTreeMap<String, String>,
     /// Rooms visited after `room`, in a cycle.
@@ -194,15 +194,15 @@ impl Folk {
 pub(crate) struct Quest {
     pub(crate) id: String,
     pub(crate) name: String,
-    /// Whoever of the folk has to be asked for it.
+    /// The NPC that offers it.
     pub(crate) giver: String,
-    /// What they say then.
+    /// The giver's words.
     pub(crate) text: String,
     pub(crate) steps: Vec<Step>,
     /// It is offered only to players who meet this.
     #[serde(default)]
     pub(crate) needs: Condition,
-    /// What it brings.
+    /// The reward.
     pub(crate) coins: u64,
 }
 
@@ -210,13 +210,13 @@ pub(crate) struct Quest {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Step {
-    /// What there is to do, as the list of quests says it.
+    /// The text in the quest list.
     pub(crate) task: String,
     /// Done by going to this room ..
     pub(crate) visit: Option<String>,
     /// .. or by giving this thing ..
     pub(crate) bring: Option<String>,
-    /// .. to this one of the folk ..
+    /// .. to this NPC ..
     pub(crate) to: Option<String>,
     /// .. or by saying something that has this in it ..
     pub(crate) say: Option<String>,
@@ -224,7 +224,7 @@ pub(crate) struct Step {
     pub(crate) at: Option<String>,
     /// Or done as soon as this flag is set.
     pub(crate) flag: Option<String>,
-    /// What happens then.
+    /// Shown when the step is done.
     pub(crate) text: String,
 }
 
@@ -239,7 +239,7 @@ pub(crate) struct Contest {
     /// From one beginning to the next.
     pub(crate) every_minutes: u64,
     pub(crate) minutes: u64,
-    /// Of a fight: what has to be done for each one who takes part.
+    /// In a fight: the steps added per participant.
     #[serde(default)]
     pub(crate) steps: u64,
     pub(crate) coins: u64,
@@ -248,13 +248,13 @@ pub(crate) struct Contest {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ContestKind {
-    /// Whoever mines most in the room wins.
+    /// The player with the most finds in the room wins.
     Race,
     /// All in the room solve it together, or all lose.
     Fight,
 }
 
-/// Why a file is no world.
+/// The reason a world file does not load.
 #[derive(Debug, Error)]
 pub enum WorldError {
     /// It is no TOML, or something is missing.
@@ -265,7 +265,7 @@ pub enum WorldError {
     Sense(String),
 }
 
-/// What it has, in a line.
+/// A one-line summary.
 impl core::fmt::Display for World {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         let count = |count: usize, one: &str| match count {

@@ -13,7 +13,7 @@ use mud_core::{Account, NotSigned, PasswordChange};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use crate::host::StartError;
+use crate::supervisor::StartError;
 
 const KIND: &str = "mud";
 
@@ -59,8 +59,8 @@ impl Backend {
 }
 
 impl Accounts {
-    /// Opens the accounts. With `must_connect`, an unreachable cluster is an error: on a first start
-    /// it is more likely a wrong address than an outage.
+    /// Opens the accounts. With `must_connect`, an unreachable cluster is an error: on a first
+    /// start it is more likely a wrong address than an outage.
     pub(crate) async fn open(
         location: Option<Location>,
         dir: &Path,

@@ -1,4 +1,4 @@
-//! Text for terminals: colours, and lines that fit the window.
+//! Renders styled text for terminals: ANSI colours and word wrap.
 
 use mud_core::paint::{Style, spans};
 use unicode_segmentation::UnicodeSegmentation as _;
@@ -13,7 +13,7 @@ const WIDTH_MAX: usize = 120;
 
 const QUOTE_INDENT: &str = "  ";
 
-/// How a terminal wants its text.
+/// A terminal's rendering options.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     width: usize,

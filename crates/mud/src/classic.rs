@@ -1,7 +1,7 @@
-//! The course's game, as a service on every actor of a geo store. The rules run here: players send what they type.
+//! The course's game, as a gRPC service on every actor of a geo store. The rules run on the server.
 //!
-//! Coins are an account of the store, so that none gets lost when two regions write at once; computers and the steps
-//! of problems are counters. All of their names begin with a letter that clients can't write to.
+//! Coins are an account of the store, so concurrent writes in two regions lose none; computers and
+//! problem steps are counters. All keys have a reserved prefix that clients cannot write to.
 
 use core::time::Duration;
 
@@ -27,7 +27,7 @@ const TIMES_MAX: u64 = 1_000;
 #[derive(Clone, Debug)]
 pub struct Classic {
     local: Local,
-    /// How long a second of the game takes.
+    /// The real duration of one second of game time.
     second: Duration,
 }
 
@@ -83,7 +83,7 @@ impl Service for Classic {
     }
 }
 
-/// Why a game ends.
+/// The reason a session ends.
 #[derive(Debug)]
 enum Trouble {
     /// The player has left.
@@ -106,7 +106,7 @@ struct Table {
     to: mpsc::Sender<Result<PlayResponse, Status>>,
 }
 
-/// Somebody as the store has them.
+/// A player as read from the store.
 #[derive(Debug)]
 struct Player {
     name: String,
@@ -226,7 +226,7 @@ impl Table {
             _ => 0,
         };
         let count = |at: usize| match answers.get(3 + at) {
-            // Of the first kind everybody has one from the beginning.
+            // The counter omits the cpu that every player starts with.
             Some(Answer::Number(count)) => u64::try_from(count + i64::from(at == 0)).unwrap_or(0),
             _ => 0,
         };
@@ -425,7 +425,7 @@ impl Table {
             );
             return self.say(&text).await;
         }
-        // One record: nobody pays without getting something.
+        // One atomic batch, so that a payment always comes with its goods.
         let bought = i64::try_from(count).unwrap_or(i64::MAX);
         let paid = self.classic.local.pay(|asks| {
             vec![
@@ -518,7 +518,7 @@ impl Table {
                 let Some(problem) = Problem::new(player.level, done) else {
                     return Ok(true);
                 };
-                // Solved is solved, whoever did the last step.
+                // It counts even if another player did the last step.
                 if problem.solved() > begun.solved() {
                     return self.advance(player).await;
                 }

@@ -1,30 +1,30 @@
 //! The text game as a service.
 //!
-//! [`Server`] is the whole game: `mud-core` has the world and its rules, a geo store inside this process keeps them,
-//! and people come by telnet or with a browser. [`Classic`] is the course's game alone, as a service on the actors of
-//! any geo store. `docs/mud.md` is for players and operators.
+//! [`Server`] runs `mud-core` on an embedded geo store, for telnet clients and browsers.
+//! [`Classic`] is the course's game, as a service on the actors of any geo store. `docs/mud.md` is
+//! the manual.
 
 mod accounts;
 pub mod ansi;
 mod classic;
-mod heart;
-mod host;
-mod keeper;
+mod event_loop;
 mod link;
-mod passes;
-mod porter;
+mod relay;
 mod run;
 mod server;
+mod store;
+mod supervisor;
 mod telnet;
 mod terminal;
+mod tokens;
 mod web;
 
 use std::io;
 
 pub use classic::Classic;
-pub use host::{Home, MakeCommand, StartError};
 pub use run::run;
 pub use server::{Options, Server};
+pub use supervisor::{Home, MakeCommand, StartError};
 
 /// The messages and stubs of package `kontiki.mud.v1`.
 #[expect(
@@ -40,7 +40,7 @@ pub mod proto {
     tonic::include_proto!("kontiki.mud.v1");
 }
 
-/// A number that nobody can guess.
+/// A cryptographically random number.
 fn random() -> io::Result<u64> {
     let mut bytes = [0; 8];
     rustix::rand::getrandom(&mut bytes[..], rustix::rand::GetRandomFlags::empty())?;

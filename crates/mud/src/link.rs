@@ -1,6 +1,7 @@
-//! What the doors and the game tell each other. Each is a process of its own, so that connections outlive the game.
+//! The protocol between the listener process and the game process.
 //!
-//! Messages are lines of JSON on a socket. Both ends are of one program, or of two versions of it.
+//! Messages are lines of JSON on a Unix socket. After a restart the two ends may be different
+//! versions of the program.
 
 use std::io;
 
@@ -11,23 +12,23 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-/// What the doors say.
+/// A message from the listeners.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Call {
     Connect {
         id: SessionId,
-        /// Where from.
+        /// The client's address.
         source: String,
         arrival: Arrival,
-        /// Their program draws maps. Doors that don't say so know no others.
+        /// The client draws maps. Older parents omit this, and expect maps.
         #[serde(default = "yes")]
         draws: bool,
     },
-    /// Somebody has typed something.
+    /// A line of input.
     Line(SessionId, String),
     Gone(SessionId),
-    /// This run ends. Everybody is told something, unless they stay for the next one.
+    /// Asks the game to save its state and stop, with an optional announcement.
     Rest(Option<String>),
 }
 
@@ -35,23 +36,23 @@ const fn yes() -> bool {
     true
 }
 
-/// How somebody comes in.
+/// The origin of a connection.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Arrival {
     /// With a new connection; true if their program reads aloud.
     New(bool),
-    /// Whose connection was lost a moment ago.
+    /// With a valid resume token for this player.
     Back(String),
-    /// With a connection from before this run, and who they were if they had come in.
+    /// Open since before this instance started; with the player, if signed in.
     Stays(Option<String>),
 }
 
-/// What the game says.
+/// A message from the game.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum News {
-    /// People may come. Other regions join the world's store there.
+    /// The game is ready, and other regions join it at this address.
     Ready(String),
     Show(SessionId, Vec<Shown>),
     /// An administrator wants another run.

@@ -1,4 +1,4 @@
-//! One run of the game: its store and its loop, without the doors.
+//! One instance of the game: its stores and its event loop, without the listeners.
 
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use listen::Boxed;
 use mud_core::Game;
 
 use crate::accounts::Accounts;
-use crate::heart::Heart;
-use crate::host::StartError;
-use crate::keeper::Keeper;
+use crate::event_loop::EventLoop;
 use crate::link::{News, ends};
 use crate::server::Options;
+use crate::store::WorldStore;
+use crate::supervisor::StartError;
 
-/// Plays until whoever is at the other end of `link` has it end, or is gone.
+/// Runs the game until the other end of `link` stops it or closes.
 ///
 /// # Errors
 ///
-/// When a store can't be opened or closed, or is gone.
+/// When a store cannot be opened or closed, or fails.
 ///
 /// # Panics
 ///
@@ -29,7 +29,7 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let (inbox, mut outbox) = ends(tokio::net::UnixStream::from_std(link)?);
         let dir = options
             .data_dir
-            .expect("whoever starts a run says where everything is kept");
+            .expect("the caller sets the data directory");
         let is_first_start = !dir.join("world").exists();
         let accounts = Arc::new(Accounts::open(options.accounts, &dir, is_first_start).await?);
 
@@ -55,10 +55,11 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         geo_options.reach = options.reach;
         let geo = geo::Server::start(geo_options).await?;
 
-        let keeper = Keeper::new(geo.local());
+        let store = WorldStore::new(geo.local());
         outbox.put(&News::Ready(geo.address().to_string()));
-        let heart = Heart::new(game, keeper, Arc::clone(&accounts), (inbox, outbox)).await?;
-        let played = heart.run().await;
+        let event_loop =
+            EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
+        let played = event_loop.run().await;
         geo.stop().await;
         accounts.close().await?;
         Ok(played?)

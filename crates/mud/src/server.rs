@@ -1,7 +1,7 @@
-//! The game as a service: its doors, and the runs of the game behind them.
+//! The server: its listeners, and the supervised game behind them.
 //!
-//! A run can end without anybody being thrown out: see `porter`. So the game can become another program, or get another
-//! world, and one that fails begins anew.
+//! Connections outlive the game (see `relay`), so it can be restarted with a new binary or world
+//! file, or after a crash, without disconnecting players.
 
 use std::fs;
 use std::io;
@@ -17,20 +17,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::host::{Home, Host, Order, StartError};
-use crate::passes::Passes;
-use crate::porter::{Porter, Pulse};
-use crate::terminal::Facts;
+use crate::relay::{Relay, RelayHandle};
+use crate::supervisor::{Home, Order, StartError, Supervisor};
+use crate::terminal::ServerInfo;
+use crate::tokens::Tokens;
 use crate::{terminal, web};
 
-/// How long connections have to take their last lines.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Time for connections to flush their output at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What browsers are told that don't encrypt and have to.
+/// The response to plain HTTP on a TLS port.
 const ENCRYPT: &str = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-                       This game is encrypted: write https:// before its address.\n";
+                       This game requires encryption: use https:// in its address.\n";
 
-/// What a game is started with.
+/// Server configuration.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
@@ -38,21 +38,21 @@ pub struct Options {
     pub world: World,
     /// The region's name.
     pub region: String,
-    /// Where telnet clients connect, if they may.
+    /// Listen address for telnet.
     pub telnet: Option<String>,
-    /// Where telnet clients connect that encrypt. Needs `tls`.
+    /// Listen address for telnet over TLS. Needs `tls`.
     pub telnet_tls: Option<String>,
-    /// Where browsers connect, if they may. With `tls` they have to encrypt.
+    /// Listen address for browsers. With `tls` it requires HTTPS.
     pub web: Option<String>,
-    /// Who the game is, for those who encrypt.
+    /// The server's certificates.
     pub tls: Option<Tls>,
-    /// Where everything is kept. Without one the game forgets everything at its end.
+    /// The data directory. Without one, a temporary directory is used.
     pub data_dir: Option<PathBuf>,
-    /// Where accounts are kept, if that isn't the directory: a cluster.
+    /// The account store, if it is not in the data directory.
     pub accounts: Option<Location>,
     /// Other regions of the geo store, as host:port.
     pub joins: Vec<String>,
-    /// Where other regions reach this one; port 0 takes any free one.
+    /// Port for other regions; 0 picks a free one.
     pub geo_port: u16,
     /// The address on which `geo_port` is bound.
     pub geo_host: String,
@@ -60,14 +60,14 @@ pub struct Options {
     pub geo_advertise: Option<String>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<IpAddr>,
-    /// Who may do everything.
+    /// Names of the administrators.
     pub admins: Vec<String>,
-    /// Who may connect without encryption.
+    /// The addresses on which plaintext listeners may be bound.
     pub reach: Reach,
 }
 
 impl Options {
-    /// A world in one region, with telnet and web on any free ports, that forgets everything at its end.
+    /// One region, with telnet and web on free loopback ports, and temporary storage.
     #[must_use]
     pub fn new(world: World) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl Options {
         }
     }
 
-    /// Who may reach the doors that encrypt.
+    /// The addresses on which listeners that support TLS may be bound.
     fn known(&self) -> Reach {
         Reach::of_flags(self.reach == Reach::Anybody, self.tls.is_some())
     }
@@ -104,9 +104,9 @@ pub struct Server {
     geo: String,
     stop: watch::Sender<bool>,
     orders: mpsc::Sender<Order>,
-    host: JoinHandle<()>,
-    doors: JoinSet<()>,
-    /// Without a directory everything is kept here until the end.
+    supervisor: JoinHandle<()>,
+    listeners: JoinSet<()>,
+    /// The data directory, if none was configured.
     _temporary: Option<Temporary>,
 }
 
@@ -125,19 +125,19 @@ impl Temporary {
 impl Drop for Temporary {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::debug!("{} stays: {error}", self.0.display());
+            tracing::debug!("cannot remove {}: {error}", self.0.display());
         }
     }
 }
 
 /// Ports that are bound, and not open yet.
-struct Doors {
+struct Listeners {
     telnet: Option<Socket>,
     telnet_tls: Option<Socket>,
     web: Option<Socket>,
 }
 
-impl Doors {
+impl Listeners {
     fn bind(options: &Options) -> Result<Self, listen::Error> {
         let bind = |address: &Option<String>, reach| {
             let socket = address.as_ref().map(|address| listen::bind(address, reach));
@@ -150,25 +150,25 @@ impl Doors {
         })
     }
 
-    /// Lets people in.
+    /// Starts accepting connections.
     fn open(
         self,
         options: Options,
-        pulse: &Pulse,
-        passes: Arc<Passes>,
+        relay: &RelayHandle,
+        tokens: Arc<Tokens>,
         stop: &watch::Sender<bool>,
         tasks: &mut JoinSet<()>,
     ) -> Result<(), listen::Error> {
         let entrance = Entrance {
             reach: options.known(),
-            refusal: "This port is for clients that encrypt.\r\n",
+            refusal: "This port requires TLS encryption.\r\n",
             ..Entrance::default()
         };
         let started = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
         let encrypted = self.telnet_tls.as_ref().map(Socket::local_addr);
-        let facts = Arc::new(Facts {
+        let facts = Arc::new(ServerInfo {
             name: options.world.name,
             started: started.as_secs(),
             encrypted_port: encrypted.map(|address| address.port()),
@@ -180,8 +180,8 @@ impl Doors {
                     ..entrance.clone()
                 };
                 let arrivals = Arrivals::new(socket.listener()?, entrance);
-                let (pulse, facts) = (pulse.clone(), Arc::clone(&facts));
-                tasks.spawn(terminal::serve(arrivals, pulse, facts, stop.subscribe()));
+                let (relay, facts) = (relay.clone(), Arc::clone(&facts));
+                tasks.spawn(terminal::serve(arrivals, relay, facts, stop.subscribe()));
             }
         }
         if let Some(socket) = self.web {
@@ -194,8 +194,8 @@ impl Doors {
             let arrivals = Arrivals::new(socket.listener()?, entrance);
             tasks.spawn(web::serve(
                 arrivals,
-                pulse.clone(),
-                passes,
+                relay.clone(),
+                tokens,
                 options.trusted_proxies,
                 stop.subscribe(),
             ));
@@ -205,29 +205,29 @@ impl Doors {
 }
 
 impl Server {
-    /// Starts a game. When this returns people can connect.
+    /// Starts the server, and returns when it accepts connections.
     ///
     /// # Errors
     ///
-    /// When a door or a store can't be opened.
+    /// When a listener or a store cannot be opened.
     #[must_use]
     pub fn start(mut options: Options, home: Home) -> Boxed<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let bound = Doors::bind(&options)?;
+            let bound = Listeners::bind(&options)?;
             let mut temporary = None;
             let dir = match &options.data_dir {
                 Some(dir) => dir.clone(),
                 None => temporary.insert(Temporary::new()?).0.clone(),
             };
             files::make_dir(&dir)?;
-            let passes = Arc::new(Passes::open(Some(&dir))?);
+            let tokens = Arc::new(Tokens::open(Some(&dir))?);
             options.data_dir = Some(dir);
 
-            let (porter, pulse, bell) = Porter::new();
-            let mut doors = JoinSet::new();
-            doors.spawn(porter.run());
-            let host = Host::new(options.clone(), home, bell);
-            let (run, wishes, geo) = host.begin().await?;
+            let (task, relay, control) = Relay::new();
+            let mut listeners = JoinSet::new();
+            listeners.spawn(task.run());
+            let supervisor = Supervisor::new(options.clone(), home, control);
+            let (run, signals, geo) = supervisor.begin().await?;
             let (orders, wanted) = mpsc::channel(4);
             let mut server = Self {
                 telnet: bound.telnet.as_ref().map(Socket::local_addr),
@@ -236,65 +236,65 @@ impl Server {
                 geo,
                 stop: watch::Sender::new(false),
                 orders,
-                host: tokio::spawn(host.keep_running(run, wishes, wanted)),
-                doors,
+                supervisor: tokio::spawn(supervisor.keep_running(run, signals, wanted)),
+                listeners,
                 _temporary: temporary,
             };
-            bound.open(options, &pulse, passes, &server.stop, &mut server.doors)?;
+            bound.open(options, &relay, tokens, &server.stop, &mut server.listeners)?;
             Ok(server)
         })
     }
 
-    /// Where telnet clients connect.
+    /// The bound telnet address.
     #[must_use]
     pub const fn telnet(&self) -> Option<SocketAddr> {
         self.telnet
     }
 
-    /// Where telnet clients connect that encrypt.
+    /// The bound address for telnet over TLS.
     #[must_use]
     pub const fn telnet_tls(&self) -> Option<SocketAddr> {
         self.telnet_tls
     }
 
-    /// Where browsers connect.
+    /// The bound address for browsers.
     #[must_use]
     pub const fn web(&self) -> Option<SocketAddr> {
         self.web
     }
 
-    /// Where other regions join the store that keeps the world.
+    /// The address at which other regions join.
     #[must_use]
     pub fn geo(&self) -> &str {
         &self.geo
     }
 
-    /// Ends this run of the game and begins the next one. Everybody stays.
+    /// Restarts the game without closing connections.
     pub async fn restart(&self) {
         self.order(Order::Restart).await;
     }
 
-    /// Tells everybody, keeps everything, and stops. Who was here finds their place again in the next run.
+    /// Announces `text`, saves all state, and stops.
     pub async fn stop(mut self, text: &str) {
         let (done, is_done) = oneshot::channel();
         self.order(Order::Stop(text.to_owned(), done)).await;
-        // An error is the end of the host, too.
+        // An error is the end of the supervisor, too.
         let _ended = is_done.await.is_err();
         self.stop.send_replace(true);
-        let ends = async { while self.doors.join_next().await.is_some() {} };
-        let _late = timeout(FAREWELL, ends).await.is_err();
+        let ends = async { while self.listeners.join_next().await.is_some() {} };
+        let _late = timeout(FLUSH_TIMEOUT, ends).await.is_err();
     }
 
     async fn order(&self, order: Order) {
         if self.orders.send(order).await.is_err() {
-            tracing::error!("nobody looks after the game any more");
+            tracing::error!("the game's supervisor has stopped");
         }
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.host.abort();
+        self.supervisor.abort();
     }
 }
 

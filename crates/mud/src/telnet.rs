@@ -1,7 +1,7 @@
-//! The telnet protocol, as clients of text games speak it: bytes in, lines and news out. No connection here.
+//! The telnet protocol as MUD clients speak it, without I/O.
 //!
-//! Whatever bytes come, the line that they are in is answered. FF begins a command in telnet, but it is also a letter
-//! in several alphabets, so one that nothing sensible follows is taken for the letter.
+//! Invalid bytes never block a line. Byte FF starts a command, but is also a letter in several
+//! code pages, so it is taken as text unless a valid command follows.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const SE: u8 = 240;
 /// RFC 885.
 const END_OF_RECORD: u8 = 239;
 
-/// RFC 857: who types sees nothing while we claim to echo.
+/// RFC 857. Claiming to echo, and not doing so, hides passwords.
 pub(crate) const ECHO: u8 = 1;
 /// RFC 858.
 pub(crate) const SUPPRESS_GO_AHEAD: u8 = 3;
@@ -35,7 +35,7 @@ pub(crate) const COMPRESS: u8 = 86;
 /// Data for programs, beside the text.
 pub(crate) const GMCP: u8 = 201;
 
-/// What we can do, and what we want the client to do.
+/// Options that we support, and options that we accept from the client.
 const OURS: [u8; 7] = [
     ECHO,
     SUPPRESS_GO_AHEAD,
@@ -49,13 +49,13 @@ const THEIRS: [u8; 3] = [TERMINAL_TYPE, WINDOW, CHARSET];
 
 const LINE_MAX: usize = 4_096;
 const DATA_MAX: usize = 8_192;
-/// Whoever asks for terminal types gets the same one twice at the end.
+/// Limit on terminal types requested. A client ends its list by repeating the last one.
 const TYPES_MAX: usize = 8;
 
 /// The bit of MTTS that says that the client reads aloud.
 const READS_ALOUD: u32 = 64;
 
-/// What has come.
+/// An event decoded from the client's bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Heard {
     /// A line, without its end.
@@ -89,7 +89,7 @@ pub(crate) struct Telnet {
     state: State,
     line: Vec<u8>,
     data: Vec<u8>,
-    /// What was agreed on, or asked for: ours and theirs.
+    /// Options that are enabled or offered, on our side and on the client's.
     ours: BTreeMap<u8, bool>,
     theirs: BTreeMap<u8, bool>,
     types: Vec<Vec<u8>>,
@@ -134,7 +134,7 @@ impl Telnet {
             State::Return if matches!(byte, b'\n' | 0) => {}
             State::Text | State::Return => self.take_text(byte, heard),
             State::Command => match byte {
-                // A letter that was written twice, as it should be.
+                // An escaped FF.
                 IAC => self.add(IAC),
                 DO | DONT | WILL | WONT => self.state = State::Verb(byte),
                 SB => {
@@ -142,7 +142,7 @@ impl Telnet {
                     self.state = State::Data;
                 }
                 SE..=GA | END_OF_RECORD => {}
-                // No command: it was a letter.
+                // Not a command: FF was text.
                 _ => {
                     self.add(IAC);
                     self.take_text(byte, heard);
@@ -150,7 +150,7 @@ impl Telnet {
             },
             State::Verb(verb) => {
                 if matches!(byte, b'\r' | b'\n') {
-                    // No option, but the end of a line with two strange letters.
+                    // Not an option: both bytes were text at the end of a line.
                     self.line.extend([IAC, verb]);
                     return self.take_text(byte, heard);
                 }
@@ -159,7 +159,7 @@ impl Telnet {
             State::Data => match byte {
                 IAC => self.state = State::DataCommand,
                 b'\r' | b'\n' if !self.is_open(self.data.first()) => {
-                    // Nobody would send this: it was a line of text.
+                    // No such option is enabled, so this was a line of text.
                     let text = core::mem::take(&mut self.data);
                     for byte in [IAC, SB].into_iter().chain(text) {
                         self.add(byte);
@@ -185,7 +185,7 @@ impl Telnet {
         self.state = State::Data;
     }
 
-    /// Whether data for an option can come: it is on, on either side.
+    /// Whether an option is enabled or offered on either side.
     fn is_open(&self, option: Option<&u8>) -> bool {
         let on =
             |options: &BTreeMap<u8, bool>, option| options.get(option).copied().unwrap_or(false);
@@ -310,7 +310,7 @@ pub(crate) fn data(option: u8, bytes: &[u8]) -> Vec<u8> {
     data
 }
 
-/// Text as it is sent: the letter FF twice.
+/// Doubles each FF.
 pub(crate) fn escape(bytes: &[u8]) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(bytes.len());
     for &byte in bytes {
@@ -322,7 +322,7 @@ pub(crate) fn escape(bytes: &[u8]) -> Vec<u8> {
     escaped
 }
 
-/// Bytes as text: UTF-8, or else one letter for each byte.
+/// Decodes UTF-8, falling back to Latin-1.
 fn text_of(bytes: &[u8]) -> String {
     match core::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),

@@ -1,4 +1,4 @@
-//! The door for telnet: one task for each connection.
+//! The telnet listener, with one task per connection.
 
 use core::time::Duration;
 use std::io::{self, Write as _};
@@ -17,15 +17,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::ansi::Look;
 use crate::link::Arrival;
-use crate::porter::{Input, Pulse};
+use crate::relay::{Input, RelayHandle};
 use crate::server::stopped;
 use crate::telnet::{self, COMPRESS, ECHO, GMCP, Heard, STATUS, Telnet};
 
 /// Connections at once.
 const CONNECTIONS_MAX: u32 = 10_000;
 
-/// How long a client has to say what it is, before it is greeted.
-const PATIENCE: Duration = Duration::from_millis(400);
+/// Time to wait for option negotiation before the greeting.
+const NEGOTIATION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// A client that takes nothing for so long is gone.
 const STUCK: Duration = Duration::from_secs(20);
@@ -37,20 +37,20 @@ const VANISHED: Duration = Duration::from_secs(30);
 /// Turns that are shown with one write when they wait already.
 const TURNS_MAX: usize = 64;
 
-/// What clients are told about the game.
+/// Server details for MSSP.
 #[derive(Debug)]
-pub(crate) struct Facts {
+pub(crate) struct ServerInfo {
     pub(crate) name: String,
     pub(crate) started: u64,
-    /// Where clients connect that encrypt.
+    /// The port for telnet over TLS.
     pub(crate) encrypted_port: Option<u16>,
 }
 
-/// Lets people in until the game stops.
+/// Accepts connections until the server stops.
 pub(crate) async fn serve(
     mut arrivals: Arrivals,
-    pulse: Pulse,
-    facts: Arc<Facts>,
+    relay: RelayHandle,
+    facts: Arc<ServerInfo>,
     mut stop: watch::Receiver<bool>,
 ) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX as usize));
@@ -67,27 +67,27 @@ pub(crate) async fn serve(
             });
             continue;
         };
-        let (pulse, facts) = (pulse.clone(), Arc::clone(&facts));
+        let (relay, facts) = (relay.clone(), Arc::clone(&facts));
         tokio::spawn(async move {
-            let id = pulse.next_id();
+            let id = relay.next_id();
             if let Err(error) = SockRef::from(stream.socket()).set_tcp_user_timeout(Some(VANISHED))
             {
-                tracing::debug!("{peer} left at once: {error}");
+                tracing::debug!("{peer} disconnected at once: {error}");
             }
-            let mut terminal = Terminal::new(stream, id, pulse.clone(), facts);
+            let mut terminal = Terminal::new(stream, id, relay.clone(), facts);
             if let Err(error) = terminal.run(peer.ip().to_string()).await {
                 tracing::debug!("connection {} from {peer}: {error}", id.0);
             }
-            pulse.send(Input::Gone(id)).await;
+            relay.send(Input::Gone(id)).await;
             drop(place);
         });
     }
-    // Everybody gets their last lines: an error would mean that the places were closed, which nobody does.
+    // Wait for all connections to finish. The semaphore is never closed, so this cannot fail.
     let _all = places.acquire_many(CONNECTIONS_MAX).await.is_ok();
 }
 
-/// What compresses, and whether it has anything that wasn't sent.
-struct Packer {
+/// The MCCP2 compressor, and whether it holds unflushed data.
+struct Compressor {
     encoder: ZlibEncoder<Vec<u8>>,
     is_full: bool,
 }
@@ -106,8 +106,8 @@ enum Cursor {
 struct Terminal {
     stream: Stream,
     id: SessionId,
-    pulse: Pulse,
-    facts: Arc<Facts>,
+    relay: RelayHandle,
+    facts: Arc<ServerInfo>,
     telnet: Telnet,
     look: Look,
     is_reader: bool,
@@ -122,16 +122,16 @@ struct Terminal {
     prompt: String,
     cursor: Cursor,
     /// Everything is compressed from here on.
-    packer: Option<Packer>,
+    compressor: Option<Compressor>,
     out: Vec<u8>,
 }
 
 impl Terminal {
-    fn new(stream: Stream, id: SessionId, pulse: Pulse, facts: Arc<Facts>) -> Self {
+    fn new(stream: Stream, id: SessionId, relay: RelayHandle, facts: Arc<ServerInfo>) -> Self {
         Self {
             stream,
             id,
-            pulse,
+            relay,
             facts,
             telnet: Telnet::default(),
             look: Look::default(),
@@ -143,7 +143,7 @@ impl Terminal {
             is_playing: false,
             prompt: String::new(),
             cursor: Cursor::Before,
-            packer: None,
+            compressor: None,
             out: Vec::new(),
         }
     }
@@ -153,9 +153,9 @@ impl Terminal {
         self.flush().await?;
         let early = self.meet().await?;
         let arrival = Arrival::New(self.is_reader);
-        let mut shown = self.pulse.connect(self.id, source, arrival, false).await;
+        let mut shown = self.relay.connect(self.id, source, arrival, false).await;
         for line in early {
-            self.pulse.send(Input::Line(self.id, line)).await;
+            self.relay.send(Input::Line(self.id, line)).await;
         }
         let (mut bytes, mut turns) = (vec![0; 4_096], Vec::new());
         loop {
@@ -172,10 +172,10 @@ impl Terminal {
                             self.send(b"\r\n");
                         }
                         if self.is_playing && line.is_empty() {
-                            // The game says nothing to it, and somebody wants to see whether it is there.
+                            // The game ignores empty lines, so repeat the prompt here.
                             self.write_prompt();
                         }
-                        if !self.pulse.send(Input::Line(self.id, line)).await {
+                        if !self.relay.send(Input::Line(self.id, line)).await {
                             return Ok(());
                         }
                     }
@@ -201,9 +201,9 @@ impl Terminal {
         }
     }
 
-    /// Waits a moment for what the client says about itself. Lines that come already are kept.
+    /// Waits briefly for option negotiation. Returns the lines that arrived meanwhile.
     async fn meet(&mut self) -> io::Result<Vec<String>> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + NEGOTIATION_TIMEOUT;
         let (mut bytes, mut lines) = (vec![0; 1_024], Vec::new());
         while let Ok(count) = timeout_at(until, self.stream.read(&mut bytes)).await {
             let count = count?;
@@ -234,12 +234,12 @@ impl Terminal {
             Heard::Line(line) => return Some(line),
             Heard::Width(columns) => self.look.set_width(columns),
             Heard::Reader => self.read_aloud(true),
-            Heard::Option(COMPRESS, true) if self.packer.is_none() => {
-                // Everything before this mark is sent as it is, and everything behind it compressed.
+            Heard::Option(COMPRESS, true) if self.compressor.is_none() => {
+                // Output before this marker is plain, and output after it compressed.
                 self.out.append(&mut self.telnet.replies);
                 self.out.extend(telnet::data(COMPRESS, b""));
                 let before = core::mem::take(&mut self.out);
-                self.packer = Some(Packer {
+                self.compressor = Some(Compressor {
                     encoder: ZlibEncoder::new(before, Compression::fast()),
                     is_full: true,
                 });
@@ -247,7 +247,7 @@ impl Terminal {
             Heard::Option(STATUS, true) => {
                 let facts = [
                     ("NAME", self.facts.name.clone()),
-                    ("PLAYERS", self.pulse.playing().to_string()),
+                    ("PLAYERS", self.relay.playing().to_string()),
                     ("UPTIME", self.facts.started.to_string()),
                     ("CODEBASE", "Kontiki".to_owned()),
                     ("CHARSET", "UTF-8".to_owned()),
@@ -359,7 +359,7 @@ impl Terminal {
         }
     }
 
-    /// Shows that the game waits for a line. Who has it read aloud would hear the same again and again.
+    /// Writes the prompt. Screen readers get only its end marker for the default one.
     fn write_prompt(&mut self) {
         if self.cursor == Cursor::Prompt || self.prompt.is_empty() {
             return;
@@ -386,12 +386,12 @@ impl Terminal {
     }
 
     fn pack(&mut self, bytes: &[u8]) {
-        match &mut self.packer {
+        match &mut self.compressor {
             Some(_) if bytes.is_empty() => {}
-            Some(packer) => {
-                let written = packer.encoder.write_all(bytes);
+            Some(compressor) => {
+                let written = compressor.encoder.write_all(bytes);
                 written.expect("a vector takes everything");
-                packer.is_full = true;
+                compressor.is_full = true;
             }
             None => self.out.extend(bytes),
         }
@@ -399,11 +399,11 @@ impl Terminal {
 
     async fn flush(&mut self) -> io::Result<()> {
         self.send_replies();
-        if let Some(packer) = &mut self.packer
-            && core::mem::take(&mut packer.is_full)
+        if let Some(compressor) = &mut self.compressor
+            && core::mem::take(&mut compressor.is_full)
         {
-            packer.encoder.flush()?;
-            self.out.append(packer.encoder.get_mut());
+            compressor.encoder.flush()?;
+            self.out.append(compressor.encoder.get_mut());
         }
         if self.out.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The door for browsers: one page from this binary, and a `WebSocket` for each player.
+//! The web listener: one embedded page, and a `WebSocket` per player.
 
 use core::time::Duration;
 use std::io;
@@ -22,9 +22,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, interval, timeout};
 
 use crate::link::Arrival;
-use crate::passes::Passes;
-use crate::porter::{Input, Pulse};
+use crate::relay::{Input, RelayHandle};
 use crate::server::stopped;
+use crate::tokens::Tokens;
 
 const PAGE: &str = include_str!("../web/index.html");
 
@@ -32,8 +32,8 @@ const PAGE: &str = include_str!("../web/index.html");
 const PING: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
-/// How long a browser has to say who it is, and to take something.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for a client's first message, and for each write.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limit on an incoming frame, and on a message of several frames.
 const MESSAGE_BYTES: usize = 16 << 10;
@@ -59,7 +59,7 @@ impl axum::serve::Listener for Incoming {
     }
 }
 
-/// Where a browser is.
+/// The peer address of a connection.
 #[derive(Clone, Copy, Debug)]
 struct Peer(SocketAddr);
 
@@ -70,25 +70,25 @@ impl Connected<IncomingStream<'_, Incoming>> for Peer {
 }
 
 #[derive(Clone, Debug)]
-struct Door {
-    pulse: Pulse,
-    passes: Arc<Passes>,
+struct WebState {
+    relay: RelayHandle,
+    tokens: Arc<Tokens>,
     trusted_proxies: Arc<[IpAddr]>,
     connections: Arc<Semaphore>,
     stop: watch::Receiver<bool>,
 }
 
-/// Lets people in until the game stops.
+/// Accepts connections until the server stops.
 pub(crate) async fn serve(
     arrivals: Arrivals,
-    pulse: Pulse,
-    passes: Arc<Passes>,
+    relay: RelayHandle,
+    tokens: Arc<Tokens>,
     trusted_proxies: Vec<IpAddr>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let door = Door {
-        pulse,
-        passes,
+    let state = WebState {
+        relay,
+        tokens,
         trusted_proxies: trusted_proxies.into(),
         connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         stop: stop.clone(),
@@ -96,17 +96,17 @@ pub(crate) async fn serve(
     let router = Router::new()
         .route("/", get(page))
         .route("/play", get(play))
-        .with_state(door);
+        .with_state(state);
     let service = router.into_make_service_with_connect_info::<Peer>();
     let served = axum::serve(Incoming(arrivals), service)
         .with_graceful_shutdown(async move { stopped(&mut stop).await });
     if let Err(error) = served.await {
-        tracing::error!("the door for browsers failed: {error}");
+        tracing::error!("the web listener failed: {error}");
     }
 }
 
 async fn page() -> impl IntoResponse {
-    // Nothing from elsewhere, and in nobody's frame.
+    // No external resources, and no framing.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                   img-src data:; frame-ancestors 'none'";
     let headers = [
@@ -118,27 +118,27 @@ async fn page() -> impl IntoResponse {
 }
 
 async fn play(
-    State(door): State<Door>,
+    State(state): State<WebState>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
     headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
-    let Ok(permit) = Arc::clone(&door.connections).try_acquire_owned() else {
+    let Ok(permit) = Arc::clone(&state.connections).try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "The game is full.\n").into_response();
     };
-    let peer = client_address(peer.ip(), &headers, &door.trusted_proxies);
+    let peer = client_address(peer.ip(), &headers, &state.trusted_proxies);
     upgrade
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_write_buffer_size(UNSENT_BYTES_MAX)
         .max_frame_size(MESSAGE_BYTES)
         .max_message_size(MESSAGE_BYTES)
         .on_upgrade(move |socket| async move {
-            let id = door.pulse.next_id();
-            let pulse = door.pulse.clone();
-            if let Err(error) = talk(socket, id, door, peer).await {
+            let id = state.relay.next_id();
+            let relay = state.relay.clone();
+            if let Err(error) = talk(socket, id, state, peer).await {
                 tracing::debug!("connection {} from {peer}: {error}", id.0);
             }
-            pulse.send(Input::Gone(id)).await;
+            relay.send(Input::Gone(id)).await;
             drop(permit);
         })
 }
@@ -167,19 +167,19 @@ fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[IpAddr]) -> IpAd
 async fn talk(
     mut socket: WebSocket,
     id: SessionId,
-    mut door: Door,
+    mut state: WebState,
     peer: IpAddr,
 ) -> Result<(), axum::Error> {
-    // The first message says whether somebody comes back.
-    let Ok(Some(hello)) = timeout(PATIENCE, socket.recv()).await else {
+    // The first message may carry a resume token.
+    let Ok(Some(hello)) = timeout(IO_TIMEOUT, socket.recv()).await else {
         return Ok(());
     };
     let hello = parse(&hello?);
     let pass = hello.get("pass").and_then(Value::as_str);
-    let returns = pass.and_then(|pass| door.passes.check(pass));
+    let returns = pass.and_then(|pass| state.tokens.check(pass));
     let arrival = returns.map_or(Arrival::New(false), Arrival::Back);
     let source = peer.to_string();
-    let mut shown = door.pulse.connect(id, source, arrival, true).await;
+    let mut shown = state.relay.connect(id, source, arrival, true).await;
     let mut heard = Instant::now();
     let mut pings = interval(PING);
     loop {
@@ -191,7 +191,7 @@ async fn talk(
                 heard = Instant::now();
                 let message = parse(&message?);
                 if let Some(line) = message.get("line").and_then(Value::as_str)
-                    && !door.pulse.send(Input::Line(id, line.to_owned())).await
+                    && !state.relay.send(Input::Line(id, line.to_owned())).await
                 {
                     return Ok(());
                 }
@@ -201,7 +201,7 @@ async fn talk(
                     return Ok(());
                 };
                 let is_last = turn.last() == Some(&Shown::End);
-                door.tell(&mut socket, turn).await?;
+                state.tell(&mut socket, turn).await?;
                 if is_last {
                     return send(&mut socket, Message::Close(None)).await;
                 }
@@ -212,9 +212,9 @@ async fn talk(
                 }
                 send(&mut socket, Message::Ping(Vec::new().into())).await?;
             }
-            () = stopped(&mut door.stop) => {
+            () = stopped(&mut state.stop) => {
                 while let Ok(last) = shown.try_recv() {
-                    door.tell(&mut socket, last).await?;
+                    state.tell(&mut socket, last).await?;
                 }
                 return send(&mut socket, Message::Close(None)).await;
             }
@@ -228,7 +228,7 @@ async fn send(socket: &mut WebSocket, message: Message) -> Result<(), axum::Erro
 
 /// A browser that takes nothing is gone.
 async fn in_time(sends: impl Future<Output = Result<(), axum::Error>>) -> Result<(), axum::Error> {
-    let sent = timeout(PATIENCE, sends).await;
+    let sent = timeout(IO_TIMEOUT, sends).await;
     sent.unwrap_or_else(|_| Err(axum::Error::new(io::Error::from(io::ErrorKind::TimedOut))))
 }
 
@@ -239,7 +239,7 @@ fn parse(message: &Message) -> Value {
     }
 }
 
-impl Door {
+impl WebState {
     async fn tell(&self, socket: &mut WebSocket, turn: Vec<Shown>) -> Result<(), axum::Error> {
         let tell = async {
             for shown in turn {
@@ -251,7 +251,7 @@ impl Door {
         in_time(tell).await
     }
 
-    /// What the page understands.
+    /// Encodes a message for the web client.
     fn encode(&self, shown: Shown) -> Value {
         match shown {
             Shown::Text(text) => {
@@ -264,7 +264,7 @@ impl Door {
             Shown::Prompt(prompt) => json!({ "prompt": prompt }),
             Shown::Secret(on) => json!({ "secret": on }),
             Shown::Reader(on) => json!({ "reader": on }),
-            Shown::Playing(who) => json!({ "pass": self.passes.issue(&who) }),
+            Shown::Playing(who) => json!({ "pass": self.tokens.issue(&who) }),
             Shown::Scene(scene) => json!({ "scene": scene }),
             Shown::Vitals(vitals) => json!({ "vitals": vitals }),
             Shown::End => json!({ "end": true }),

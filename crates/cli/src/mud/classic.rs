@@ -20,7 +20,7 @@ use crate::error::Hint;
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ClassicArgs {
-    /// An actor, as host:port: the ports after that of `kontiki geo serve`
+    /// An actor's host:port. Actors listen on the ports after the --port of `kontiki geo serve`
     #[arg(default_value = "127.0.0.1:6001", value_name = "ADDR")]
     address: String,
 }
@@ -60,7 +60,7 @@ pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What went wrong. A port that knows no games says nothing.
+/// The error message of a status. A port without the game's service sends an empty one.
 fn said(status: &tonic::Status) -> &str {
     match status.message() {
         "" => "no game is played there",

@@ -1,4 +1,4 @@
-//! `kontiki mud play`: the game in this terminal.
+//! `kontiki mud play`: the terminal client.
 
 mod app;
 mod lines;
@@ -20,28 +20,28 @@ use wire::Target;
 /// Lines that wait for the game, and what it has said that isn't shown yet.
 const LINES_MAX: usize = 1_024;
 
-/// What leaves the game.
+/// The command that signs out.
 const QUIT: &str = "quit";
 
-/// Play a text game in this terminal: with a map, what happens, and how far you are.
+/// Play the text game in this terminal, with a map and a progress display.
 ///
-///   kontiki mud play                                   # a game on this machine
+///   kontiki mud play                                   # a server on this machine
 ///   kontiki mud play game.example.org:443 --tls-dir certificates
 ///
-/// Up and down bring back what you typed, Tab completes it, Page up and Page down read what is gone by, and Ctrl-C leaves.
-/// On a pipe it is text alone, and ends when everything is done that was typed:
+/// Up and Down recall input, Tab completes, Page Up and Page Down scroll, and Ctrl-C quits.
+/// On a pipe it prints plain text, and exits when all input has been processed:
 ///
 ///   printf 'ann\nsecret\nlook\n' | kontiki mud play
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct PlayArgs {
-    /// Where browsers connect to the game: the --web of `kontiki mud serve`
+    /// The --web address of `kontiki mud serve`
     #[arg(default_value = "127.0.0.1:4001", value_name = "ADDR")]
     address: String,
-    /// Text alone, line by line: for screen readers, and for terminals that can do no more
+    /// Print plain lines, for screen readers and simple terminals
     #[arg(long)]
     plain: bool,
-    /// Encrypt: ca.crt in this directory says whom to believe
+    /// Use TLS, trusting the CA in ca.crt in this directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
 }

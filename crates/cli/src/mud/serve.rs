@@ -1,5 +1,5 @@
-//! `kontiki mud serve`: the game. Its doors are in this process, and the game itself in a child, which can begin anew
-//! while people stay connected.
+//! `kontiki mud serve`. The listeners run in this process and the game in a child, which can be
+//! restarted while players stay connected.
 
 use std::env;
 use std::net::{IpAddr, SocketAddr};
@@ -24,26 +24,30 @@ use crate::serve::{READY, Signals};
 /// Players wait during a restart, so an unreachable --geo address must not hold it up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Run a text game for many: by telnet, and in the browser.
+/// Run a multiplayer text game for telnet clients and browsers.
 ///
 ///   kontiki mud serve --admin ann
 ///   telnet 127.0.0.1 4000            # or a client such as Mudlet or tintin++
 ///
-/// In a browser, on a phone too, it is at the address of --web, and in this terminal with `kontiki mud play`.
+/// Browsers and `kontiki mud play` connect to --web.
 ///
-/// A new program or a new world without anybody thrown out: `restart` typed by an administrator, or the signal USR2.
+/// To load a new binary or world file without disconnecting players, type `restart` as an
+/// administrator or send SIGUSR2.
 ///
-/// One world in two regions: each goes on when it is cut off, and they agree afterwards.
+/// Regions share one world, keep running through a partition, and converge afterwards:
 ///
 ///   kontiki mud serve --region eu --geo-port 6000
-///   kontiki mud serve --region us --geo HOST:6000 --telnet 127.0.0.1:5000 --web 127.0.0.1:5001 --data-dir us
+///   kontiki mud serve --region us --geo 127.0.0.1:6000 --data-dir us \
+///       --telnet 127.0.0.1:5000 --web 127.0.0.1:5001
+///
+/// For regions on different machines, see --host and --advertise.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServeArgs {
-    /// Where telnet clients connect; `off`: nowhere
+    /// Listen address for telnet, or `off`
     #[arg(long, default_value = "127.0.0.1:4000", value_name = "ADDR")]
     telnet: String,
-    /// Where telnet clients connect that encrypt
+    /// Listen address for telnet over TLS
     #[arg(
         long,
         requires = "tls_dir",
@@ -51,25 +55,25 @@ pub(crate) struct ServeArgs {
         value_name = "ADDR"
     )]
     telnet_tls: Option<String>,
-    /// Where browsers connect; `off`: nowhere
+    /// Listen address for browsers, or `off`
     #[arg(long, default_value = "127.0.0.1:4001", value_name = "ADDR")]
     web: String,
-    /// Keep the world and the accounts in this directory
+    /// Directory for the world's state and the accounts
     #[arg(long, default_value = "kontiki-mud", value_name = "DIR")]
     data_dir: PathBuf,
-    /// A world of your own: `kontiki mud world` prints one to begin with
+    /// World file to use. `kontiki mud world` prints one to start from
     #[arg(long, value_name = "FILE")]
     world: Option<PathBuf>,
-    /// Who may build, keep order, and let others do so; sign up with this name first
+    /// Players who may build, moderate and grant roles. Register these names first
     #[arg(long, value_delimiter = ',', value_name = "NAME,..")]
     admin: Vec<String>,
-    /// This region's name, if there are several
+    /// This region's unique name
     #[arg(long, default_value = "home", value_name = "NAME")]
     region: String,
-    /// Share the world with other regions: any port of a `kontiki geo serve`, or the --geo-port of another game
+    /// Regions to join: the --geo-port of another game, or any port of a `kontiki geo serve`
     #[arg(long, value_delimiter = ',', value_name = "ADDR,..")]
     geo: Vec<String>,
-    /// Where other regions reach this one; 0: any free port
+    /// Port for other regions; 0 picks a free one. The port after it is used too
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     geo_port: u16,
     /// The address on which --geo-port listens
@@ -81,27 +85,28 @@ pub(crate) struct ServeArgs {
     /// Reverse proxies in front of --web. X-Forwarded-For is ignored from any other address
     #[arg(long, value_delimiter = ',', value_name = "IP,..")]
     trusted_proxy: Vec<IpAddr>,
-    /// Keep accounts in a cluster instead: its nodes' gRPC addresses. All regions of a world need the same one
+    /// Store accounts in a database cluster with these gRPC addresses. Use the same one in all
+    /// regions
     #[arg(long, value_name = "ADDR,..")]
     accounts: Option<Location>,
-    /// Encrypt for browsers and at --telnet-tls, with ca.crt, tls.crt and tls.key of this directory
+    /// Enable TLS on --web and --telnet-tls, with ca.crt, tls.crt and tls.key from this directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Listen where other machines can reach it, also without encryption
+    /// Allow plaintext listeners on non-loopback addresses. --geo-port has no authentication
     #[arg(long)]
     insecure_listen: bool,
-    /// Run the game itself; the doors are at the other end of standard input
+    /// Run as the child process; standard input is the socket to the listeners
     #[arg(long, hide = true)]
     as_game: bool,
 }
 
-fn door(address: String) -> Option<String> {
+fn enabled(address: String) -> Option<String> {
     Some(address).filter(|address| address != "off")
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let mut anew = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
+    let mut restart = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
     let (as_game, world) = (args.as_game, args.world.clone());
     let options = options(args).await?;
     if as_game {
@@ -110,7 +115,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     let home = Home::Program(game(world)?);
     let data_dir = options.data_dir.clone().unwrap_or_default();
     let server = match Server::start(options, home).await {
-        // It has said why.
+        // The child has printed the error.
         Err(StartError::Ended(status)) => {
             let code = status.code().and_then(|code| u8::try_from(code).ok());
             return Ok(ExitCode::from(code.unwrap_or(2)));
@@ -121,11 +126,11 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     loop {
         tokio::select! {
             () = signals.asked() => break,
-            _ = anew.recv() => server.restart().await,
+            _ = restart.recv() => server.restart().await,
         }
     }
-    let farewell = "The game restarts. Come back in a moment: everything is where it was.";
-    server.stop(farewell).await;
+    let notice = "The game restarts. Come back in a moment: everything is where it was.";
+    server.stop(notice).await;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -133,15 +138,15 @@ fn greet(server: &Server, data_dir: &Path) {
     let telnet = |address: SocketAddr| format!("telnet {} {}", address.ip(), address.port());
     let encrypted = server.telnet_tls();
     let scheme = if encrypted.is_some() { "https" } else { "http" };
-    let mut doors: Vec<String> = server.telnet().map(telnet).into_iter().collect();
-    doors.extend(server.web().map(|address| format!("{scheme}://{address}")));
-    println!("{READY}: {}", doors.join(", or "));
+    let mut addresses: Vec<String> = server.telnet().map(telnet).into_iter().collect();
+    addresses.extend(server.web().map(|address| format!("{scheme}://{address}")));
+    println!("{READY}: {}", addresses.join(", or "));
     if let Some(address) = encrypted {
         println!("Telnet clients that encrypt connect to {address}.");
     }
     println!("Other regions join this one with --geo {}.", server.geo());
     println!(
-        "Everything is in {}. Ctrl-C stops the game; people find their places again.",
+        "Data is stored in {}. Ctrl-C stops the server; players keep their progress.",
         data_dir.display()
     );
 }
@@ -178,9 +183,9 @@ async fn options(args: ServeArgs) -> Result<Options> {
         options.tls = tls.transpose()?;
     }
     options.region = args.region;
-    options.telnet = door(args.telnet);
-    options.telnet_tls = args.telnet_tls.and_then(door);
-    options.web = door(args.web);
+    options.telnet = enabled(args.telnet);
+    options.telnet_tls = args.telnet_tls.and_then(enabled);
+    options.web = enabled(args.web);
     options.data_dir = Some(args.data_dir);
     options.accounts = args.accounts;
     options.geo_port = args.geo_port;
@@ -192,10 +197,10 @@ async fn options(args: ServeArgs) -> Result<Options> {
     Ok(options)
 }
 
-/// Makes the command of the game: this program as it is then, with the same arguments.
+/// Builds the child's command: the binary then on disk, with the same arguments.
 fn game(world: Option<PathBuf>) -> Result<mud::MakeCommand> {
-    // Found now: a file that is replaced has another name afterwards.
-    let program = env::current_exe().context("cannot find the program itself")?;
+    // Resolved now: once the file is replaced, the running binary's path changes.
+    let program = env::current_exe().context("cannot find the running binary")?;
     let words: Vec<_> = env::args_os().skip(1).collect();
     Ok(Box::new(move || {
         check(&program, world.as_deref()).map_err(|error| format!("{error:#}"))?;
@@ -205,15 +210,15 @@ fn game(world: Option<PathBuf>) -> Result<mud::MakeCommand> {
     }))
 }
 
-/// Whether a game could begin now. The one that runs would be gone before that shows.
+/// Checks that a new child could start, before the running one is stopped.
 fn check(program: &Path, world: Option<&Path>) -> Result<()> {
     let found = program.metadata();
-    found.with_context(|| format!("{} is gone", program.display()))?;
+    found.with_context(|| format!("cannot find {}", program.display()))?;
     world.map(super::read_world).transpose()?;
     Ok(())
 }
 
-/// The game itself. The doors say when it ends, whatever the terminal tells both.
+/// Runs the child. It ignores terminal signals: the parent tells it when to stop.
 async fn play(options: Options) -> Result<ExitCode> {
     let link = std::io::stdin().as_fd().try_clone_to_owned()?;
     mud::run(options, UnixStream::from(link))
@@ -222,7 +227,7 @@ async fn play(options: Options) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Where regions meet: whoever names an actor's port means the region that it belongs to.
+/// Resolves the address of an actor to that of its region.
 async fn regions(addresses: Vec<String>) -> Result<Vec<String>> {
     let mut regions = Vec::new();
     for address in addresses {
@@ -230,7 +235,7 @@ async fn regions(addresses: Vec<String>) -> Result<Vec<String>> {
         let status =
             tokio::time::timeout(LOOKUP_TIMEOUT, stub.status(geo::proto::StatusRequest {}));
         let status = status.await.ok().and_then(Result::ok);
-        // The port for other regions knows no such call, and one that isn't there yet says nothing.
+        // A region's own port has no status call, and an unreachable one does not answer.
         regions.push(status.map_or(address, |status| status.into_inner().address));
     }
     Ok(regions)

@@ -1,4 +1,4 @@
-//! Business with coins and problems, which is done elsewhere: all regions share them.
+//! Requests on coin accounts and problem counters, which the store replicates between regions.
 
 use stdx::Instant;
 
@@ -11,10 +11,10 @@ use crate::records::Audience;
 /// The number of a question.
 pub type Ticket = u64;
 
-/// What to do with accounts, and with the steps of problems. The answer is what it comes to then.
+/// An operation on an account or a counter. The answer is its new value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Deal {
-    /// What is on an account?
+    /// Reads a balance.
     Look(String),
     /// More on an account.
     Earn(String, u64),
@@ -22,23 +22,23 @@ pub enum Deal {
     Pay(String, u64),
     /// From one account to another.
     Move {
-        /// Who pays.
+        /// The payer.
         from: String,
-        /// Who gets it.
+        /// The payee.
         to: String,
-        /// How much.
+        /// The number of coins.
         amount: u64,
     },
     /// Steps of a problem are done. The answer is how many ever were.
     Work {
-        /// Which one.
+        /// The problem's name.
         problem: String,
-        /// How many.
+        /// The steps to add; zero only reads.
         steps: u64,
     },
 }
 
-/// Why nothing was done.
+/// The reason a [`Deal`] failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Refused {
     /// There are only so many coins.
@@ -49,19 +49,19 @@ pub enum Refused {
     Later(String),
 }
 
-/// Somebody who wants to come in.
+/// A sign-in or sign-up request.
 #[derive(Clone, Eq, PartialEq)]
 pub enum Account {
     /// With a name that is known.
     SignIn {
-        /// The name, in small letters.
+        /// The folded name.
         name: String,
         /// The password as it was typed.
         password: String,
     },
     /// With a new one.
     SignUp {
-        /// The name, in small letters.
+        /// The folded name.
         name: String,
         /// The password as it was typed.
         password: String,
@@ -78,10 +78,10 @@ impl core::fmt::Debug for Account {
     }
 }
 
-/// What an answer is for.
+/// The purpose of a request in flight.
 #[derive(Clone, Debug)]
 pub(super) enum Pending {
-    /// To know what somebody has.
+    /// Refreshes a player's balance.
     Known(String),
     /// Coins that were mined.
     Mined(String, u64),
@@ -101,7 +101,7 @@ pub(super) enum Pending {
 }
 
 impl Game {
-    /// Has something done with coins. What is kept with it is kept only if it is done.
+    /// Requests a deal. `writes` are stored atomically with it, and only if it succeeds.
     pub(super) fn ask(&mut self, pending: Pending, deal: Deal, writes: Vec<Write>) {
         self.tickets += 1;
         for (key, _) in &writes {
@@ -119,7 +119,7 @@ impl Game {
             return;
         };
         if answer.is_err() {
-            // What wasn't written will not be heard.
+            // The store will report no change for these keys.
             for (key, _) in &writes {
                 self.heard(key);
             }
@@ -194,7 +194,7 @@ impl Game {
         }
     }
 
-    /// Somebody was given coins: what is known of theirs grows.
+    /// Updates the cached balance of a player who has received coins.
     pub(super) fn receive(&mut self, who: &str, amount: u64) {
         if let Some(person) = self.people.get_mut(who) {
             person.coins = person.coins.saturating_add(amount);

@@ -1,4 +1,4 @@
-//! Changing the world from inside. Every change is kept with what was there before, so that it can be taken back.
+//! Builder commands. Each edit is stored with the previous values, so that it can be undone.
 
 use core::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::world::{Place, Room, Thing};
 /// Changes that are listed.
 const CHANGES_SHOWN: usize = 10;
 
-/// Why somebody has lost a thing.
+/// Reasons for which a player loses a thing.
 pub(super) const OUT_OF_THE_WORLD: &str = "a builder has taken it out of the world";
 pub(super) const ELSEWHERE: &str = "somebody in another region had it first";
 
 impl Game {
-    /// Changes rooms and things, and notes who did it. `keys`: `room/..` or `thing/..`, and what they hold afterwards.
+    /// Applies and logs an edit. `keys` holds `room/..` or `thing/..` keys with their new values.
     fn edit(&mut self, who: &str, what: &str, keys: Vec<(String, Option<String>)>) {
         let change = |(name, after): (String, Option<String>)| {
             let before = self.held(&name);
@@ -47,7 +47,7 @@ impl Game {
         );
     }
 
-    /// What a room or a thing is now.
+    /// The current record of a room or thing.
     fn held(&self, name: &str) -> Option<String> {
         match name.split_once('/')? {
             ("room", id) => self.rooms.get(id).map(encode),
@@ -55,7 +55,7 @@ impl Game {
         }
     }
 
-    /// Makes a room or a thing what it shall be, and keeps it.
+    /// Sets and stores the record of a room or thing.
     fn hold_now(&mut self, name: &str, value: Option<String>) {
         let bytes = value.as_deref().map(str::as_bytes);
         match name.split_once('/') {
@@ -280,7 +280,7 @@ impl Game {
         let mut recent = self.edits.iter().rev().take(CHANGES_SHOWN);
         let found = match rest.parse::<usize>() {
             Ok(number) => number.checked_sub(1).and_then(|at| recent.nth(at)),
-            // What another region has overwritten stands in nobody's way.
+            // Skip edits that another region has overwritten.
             Err(_) => recent.find(|(_, edit)| !edit.undone && self.stands(edit)),
         };
         let found = found.filter(|(_, edit)| !edit.undone);
@@ -297,7 +297,7 @@ impl Game {
             let text = "This was changed again since then: take the later change back first.";
             return self.tell(who, bad(text));
         }
-        // Backwards: who is in a room that goes sees what is around them without the way there.
+        // In reverse, so that evacuated players no longer see the exit to the removed room.
         for (name, before, after) in edit.keys.iter().rev() {
             self.take_back(name, before.as_deref(), after.as_deref());
         }
@@ -307,7 +307,7 @@ impl Game {
         self.edits.insert(id, edit);
     }
 
-    /// Whether everything still is what a change has made of it. A thing may have got anywhere since then: it is the same.
+    /// Whether an edit's results are still current. A thing's location does not count.
     fn stands(&self, edit: &Edit) -> bool {
         let stands = |(name, _, after): &(String, Option<String>, Option<String>)| {
             let Some(("thing", id)) = name.split_once('/') else {
@@ -334,7 +334,7 @@ impl Game {
         ))
     }
 
-    /// Makes a room or a thing what it was before a change. Who has got the thing since then keeps it, if there still is one.
+    /// Restores a room or thing. A player who has taken the thing keeps it, if it still exists.
     fn take_back(&mut self, name: &str, before: Option<&str>, after: Option<&str>) {
         let Some(("thing", id)) = name.split_once('/') else {
             return self.hold_now(name, self.reconciled(name, before));
@@ -364,7 +364,7 @@ impl Game {
         self.hold_now(name, Some(encode(&was)));
     }
 
-    /// Somebody doesn't have a thing any more, and hasn't done anything for that.
+    /// Tells a player that a thing was taken from them.
     pub(super) fn lost_thing(&mut self, who: &str, name: &str, why: &str) {
         let text = format!("{} is not with you any more: {why}.", thing(name));
         self.tell(who, super::looking::capital(&text));

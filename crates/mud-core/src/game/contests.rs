@@ -1,4 +1,4 @@
-//! Contests: they begin by the clock, and have an end. Each region holds its own.
+//! Scheduled contests. Each region runs its own.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -13,11 +13,11 @@ use crate::paint::{bad, coins, good, person, title};
 use crate::records::Audience;
 use crate::world::ContestKind;
 
-/// How one contest stands.
+/// The state of one contest.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct Round {
     is_running: bool,
-    /// When it begins, or ends.
+    /// The time of its next start or end.
     #[serde(with = "crate::records::moment")]
     turns_at: Option<Instant>,
     scores: BTreeMap<String, u64>,
@@ -120,7 +120,7 @@ impl Game {
         self.running(room, ContestKind::Fight)
     }
 
-    /// Somebody has found something. In a race each find counts, however large.
+    /// Scores a find in a race, whatever its size.
     pub(super) fn strike(&mut self, who: &str) {
         if let Some(at) = self.running(&self.room_of(who), ContestKind::Race) {
             let score = self.rounds[at].scores.entry(who.to_owned()).or_default();
@@ -133,7 +133,7 @@ impl Game {
         }
     }
 
-    /// Whoever joins a fight brings as much work as they are expected to do.
+    /// Each participant adds their share of steps to the fight.
     pub(super) fn join_fight(&mut self, who: &str, at: usize) {
         let steps = self.world.contests[at].steps.max(1);
         let round = &mut self.rounds[at];

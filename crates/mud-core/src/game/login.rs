@@ -1,4 +1,4 @@
-//! From a connection to somebody in the world.
+//! Connections, sign-in and sign-up, entering and leaving the world.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -23,23 +23,23 @@ const TRIES: u8 = 3;
 const ELSEWHERE: &str =
     "This name belongs to somebody whose account is in another region. Connect there.";
 
-/// What a connection is about to learn.
+/// The step of the sign-in dialog that a connection is at.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) enum Stage {
     Name,
     /// Of whom, and how often it was wrong.
     Password(String, u8),
-    /// Whether somebody with this name is new.
+    /// Asks whether to register this name.
     IsNew(String),
     Choose(String),
     Repeat(String, String),
-    /// Whether who has this name wants everything read aloud.
+    /// Asks a new player about a screen reader.
     Reader(String),
     Playing(String),
 }
 
 impl Stage {
-    /// What is asked.
+    /// The question.
     const fn prompt(&self) -> &'static str {
         match self {
             Self::Name => "What is your name? ",
@@ -52,7 +52,7 @@ impl Stage {
     }
 }
 
-/// Why somebody doesn't come in.
+/// The reason a sign-in, sign-up or password change failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum NotSigned {
     /// The password is wrong.
@@ -74,12 +74,12 @@ fn is_yes(line: &str) -> Option<bool> {
 }
 
 impl Game {
-    /// A connection that is about to come draws no maps: it is told only in which room somebody is.
+    /// Declares that a connection about to open draws no maps, so its scenes omit them.
     pub fn without_maps(&mut self, id: SessionId) {
         self.mapless.insert(id);
     }
 
-    /// Somebody has connected. `reader`: their program says that it reads aloud.
+    /// Handles a new connection. `reader`: the client reports a screen reader.
     pub fn on_connect(&mut self, now: Instant, id: SessionId, reader: bool) {
         self.now = now;
         self.sessions.insert(id, Session::new(now));
@@ -129,7 +129,7 @@ impl Game {
         self.show(id, Shown::Text(text.to_owned()));
     }
 
-    /// Takes an answer of somebody who isn't in the world yet.
+    /// Handles a line of the sign-in dialog.
     pub(super) fn greet(&mut self, id: SessionId, line: &str) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
@@ -240,7 +240,7 @@ impl Game {
         self.output.sign.push((id, account));
     }
 
-    /// Whether somebody may come in.
+    /// Handles the answer to an [`Account`] request.
     pub fn on_signed(&mut self, now: Instant, id: SessionId, answer: Result<(), NotSigned>) {
         self.now = now;
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -323,7 +323,7 @@ impl Game {
         self.enter(id, who);
     }
 
-    /// Puts somebody into the world, or gives them their place in it back.
+    /// Puts a player into the world, or reattaches them.
     fn enter(&mut self, id: SessionId, who: &str) {
         let now_ms = self.now_ms();
         let Some(person) = self.people.get_mut(who) else {
@@ -407,7 +407,7 @@ impl Game {
         }
     }
 
-    /// Notes for everybody that somebody is in this region's world.
+    /// Publishes that a player is present in this region.
     pub(super) fn note_presence(&mut self, who: &str, lost: bool) {
         let presence = Presence {
             region: self.region.clone(),
@@ -435,7 +435,7 @@ impl Game {
         }
     }
 
-    /// Somebody is in the world without a connection.
+    /// Marks a player as disconnected, and starts their timeout.
     pub(super) fn lose(&mut self, who: &str) {
         let leaves_at = self.now.after(LINGER);
         if let Some(person) = self.people.get_mut(who) {
@@ -453,7 +453,7 @@ impl Game {
         }
     }
 
-    /// Takes somebody out of the world.
+    /// Removes a player from the world.
     pub(super) fn leave(&mut self, who: &str, how: &str) {
         self.stop_work(who);
         self.act(who, how);
@@ -481,7 +481,7 @@ impl Game {
         self.show(id, Shown::End);
     }
 
-    /// Tells everybody something that concerns the whole game, such as its end.
+    /// Shows an announcement, such as a shutdown notice, to all players of this region.
     pub fn announce(&mut self, now: Instant, text: &str) {
         self.now = now;
         self.deliver("", &Audience::All, &title(text));
@@ -501,7 +501,7 @@ impl Session {
     }
 }
 
-/// A span as people say it.
+/// Formats a duration in one rounded unit.
 pub(super) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     let (count, unit) = match seconds {

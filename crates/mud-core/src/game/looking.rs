@@ -1,4 +1,4 @@
-//! Seeing: rooms, things, people, oneself. And what happens with what was typed.
+//! Command dispatch, and the commands that show rooms, things and players.
 
 use core::fmt::Write as _;
 use std::collections::BTreeSet;
@@ -13,15 +13,15 @@ use crate::things::kind_of;
 use crate::words::{collapsed, first, means, normalized};
 use crate::world::{Place, fill};
 
-/// People who are named in a room, and in a region. In a crowd nobody reads all names.
+/// Players listed by name in a room, and in `who` per region.
 const NAMED_MAX: usize = 30;
 const LISTED_MAX: usize = 100;
 
-/// What a few words mean in a room.
+/// The object that typed words refer to.
 pub(super) enum Found {
     Thing(String),
     Person(String),
-    /// One of the folk, by number.
+    /// An NPC, by index.
     Folk(usize),
 }
 
@@ -65,7 +65,7 @@ impl Game {
             .map_or(word, String::as_str)
     }
 
-    /// Which commands somebody may use.
+    /// A predicate for the commands that a player may use.
     fn rights(&self, who: &str) -> impl Fn(&Command) -> bool + use<> {
         let roles = Role::ALL.map(|role| self.has_role(who, role));
         move |command: &Command| match command.role() {
@@ -150,7 +150,7 @@ impl Game {
         text
     }
 
-    /// The names of what somebody has.
+    /// The names of a player's things.
     pub(super) fn carried(&self, who: &str) -> Vec<String> {
         let things = self.things.at(&Place::Person(who.to_owned()));
         let worn = self.character(who).map(|it| &it.worn);
@@ -165,7 +165,7 @@ impl Game {
         things.map(name).collect()
     }
 
-    /// What a few words mean to somebody: what they have, then what is in the room.
+    /// Resolves typed words: first among carried things, then in the room.
     pub(super) fn find(&self, who: &str, wanted: &str) -> Option<Found> {
         if matches!(wanted, "me" | "myself") {
             return Some(Found::Person(who.to_owned()));
@@ -203,7 +203,7 @@ impl Game {
         }
     }
 
-    /// The room as whoever comes in sees it.
+    /// Shows the room on arrival.
     pub(super) fn look_around(&mut self, who: &str) {
         let brief = self.character(who).is_some_and(|it| it.settings.brief);
         self.show_room(who, brief);
@@ -248,7 +248,7 @@ impl Game {
         self.tell(who, text);
     }
 
-    /// Who else is in a room: some by name, and how many more.
+    /// The other players in a room: some by name, and the number of the rest.
     fn others_in(&self, who: &str, room: &str) -> (Vec<String>, u64) {
         let people = self.inside.get(room);
         let count = people.map_or(0, BTreeSet::len);
@@ -388,7 +388,7 @@ impl Game {
     }
 }
 
-/// People who aren't named one by one.
+/// Describes the players left out of a list.
 fn unnamed(count: u64) -> String {
     match count {
         1 => "1 other".to_owned(),
@@ -399,7 +399,7 @@ fn unnamed(count: u64) -> String {
 /// With a capital, behind marks of colour.
 pub(super) fn capital(text: &str) -> String {
     let at = text.char_indices().find(|(at, letter)| {
-        // A mark is followed by the letter that says which.
+        // The character after a colour mark is its style code.
         let before = text[..*at].chars().next_back();
         letter.is_alphabetic() && !before.is_some_and(char::is_control)
     });

@@ -1,4 +1,4 @@
-//! What is around somebody, drawn.
+//! Maps of the surrounding rooms.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,10 +8,10 @@ use crate::directions::step_of;
 use crate::game::{Game, SessionId};
 use crate::paint::{bad, title};
 
-/// How far a map reaches.
+/// The radius of a map, in rooms.
 const STEPS_MAX: i32 = 8;
 
-/// Where somebody is, for programs.
+/// A player's room, as structured data for clients.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Scene {
     /// The room's id.
@@ -20,7 +20,7 @@ pub struct Scene {
     pub name: String,
     /// Ways out, and the rooms behind them.
     pub exits: BTreeMap<String, String>,
-    /// What is around, for who draws it: the first one is the room itself.
+    /// The surrounding rooms, starting with this one. Empty for clients that draw no map.
     pub map: Vec<Spot>,
 }
 
@@ -60,8 +60,8 @@ impl Game {
         self.tell(who, text);
     }
 
-    /// Where somebody is. What is around them is only for connections that draw it: it is much, and changes with
-    /// every step.
+    /// A player's scene. The map is large and changes with every move, so it is sent only to
+    /// clients that draw it.
     pub(super) fn scene(&self, who: &str, session: SessionId) -> Option<Scene> {
         let id = self.room_of(who);
         let room = self.rooms.get(&id)?;
@@ -113,7 +113,7 @@ impl Game {
     }
 }
 
-/// A room is `o`, and `@` is who looks. Beside each row are the names of its rooms.
+/// Draws rooms as `o` and the player as `@`, with the room names beside each row.
 fn draw(map: &[Spot]) -> String {
     let spots: BTreeMap<(i32, i32), &Spot> =
         map.iter().map(|spot| ((spot.y, spot.x), spot)).collect();

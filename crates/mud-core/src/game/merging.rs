@@ -1,7 +1,7 @@
-//! What the store says: everything at the beginning, and then what changes, in other regions too.
+//! Applies records from the store: all of them at startup, then changes from any region.
 //!
-//! Of each own write the store tells how the key stands after it. Until then whatever others wrote is left aside, as
-//! the own write comes after it or is told to have lost.
+//! After each local write the store reports the key's resulting value. Until then remote changes to
+//! that key are ignored: the local write either supersedes them or is reported to have lost.
 
 use core::time::Duration;
 
@@ -16,15 +16,15 @@ use crate::paint::bad;
 use crate::records::{Audience, Beat, Character, PREFIX, Presence, Talk, decode};
 use crate::world::{Place, Room, Thing};
 
-/// What was said in a room is of interest for so long.
+/// Room messages older than this are dropped.
 const ROOM_TALK: Duration = Duration::from_secs(15);
-/// What is older than this is said to be old.
+/// Messages older than this are shown with their age.
 pub(super) const FRESH: Duration = Duration::from_secs(20);
-/// What is older than this isn't told at all.
+/// Other messages older than this are dropped.
 const TALK_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 impl Game {
-    /// What a key holds. `is_own`: after a write of this game.
+    /// Applies a key's current value. `is_own`: it is reported after a write by this game.
     pub fn on_record(&mut self, now: Instant, key: &str, value: Option<&[u8]>, is_own: bool) {
         self.now = now;
         if is_own {
@@ -38,7 +38,7 @@ impl Game {
             .strip_prefix(PREFIX)
             .and_then(|name| name.split_once('/'));
         match name {
-            // Whoever plays here is what this region says.
+            // This region is authoritative for its connected players.
             Some(("person", who))
                 if self.people.get(who).is_some_and(|it| it.session.is_some()) => {}
             Some(("person", who)) => self.set_character(who, decode(value)),
@@ -99,7 +99,7 @@ impl Game {
         self.unheard.clear();
     }
 
-    /// Somebody who doesn't play here is what the store says.
+    /// Applies the stored character of a player who is not connected here.
     fn set_character(&mut self, who: &str, character: Option<Character>) {
         let Some(character) = character else {
             return;
@@ -160,7 +160,7 @@ impl Game {
         }
     }
 
-    /// A thing was changed elsewhere: somebody here may have lost it by that.
+    /// Applies a remote change to a thing, and tells a player who loses it.
     fn see_thing(&mut self, id: &str, thing: Option<Thing>) {
         let before = self
             .things
@@ -211,16 +211,16 @@ impl Game {
     }
 }
 
-/// What tests compare between regions.
+/// State that tests compare between regions.
 impl Game {
-    /// The room where somebody is seen.
+    /// The room in which a player is listed.
     #[must_use]
     pub fn place_of(&self, who: &str) -> Option<&str> {
         let person = self.people.get(&self.registered(who)?)?;
         person.seen_in.as_deref()
     }
 
-    /// Whether somebody plays with a connection to this region.
+    /// Whether a player is connected to this region.
     #[must_use]
     pub fn is_connected(&self, who: &str) -> bool {
         self.registered(who)

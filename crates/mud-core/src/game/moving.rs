@@ -1,4 +1,4 @@
-//! Going from room to room.
+//! Movement between rooms.
 
 use crate::directions::{back_from, direction, step_of};
 use crate::game::Game;
@@ -95,7 +95,7 @@ impl Game {
         self.trigger(who, cause);
     }
 
-    /// Puts somebody into another room, and keeps that.
+    /// Moves a player to a room, and stores that.
     pub(super) fn arrive(&mut self, who: &str, to: &str) {
         self.interrupt_work(who);
         if let Some(character) = self.character_mut(who) {
@@ -117,7 +117,7 @@ impl Game {
         self.entered(who, Cause::Enter);
     }
 
-    /// Takes everybody out of a room that is no more.
+    /// Moves this region's players out of a removed room.
     pub(super) fn evacuate(&mut self, room: &str) {
         let start = self.world.start.clone();
         let people = self.inside.get(room).into_iter().flatten();

@@ -1,4 +1,4 @@
-//! Keeping order: who may speak, who may come in, who may do more.
+//! Moderation: muting, banning, reports and roles.
 
 use core::time::Duration;
 
@@ -8,11 +8,11 @@ use crate::paint::{bad, exit, good, person, title};
 use crate::records::{Audience, Role, Standing, encode, key};
 use crate::words::first;
 
-/// The longest time that somebody can be kept out or silent for at once: a year.
+/// The longest mute or ban: a year.
 const MINUTES_MAX: u64 = 525_600;
 
 impl Game {
-    /// Whether somebody may do what others may not.
+    /// Whether a player has a role. Administrators have all.
     pub(super) fn has_role(&self, who: &str, role: Role) -> bool {
         let has = |it: &super::Person| it.standing.roles.contains(&role);
         self.is_admin(who) || self.people.get(who).is_some_and(has)
@@ -27,7 +27,7 @@ impl Game {
         }
     }
 
-    /// Somebody who was ever here, by the whole name.
+    /// Finds a player by full name, online or not; otherwise tells `who`.
     pub(super) fn known(&mut self, who: &str, name: &str, usage: &str) -> Option<String> {
         let found = self.registered(name);
         if found.is_none() {

@@ -1,4 +1,4 @@
-//! Folk who are always there, and what they want done.
+//! Talking to NPCs, and their quests.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ impl Game {
         self.offer_quest(who, &id);
     }
 
-    /// Why somebody can't be asked.
+    /// Explains why an NPC cannot be asked.
     fn whereabouts(&self, name: &str) -> String {
         let Some(first) = self.world.folk.first() else {
             return "There is nobody here whom you could ask.".to_owned();

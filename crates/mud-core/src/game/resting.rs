@@ -1,7 +1,7 @@
-//! From one run of the game to the next: what was begun goes on, and whoever is connected stays.
+//! Carries volatile state across a planned restart.
 //!
-//! What people are and have is kept all the time. At a planned end the rest is kept, too: what they are at, what they have
-//! typed ahead, and what they have yet to read. Passwords are not: who was choosing one begins with that again.
+//! Characters are stored continuously. At a planned stop, work in progress, queued input and unread
+//! output are stored too. Passwords never are: their dialogs start over.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,18 +16,18 @@ use crate::game::{Deal, Game, Pending, Session, SessionId, Shown};
 use crate::paint::bad;
 use crate::records::{decode, encode, key};
 
-/// What the next run has to know of this region.
+/// The region's state for the next run.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(super) struct Rest {
     /// By the names of the contests.
     rounds: BTreeMap<String, Round>,
     offers: Vec<Offer>,
-    /// What connections were asked that nobody plays with yet.
+    /// The sign-in stage of each connection without a player.
     stages: BTreeMap<u64, Stage>,
 }
 
-/// What it has to know of one person.
+/// One player's state for the next run.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default)]
 pub(super) struct Errand {
@@ -41,7 +41,7 @@ pub(super) struct Errand {
 }
 
 impl Game {
-    /// Whether an answer is awaited: an end now would leave something half done.
+    /// Whether requests are in flight, which stopping now would interrupt.
     #[must_use]
     pub fn is_busy(&self) -> bool {
         !self.pending.is_empty()
@@ -165,7 +165,7 @@ impl Game {
         self.stages = rest.stages;
     }
 
-    /// Whether a fight goes on that somebody was in.
+    /// Whether a fight was running when the last run ended.
     fn rest_has_fight(&self, at: usize) -> bool {
         let contest = self.world.contests.get(at);
         let rounds = self.rest.as_ref().map(|rest| &rest.rounds);
@@ -173,8 +173,8 @@ impl Game {
         round.is_some_and(Round::is_running)
     }
 
-    /// A connection that has outlived the last run. `who` played with it. They go on where they were, and are told
-    /// nothing but what they have to know.
+    /// Resumes a connection that outlived the last run, without a greeting. `who` is its last
+    /// [`Shown::Playing`].
     pub fn on_resume(&mut self, now: Instant, id: SessionId, who: Option<&str>) {
         self.now = now;
         self.sessions.insert(id, Session::new(now));
@@ -184,7 +184,7 @@ impl Game {
         let is_here =
             |person: &super::Person| person.is_here(&self.region) && person.session.is_none();
         if !self.people.get(who).is_some_and(is_here) {
-            // Somebody has sent them home meanwhile, say.
+            // For example, they were kicked meanwhile.
             return self.on_return(now, id, subject);
         }
         let Some(person) = self.people.get_mut(who) else {

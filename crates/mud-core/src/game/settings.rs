@@ -1,4 +1,4 @@
-//! How somebody wants to be talked to, and to be seen.
+//! A player's description and preferences.
 
 use crate::game::{Game, Shown};
 use crate::paint::{exit, title};

@@ -1,4 +1,4 @@
-//! Saying things: to a room, to one, to all. And whom one wants to hear.
+//! Speech, private messages, the chat channel, friends and ignore lists.
 
 use core::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::records::{Audience, Complaint, encode, key};
 use crate::words::first;
 
 impl Game {
-    /// Whether somebody may speak. If not, they are told why.
+    /// Whether a player may send this text. If not, tells them why.
     pub(super) fn may_speak(&mut self, who: &str, text: &str, usage: &str) -> bool {
         if text.is_empty() {
             self.tell(
@@ -165,7 +165,7 @@ impl Game {
         self.tell(who, text);
     }
 
-    /// Who is meant to be put on a list; or shows the list.
+    /// Resolves the name to add to a list. Without a name, shows the list.
     fn listed(
         &mut self,
         who: &str,

@@ -1,4 +1,4 @@
-//! Taking, dropping, giving.
+//! Taking, dropping and giving things.
 
 use crate::game::Game;
 use crate::game::bank::{Deal, Pending};
@@ -12,7 +12,7 @@ use crate::world::{Event, Place, Thing};
 const CARRIED_MAX: usize = 50;
 
 impl Game {
-    /// Puts a thing somewhere, and keeps that.
+    /// Moves a thing, and stores that.
     pub(super) fn put(&mut self, id: &str, place: Place) {
         if let Some(thing) = self.things.put(id, place) {
             let record = encode(thing);
@@ -29,7 +29,7 @@ impl Game {
         things.map(|(id, _)| id.clone()).collect()
     }
 
-    /// A room is no more: what lay there is found where everybody begins.
+    /// Moves the things of a removed room to the starting room.
     pub(super) fn clear_out(&mut self, room: &str) {
         for id in self.all_at(&Place::Room(room.to_owned())) {
             self.put(&id, Place::Room(self.world.start.clone()));
@@ -81,7 +81,7 @@ impl Game {
             return self.tell(who, bad("You can't carry more."));
         }
         if it.many {
-            // One for everybody.
+            // One personal copy per player.
             let own = format!("{id}~{who}");
             if self
                 .things
@@ -121,7 +121,7 @@ impl Game {
         }
         for id in ids {
             let name = thing(&self.things[&id].name);
-            // What everybody can take one of would only pile up.
+            // Dropped personal copies would pile up.
             if id.contains('~') {
                 self.put(&id, Place::Gone);
                 self.tell(who, format!("You get rid of {name}."));

@@ -1,4 +1,4 @@
-//! Selling things to each other: the thing and the coins change hands at once, or not at all.
+//! Trades between players. The thing and the coins change hands atomically.
 
 use serde::{Deserialize, Serialize};
 
@@ -129,7 +129,7 @@ impl Game {
         if !self.can_carry(who, 1) {
             return self.tell(who, bad("You can't carry more."));
         }
-        // Nobody has it until the coins are there. It is kept as the buyer's together with the payment.
+        // In escrow until the payment, with which the new owner is stored atomically.
         self.things.put(&offer.thing, Place::Gone);
         it.place = Place::Person(offer.buyer.clone());
         let write = (key("thing", &offer.thing), Some(encode(&it)));

@@ -1,4 +1,4 @@
-//! What takes time: mining, and problems that everybody of a level solves together.
+//! The economy: mining, shops, and the shared problem of each level.
 
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
@@ -13,7 +13,7 @@ use crate::world::{Attempt, Level, fill};
 /// Attempts to mine that one can ask for at once.
 const TIMES_MAX: u32 = 1_000;
 
-/// What somebody is at.
+/// A player's work in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Work {
     pub(super) kind: Kind,
@@ -22,9 +22,9 @@ pub(super) struct Work {
 
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) enum Kind {
-    /// So many more times.
+    /// With the attempts left.
     Mine(u32),
-    /// How often the problem had been solved before.
+    /// With the problem's number of solutions when the player joined.
     Solve(u64),
     /// The answer to the first question about the problem isn't there yet.
     Read,
@@ -102,7 +102,7 @@ impl Game {
             .map(|work| work.kind)
     }
 
-    /// Ends whatever somebody is at. True if there was something.
+    /// Ends a player's work. Returns whether there was any.
     pub(super) fn stop_work(&mut self, who: &str) -> bool {
         let work = self.people.get_mut(who).and_then(|it| it.work.take());
         if work.is_some_and(|work| !matches!(work.kind, Kind::Mine(_))) {
@@ -111,7 +111,7 @@ impl Game {
         work.is_some()
     }
 
-    /// Does what somebody is at, if its time has come.
+    /// Makes a player's next attempt, if it is due.
     pub(super) fn work_on(&mut self, who: &str) {
         let work = self.people.get(who).and_then(|it| it.work);
         match work

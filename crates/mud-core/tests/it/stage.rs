@@ -40,7 +40,7 @@ pub(crate) struct Stage {
     log: String,
 }
 
-/// The default world of commit 09b40e6. It has no rules of its own, so it plays by the classic ones.
+/// The default world of commit 09b40e6. It has no rules of its own, so the classic ones apply.
 pub(crate) const OLD_GATES: &str = include_str!("../testdata/gates-09b40e6.toml");
 
 fn game(world: &World, region: &str) -> Game {

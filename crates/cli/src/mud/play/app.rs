@@ -1,4 +1,4 @@
-//! What is on the screen, and what keys do to it. No terminal here.
+//! State of the terminal client and its key bindings, without I/O.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ const NAMES_FROM: usize = 50;
 /// Pieces of text with their styles.
 pub(super) type Paragraph = Vec<(String, String)>;
 
-/// What follows from a key.
+/// The action that a key press requests.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Deed {
     Nothing,
@@ -42,7 +42,7 @@ pub(super) struct App {
     pub(super) is_reader: bool,
     pub(super) scene: Option<Scene>,
     pub(super) vitals: Option<Vitals>,
-    /// What is typed, and how many letters are before the cursor.
+    /// The input line, and the cursor position in characters.
     pub(super) line: Vec<char>,
     pub(super) cursor: usize,
     past: Vec<String>,
@@ -141,7 +141,7 @@ impl App {
         Deed::Nothing
     }
 
-    /// Goes home first. Whoever can't, or is in a hurry, is gone at once.
+    /// Signs out first if possible. A second request exits at once.
     fn leave(&mut self) -> Deed {
         let is_playing = self.vitals.is_some() && self.is_connected;
         if is_playing && !core::mem::replace(&mut self.is_leaving, true) {
@@ -188,7 +188,7 @@ impl App {
         self.set_line(&line);
     }
 
-    /// Where the word begins that ends at a place.
+    /// Start of the word that ends at `end`.
     fn word_start(&self, end: usize) -> usize {
         let before = &self.line[..end];
         let trimmed = before
@@ -342,7 +342,7 @@ mod tests {
         assert_eq!(line(&app), "say o \u{e9}");
         press(&mut app, KeyCode::Delete);
         assert_eq!(line(&app), "say  \u{e9}");
-        // Nobody plays yet, so there is nothing to leave first.
+        // Not signed in, so it exits at once.
         let leave = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
         assert_eq!(app.on_key(leave), Deed::Leave);
     }

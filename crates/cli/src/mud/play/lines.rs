@@ -1,4 +1,4 @@
-//! The game line by line: on a pipe, and for screen readers.
+//! The line-oriented client, for pipes and screen readers.
 
 use core::time::Duration;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::mud::play::QUIT;
 use crate::mud::play::wire::News;
 
-/// After the last line a game that is silent for so long has done everything: longer than any attempt takes.
+/// After the end of input, this much silence means that all commands are done. It exceeds an
+/// attempt's duration under the classic rules.
 const SILENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn play(
@@ -96,7 +97,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if let Err(error) = self.hide(false) {
-            eprintln!("`stty echo` shows again what you type: {error}");
+            eprintln!("cannot restore terminal echo; run `stty echo`: {error}");
         }
     }
 }

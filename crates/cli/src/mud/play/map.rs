@@ -1,4 +1,4 @@
-//! The map: rooms as letters, with lines between them.
+//! Lays out the map as characters.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use mud_core::Scene;
 /// Rows and columns from one room to the next.
 const STEP: (i32, i32) = (4, 2);
 
-/// What stands at a place of the map.
+/// The content of a map cell.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Mark {
     Here,
@@ -17,7 +17,7 @@ pub(super) enum Mark {
     Way(char),
 }
 
-/// What is around the middle, by row and column.
+/// Map cells by row and column, relative to the player's room.
 pub(super) fn marks(scene: &Scene) -> BTreeMap<(i32, i32), Mark> {
     let mut marks = BTreeMap::new();
     let spots: Vec<(i32, i32)> = scene.map.iter().map(|spot| (spot.x, spot.y)).collect();

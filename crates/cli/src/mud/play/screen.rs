@@ -1,4 +1,4 @@
-//! The game on the whole terminal.
+//! The full-screen client.
 
 use std::collections::VecDeque;
 use std::io;
@@ -82,7 +82,7 @@ pub(super) async fn play(
     Ok(())
 }
 
-/// Reads keys until nobody wants them.
+/// Forwards terminal events until the receiver is dropped.
 fn read(to: &mpsc::Sender<Event>) {
     while let Ok(event) = event::read() {
         if to.blocking_send(event).is_err() {
@@ -142,7 +142,7 @@ fn draw_log(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
         for row in wrap(paragraph, usize::from(width)).into_iter().rev() {
             rows.push_front(row);
         }
-        // What follows from a line stands together with it.
+        // A blank row separates each command from the previous output.
         if paragraph.first().is_some_and(|(name, _)| name == "mine") {
             rows.push_front(Line::default());
         }
@@ -152,7 +152,7 @@ fn draw_log(frame: &mut Frame<'_>, app: &mut App, area: Rect) {
     let end = rows.len() - app.scroll;
     let start = end.saturating_sub(height);
     let shown: Vec<Line<'_>> = rows.into_iter().skip(start).take(end - start).collect();
-    // What is new stands at the bottom.
+    // Align to the bottom.
     let empty = u16::try_from(height - shown.len()).unwrap_or(0);
     let area = Rect {
         y: area.y + empty,
@@ -247,7 +247,7 @@ fn draw_map(
     }
 }
 
-/// How far the problem of the level is, which everybody of it solves together.
+/// Progress of the level's shared problem.
 fn draw_problem(frame: &mut Frame<'_>, vitals: &Vitals, area: Rect) {
     if vitals.steps == 0 {
         return;
@@ -272,7 +272,7 @@ fn draw_problem(frame: &mut Frame<'_>, vitals: &Vitals, area: Rect) {
     frame.render_widget(Line::from(text), power);
 }
 
-/// The colours of the telnet door.
+/// The same colours as over telnet.
 fn style(name: &str) -> Style {
     let plain = Style::new();
     match name {

@@ -1,4 +1,4 @@
-//! The connection to the game: the one that browsers have, too. A lost one comes back by itself.
+//! The `WebSocket` connection to the server, with automatic reconnection.
 
 use core::time::Duration;
 use std::io;
@@ -21,28 +21,28 @@ use crate::error::Hint;
 const PAUSE_MIN: Duration = Duration::from_millis(300);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// How long the game may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Socket = WebSocketStream<Stream>;
 
-/// What the game says.
+/// A message from the server.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum News {
     /// A paragraph: pieces with their styles.
     Text(Vec<(String, String)>),
-    /// What stands before the line that is typed.
+    /// The prompt.
     Prompt(String),
-    /// Whether what is typed is a secret.
+    /// Whether input must be hidden.
     Secret(bool),
-    /// Whether it is read aloud.
+    /// Whether screen reader mode is on.
     Reader(bool),
-    /// What brings a lost connection back.
+    /// A token for resuming after a lost connection.
     Pass(String),
-    /// Where one is.
+    /// The player's room.
     Scene(Scene),
-    /// How one is.
+    /// The player's status.
     Vitals(Vitals),
     /// The game is over for now.
     End(bool),
@@ -51,7 +51,7 @@ pub(super) enum News {
     Connected(bool),
 }
 
-/// Which game.
+/// The server to connect to.
 #[derive(Debug)]
 pub(super) struct Target {
     address: String,
@@ -59,7 +59,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// An address as people copy it: of a page, too.
+    /// Accepts host:port or a URL.
     pub(super) fn new(address: &str, tls: Option<Tls>) -> Self {
         let address = address.split_once("://").map_or(address, |(_, rest)| rest);
         let address = address.trim_end_matches('/').to_owned();
@@ -81,21 +81,21 @@ impl Target {
             let greeted = tokio_tungstenite::client_async(address, stream).await;
             let (socket, _) = greeted.map_err(|error| match error {
                 Error::Http(answer) if answer.status() == 400 && self.tls.is_none() => {
-                    io::Error::other("it encrypts: name a directory with its ca.crt by --tls-dir")
+                    io::Error::other("the server encrypts with TLS: pass --tls-dir with a directory that holds its ca.crt")
                 }
                 error => io::Error::other(error),
             })?;
             Ok::<_, io::Error>(socket)
         };
-        match timeout(PATIENCE, connected).await {
+        match timeout(CONNECT_TIMEOUT, connected).await {
             Ok(Ok(socket)) => Ok(socket),
             Ok(Err(error)) => Err(unreachable(error.to_string()).into()),
-            Err(_) => Err(unreachable("it says nothing".to_owned()).into()),
+            Err(_) => Err(unreachable("the connection timed out".to_owned()).into()),
         }
     }
 }
 
-/// Sends what is typed and hands on what the game says, until it is over or nobody listens.
+/// Relays input and server messages until the session ends or the receiver is dropped.
 pub(super) async fn converse(
     target: Target,
     mut socket: Socket,

@@ -1,7 +1,7 @@
-//! The loop around the game: it takes what has come from everybody, has it kept, and only then shows what follows.
+//! The game's event loop: applies inputs, stores the writes, and only then sends the output.
 //!
-//! There is one. While the disk writes, more lines come in, and are done together afterwards: so one write is enough for
-//! many players.
+//! Inputs that arrive during a disk write are processed together afterwards, so one write serves
+//! many players (group commit).
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -16,18 +16,18 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout_at};
 
 use crate::accounts::Accounts;
-use crate::keeper::Keeper;
 use crate::link::{Arrival, Call, Inbox, News, Outbox};
+use crate::store::WorldStore;
 
-/// Inputs that wait. Doors hold theirs back then.
+/// Capacity of the input queue. A full queue applies backpressure to the listeners.
 const INPUTS_MAX: usize = 1 << 14;
 /// Inputs that are taken together.
 const BATCH: usize = 1 << 10;
 
-/// At the end answers that are on their way are awaited for so long.
+/// Time to wait for requests in flight at shutdown.
 const LAST_ANSWERS: Duration = Duration::from_secs(5);
 
-/// What happens around the game.
+/// An input to the loop.
 #[derive(Debug)]
 enum Input {
     Call(Call),
@@ -36,31 +36,31 @@ enum Input {
     Banked(Ticket, Result<u64, Refused>),
 }
 
-pub(crate) struct Heart {
+pub(crate) struct EventLoop {
     game: Game,
-    keeper: Keeper,
+    store: WorldStore,
     accounts: Arc<Accounts>,
     /// For answers.
     answers: mpsc::Sender<Input>,
     inputs: mpsc::Receiver<Input>,
     events: mpsc::Receiver<Event>,
     outbox: Outbox,
-    /// Where people connect from.
+    /// Client addresses.
     sources: BTreeMap<SessionId, Arc<str>>,
     now: Instant,
-    /// Who reads from the doors, and who waits for answers.
+    /// The link reader, and requests in flight.
     tasks: JoinSet<()>,
 }
 
-impl Heart {
-    /// Reads everything that was kept.
+impl EventLoop {
+    /// Loads all stored records.
     pub(crate) async fn new(
         mut game: Game,
-        keeper: Keeper,
+        store: WorldStore,
         accounts: Arc<Accounts>,
         (inbox, outbox): (Inbox, Outbox),
     ) -> Result<Self, Refusal> {
-        let (records, events) = keeper.open().await?;
+        let (records, events) = store.open().await?;
         let now = wall();
         for (key, value) in records {
             game.on_record(now, &String::from_utf8_lossy(&key), Some(&value), false);
@@ -71,7 +71,7 @@ impl Heart {
         tasks.spawn(read(inbox, answers.clone()));
         Ok(Self {
             game,
-            keeper,
+            store,
             accounts,
             answers,
             inputs,
@@ -89,7 +89,7 @@ impl Heart {
         self.now
     }
 
-    /// Beats until the store is gone, or the doors have it end.
+    /// Runs until the store fails or the parent asks it to stop.
     pub(crate) async fn run(mut self) -> Result<(), Refusal> {
         let mut batch = Vec::with_capacity(BATCH);
         loop {
@@ -98,7 +98,7 @@ impl Heart {
                 self.carry_out(output).await?;
                 continue;
             }
-            // What was put there before the first turn.
+            // Sends what was queued before the first iteration.
             self.flush().await;
             let now = self.tick();
             let next = self
@@ -114,7 +114,7 @@ impl Heart {
                             self.learn(&event);
                         }
                     }
-                    None => self.read_anew().await?,
+                    None => self.reload().await?,
                 },
                 _ = self.inputs.recv_many(&mut batch, BATCH) => {}
                 () = sleep(next) => {}
@@ -161,8 +161,8 @@ impl Heart {
     }
 
     /// Too much has changed at once to be told in time.
-    async fn read_anew(&mut self) -> Result<(), Refusal> {
-        let (records, events) = self.keeper.open().await?;
+    async fn reload(&mut self) -> Result<(), Refusal> {
+        let (records, events) = self.store.open().await?;
         self.events = events;
         self.game.forget_unheard();
         let now = self.tick();
@@ -204,16 +204,16 @@ impl Heart {
         }
     }
 
-    /// Has everything kept, then asked, then shown.
+    /// Stores the writes, starts the requests, then sends the output.
     async fn carry_out(&mut self, output: Output) -> Result<(), Refusal> {
         if !output.keep.is_empty() {
-            self.keeper.keep(&output.keep).await?;
+            self.store.keep(&output.keep).await?;
         }
         for (ticket, deal, writes) in output.bank {
-            let (keeper, answers) = (self.keeper.clone(), self.answers.clone());
+            let (store, answers) = (self.store.clone(), self.answers.clone());
             self.tasks.spawn(async move {
-                let answer = keeper.deal(&deal, &writes).await;
-                // At the end nobody waits any more.
+                let answer = store.deal(&deal, &writes).await;
+                // The receiver is gone at shutdown.
                 let _gone = answers.send(Input::Banked(ticket, answer)).await.is_err();
             });
         }
@@ -235,7 +235,7 @@ impl Heart {
                     .is_err();
             });
         }
-        // What belongs together arrives together.
+        // One message per connection.
         let mut all: BTreeMap<SessionId, Vec<Shown>> = BTreeMap::new();
         for (id, shown) in output.show {
             all.entry(id).or_default().push(shown);
@@ -255,20 +255,20 @@ impl Heart {
 
     async fn flush(&mut self) {
         if let Err(error) = self.outbox.flush().await {
-            // Whoever reads from them finds that out, too, and the run ends.
-            tracing::debug!("the doors are gone: {error}");
+            // The link reader notices this too, and stops the loop.
+            tracing::debug!("the link to the parent is closed: {error}");
         }
     }
 }
 
-/// Reads what the doors say. Their end is the end of the run.
+/// Reads messages from the parent. The end of the link stops the game.
 async fn read(mut inbox: Inbox, inputs: mpsc::Sender<Input>) {
     loop {
         let call = match inbox.next().await {
             Ok(Some(call)) => call,
             Ok(None) => Call::Rest(None),
             Err(error) => {
-                tracing::error!("the doors can't be understood: {error}");
+                tracing::error!("invalid message from the parent: {error}");
                 Call::Rest(None)
             }
         };

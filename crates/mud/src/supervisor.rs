@@ -1,4 +1,4 @@
-//! Looks after the game: there is always one run of it, and never two.
+//! Supervises the game, so that exactly one instance runs.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,21 +14,21 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::porter::{Bell, Wishes};
+use crate::relay::{RelayControl, Signals};
 use crate::run;
 use crate::server::Options;
 
-/// Between attempts to begin a run.
+/// Delay between attempts to start the game.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A run that was told to end and doesn't is killed after so long.
-const STUBBORN: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Makes the command that runs the game: it calls [`run()`](crate::run()) with its standard input as the link. An error
-/// is why there should be no new run now.
+/// Builds the command for a child that calls [`run()`](crate::run()) with its standard input as the
+/// link. An error cancels the restart.
 pub type MakeCommand = Box<dyn Fn() -> Result<std::process::Command, String> + Send + Sync>;
 
-/// Where the game itself runs.
+/// Where the game runs.
 pub enum Home {
     /// In this process.
     Here,
@@ -45,29 +45,29 @@ impl core::fmt::Debug for Home {
     }
 }
 
-/// Why a game doesn't start.
+/// The reason the game does not start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// A door can't be opened.
+    /// A listener cannot be bound.
     #[error(transparent)]
     Listen(#[from] listen::Error),
-    /// The world can't be kept.
-    #[error("the store of the world can't be opened")]
+    /// The world store cannot be opened.
+    #[error("cannot open the world store")]
     World(#[from] geo::StartError),
     /// The world can't be read.
-    #[error("the store of the world can't be read")]
+    #[error("cannot read the world store")]
     Read(#[from] Refusal),
-    /// Accounts can't be kept.
-    #[error("the store of the accounts can't be opened")]
+    /// The account store cannot be opened.
+    #[error("cannot open the account store")]
     Accounts(#[from] StoreError),
     /// The same, by the accounts.
-    #[error("the accounts can't be opened")]
+    #[error("cannot open the accounts")]
     People(#[from] PeopleError),
     /// The system refused something.
-    #[error("the system refuses something that the game needs")]
+    #[error("an I/O operation failed")]
     Io(#[from] io::Error),
     /// The program of the game has ended, and has said why.
-    #[error("the program of the game has ended: {0}")]
+    #[error("the game process exited: {0}")]
     Ended(ExitStatus),
     /// The same, inside this process.
     #[error("the game has failed")]
@@ -77,7 +77,7 @@ pub enum StartError {
     Unwanted(String),
 }
 
-/// What whoever has started the game wants.
+/// A request from the server's owner.
 #[derive(Debug)]
 pub(crate) enum Order {
     Restart,
@@ -85,13 +85,13 @@ pub(crate) enum Order {
 }
 
 #[derive(Debug)]
-pub(crate) struct Host {
+pub(crate) struct Supervisor {
     options: Options,
     home: Home,
-    bell: Bell,
+    control: RelayControl,
 }
 
-/// One run of the game.
+/// A running instance of the game.
 #[derive(Debug)]
 pub(crate) enum Run {
     Thread(oneshot::Receiver<Result<(), StartError>>),
@@ -99,7 +99,7 @@ pub(crate) enum Run {
 }
 
 impl Run {
-    /// Why it has ended, once it has.
+    /// Waits for it to exit, and returns the reason.
     async fn end(&mut self) -> StartError {
         match self {
             Self::Thread(thread) => match thread.await {
@@ -115,29 +115,29 @@ impl Run {
 
     /// Waits for the end of one that was told to end.
     async fn finish(&mut self) {
-        if timeout(STUBBORN, self.end()).await.is_ok() {
+        if timeout(STOP_TIMEOUT, self.end()).await.is_ok() {
             return;
         }
-        tracing::error!("the game doesn't end");
+        tracing::error!("the game did not stop in time");
         if let Self::Program(child) = self
             && let Err(error) = child.kill().await
         {
-            tracing::error!("it can't be killed: {error}");
+            tracing::error!("cannot kill the game process: {error}");
         }
     }
 }
 
-impl Host {
-    pub(crate) const fn new(options: Options, home: Home, bell: Bell) -> Self {
+impl Supervisor {
+    pub(crate) const fn new(options: Options, home: Home, control: RelayControl) -> Self {
         Self {
             options,
             home,
-            bell,
+            control,
         }
     }
 
-    /// Begins a run, and waits until people can play in it. Other regions join it at the address that comes with it.
-    pub(crate) async fn begin(&self) -> Result<(Run, Wishes, String), StartError> {
+    /// Starts an instance and waits until it is ready. Also returns its address for other regions.
+    pub(crate) async fn begin(&self) -> Result<(Run, Signals, String), StartError> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let mut run = match &self.home {
@@ -146,7 +146,7 @@ impl Host {
                 std::thread::Builder::new()
                     .name("game".to_owned())
                     .spawn(move || {
-                        // Whoever has started it may be gone.
+                        // The supervisor may be gone.
                         let _gone = done.send(run_here(options, theirs)).is_err();
                     })?;
                 Run::Thread(end)
@@ -158,75 +158,75 @@ impl Host {
                 Run::Program(Box::new(child))
             }
         };
-        let mut wishes = self.bell.meet(UnixStream::from_std(ours)?).await;
-        match (&mut wishes.ready).await {
-            Ok(address) => Ok((run, wishes, address)),
+        let mut signals = self.control.meet(UnixStream::from_std(ours)?).await;
+        match (&mut signals.ready).await {
+            Ok(address) => Ok((run, signals, address)),
             Err(_) => Err(run.end().await),
         }
     }
 
-    /// Begins runs until there is one that people can play in.
-    async fn begin_again(&self) -> (Run, Wishes) {
+    /// Retries until an instance starts.
+    async fn begin_again(&self) -> (Run, Signals) {
         loop {
             match self.begin().await {
-                Ok((run, wishes, _)) => return (run, wishes),
+                Ok((run, signals, _)) => return (run, signals),
                 Err(error) => {
                     let why = chain(&error);
-                    tracing::error!("the game can't begin, and is tried again: {why}");
+                    tracing::error!("cannot start the game; retrying: {why}");
                 }
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Until somebody wants the end.
+    /// Supervises until it is told to stop.
     pub(crate) async fn keep_running(
         self,
         mut run: Run,
-        mut wishes: Wishes,
+        mut signals: Signals,
         mut orders: mpsc::Receiver<Order>,
     ) {
         loop {
             tokio::select! {
                 error = run.end() => {
-                    tracing::error!("the game has failed, and begins anew: {}", chain(&error));
+                    tracing::error!("the game failed; restarting: {}", chain(&error));
                 }
-                Some(by) = wishes.restart.recv() => {
+                Some(by) = signals.restart.recv() => {
                     if let Err(why) = self.may_restart() {
-                        self.bell.tell(by, format!("It goes on as it is: {why}.")).await;
+                        self.control.tell(by, format!("Restart cancelled: {why}.")).await;
                         continue;
                     }
-                    self.bell.rest(None).await;
+                    self.control.rest(None).await;
                     run.finish().await;
                 }
                 order = orders.recv() => match order {
                     Some(Order::Restart) => {
                         if let Err(why) = self.may_restart() {
-                            tracing::error!("the game goes on as it is: {why}");
+                            tracing::error!("restart cancelled: {why}");
                             continue;
                         }
-                        self.bell.rest(None).await;
+                        self.control.rest(None).await;
                         run.finish().await;
                     }
                     Some(Order::Stop(text, done)) => {
-                        self.bell.rest(Some(text)).await;
+                        self.control.rest(Some(text)).await;
                         run.finish().await;
-                        // Whoever asked for it may be gone.
+                        // The caller may be gone.
                         let _gone = done.send(()).is_err();
                         return;
                     }
                     None => return,
                 },
             }
-            (run, wishes) = tokio::select! {
+            (run, signals) = tokio::select! {
                 begun = self.begin_again() => begun,
                 () = stopped_by(&mut orders) => return,
             };
-            tracing::info!("the game has begun anew");
+            tracing::info!("the game has restarted");
         }
     }
 
-    /// Whether there can be another run.
+    /// Checks that a new instance could start.
     fn may_restart(&self) -> Result<(), String> {
         match &self.home {
             Home::Here => Ok(()),
@@ -235,7 +235,7 @@ impl Host {
     }
 }
 
-/// Returns when somebody wants the end, while there is no game that could be told.
+/// Waits for a stop request while no instance is running.
 async fn stopped_by(orders: &mut mpsc::Receiver<Order>) {
     while let Some(order) = orders.recv().await {
         if let Order::Stop(_, done) = order {
@@ -245,7 +245,8 @@ async fn stopped_by(orders: &mut mpsc::Receiver<Order>) {
     }
 }
 
-/// A run on a runtime of its own: it outlives the one that it was started on for as long as it takes to end well.
+/// Runs the game on its own runtime, so that it can shut down cleanly after the caller's is
+/// dropped.
 fn run_here(options: Options, link: std::os::unix::net::UnixStream) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! Passes: a browser that was signed in a moment ago shows one, and goes on where it was.
+//! Signed tokens with which a browser resumes its session after a lost connection.
 
 use core::time::Duration;
 use std::path::Path;
@@ -7,24 +7,24 @@ use std::{fs, io};
 
 use sha2::{Digest as _, Sha256};
 
-/// How long a pass is good for. Whoever plays gets a new one with every connection.
+/// A token's lifetime. Each connection gets a new one.
 const LIFE: Duration = Duration::from_secs(12 * 3_600);
 
 const SECRET_NAME: &str = "passes";
 
-/// Issues passes, and knows its own.
-pub(crate) struct Passes {
+/// Issues and verifies tokens.
+pub(crate) struct Tokens {
     secret: [u8; 32],
 }
 
-impl core::fmt::Debug for Passes {
+impl core::fmt::Debug for Tokens {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("Passes")
+        f.write_str("Tokens")
     }
 }
 
-impl Passes {
-    /// Passes that are good in the next run, too, if there is a directory.
+impl Tokens {
+    /// Loads or creates the signing key. Without a directory it lasts for this process only.
     pub(crate) fn open(dir: Option<&Path>) -> io::Result<Self> {
         let path = dir.map(|dir| dir.join(SECRET_NAME));
         if let Some(path) = &path
@@ -43,13 +43,13 @@ impl Passes {
         Ok(Self { secret })
     }
 
-    /// A pass for somebody.
+    /// Issues a token for a player.
     pub(crate) fn issue(&self, who: &str) -> String {
         let until = seconds() + LIFE.as_secs();
         format!("{until}.{}.{who}", self.seal(until, who))
     }
 
-    /// Whose pass it is, if it is one.
+    /// Returns the subject of a valid token.
     pub(crate) fn check(&self, pass: &str) -> Option<String> {
         let (until, rest) = pass.split_once('.')?;
         let (seal, who) = rest.split_once('.')?;
@@ -57,7 +57,7 @@ impl Passes {
         (until > seconds() && self.is_sealed(seal, until, who)).then(|| who.to_owned())
     }
 
-    /// Hashed twice, so that nobody can make one longer.
+    /// Hashed twice, against length extension.
     fn seal(&self, until: u64, who: &str) -> String {
         let inner = Sha256::new()
             .chain_update(self.secret)
@@ -72,7 +72,7 @@ impl Passes {
             .collect()
     }
 
-    /// Looks at every letter, whichever is wrong: the time tells nothing.
+    /// Compares in constant time.
     fn is_sealed(&self, seal: &str, until: u64, who: &str) -> bool {
         let right = self.seal(until, who);
         let differs = right
@@ -95,19 +95,19 @@ mod tests {
     #[test]
     fn a_pass_is_good_for_one_name() {
         let dir = tempfile::tempdir().unwrap();
-        let passes = Passes::open(Some(dir.path())).unwrap();
-        let pass = passes.issue("ann");
-        assert_eq!(passes.check(&pass).as_deref(), Some("ann"));
-        assert_eq!(passes.check(&pass.replace("ann", "bob")), None);
-        assert_eq!(passes.check("1.2.ann"), None);
-        assert_eq!(passes.check(""), None);
+        let tokens = Tokens::open(Some(dir.path())).unwrap();
+        let pass = tokens.issue("ann");
+        assert_eq!(tokens.check(&pass).as_deref(), Some("ann"));
+        assert_eq!(tokens.check(&pass.replace("ann", "bob")), None);
+        assert_eq!(tokens.check("1.2.ann"), None);
+        assert_eq!(tokens.check(""), None);
         // The next run knows it, another game doesn't.
         assert!(
-            Passes::open(Some(dir.path()))
+            Tokens::open(Some(dir.path()))
                 .unwrap()
                 .check(&pass)
                 .is_some()
         );
-        assert!(Passes::open(None).unwrap().check(&pass).is_none());
+        assert!(Tokens::open(None).unwrap().check(&pass).is_none());
     }
 }

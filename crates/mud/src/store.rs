@@ -1,4 +1,4 @@
-//! What the game keeps, and its bank: both in the geo store inside this process.
+//! The game's records, accounts and counters in the embedded geo store.
 
 use core::time::Duration;
 
@@ -12,20 +12,20 @@ use tokio::time::sleep;
 /// A store that takes nothing is asked again after so long.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Changes that may wait until the game looks at them. Then everything is read anew.
+/// Capacity of the change feed. On overflow, all records are read again.
 const EVENTS_MAX: usize = 1 << 18;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct WorldStore {
     local: Local,
 }
 
-impl Keeper {
+impl WorldStore {
     pub(crate) const fn new(local: Local) -> Self {
         Self { local }
     }
 
-    /// Everything that is kept, and every change from now on.
+    /// Returns all records, and a feed of later changes.
     pub(crate) async fn open(
         &self,
     ) -> Result<(Vec<(Bytes, Bytes)>, mpsc::Receiver<Event>), Refusal> {
@@ -45,7 +45,7 @@ impl Keeper {
         }
     }
 
-    /// Returns when all of it is durable, however long that takes: until then nobody may see what it says.
+    /// Retries until the writes are durable: no output that depends on them may be sent before.
     pub(crate) async fn keep(&self, writes: &[Write]) -> Result<(), Refusal> {
         let mut complained = false;
         loop {
@@ -55,7 +55,7 @@ impl Keeper {
                 Err(refusal) => {
                     if !complained {
                         tracing::error!(
-                            "the game stands still, as nothing can be kept: {refusal}; trying again"
+                            "cannot write to the world store; the game is paused, retrying: {refusal}"
                         );
                         complained = true;
                     }
@@ -65,7 +65,7 @@ impl Keeper {
         }
     }
 
-    /// Does business, together with what has to be kept of it.
+    /// Executes a deal atomically with its writes.
     pub(crate) async fn deal(&self, deal: &Deal, writes: &[Write]) -> Result<u64, Refused> {
         let answers = self.local.pay(|asks| {
             let mut operations = vec![operation(deal, asks)];

@@ -1,6 +1,7 @@
-//! Who is connected, whatever becomes of the game.
+//! Relays between client connections and the game, and outlives restarts of the game.
 //!
-//! While the game begins anew people stay, and what they type waits. The next run hears who is there, and who they were.
+//! During a restart connections stay open and their input is queued. The next instance is told
+//! about each connection and its player.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,23 +16,23 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::link::{Arrival, Call, Inbox, News, Outbox, ends};
 
-/// Inputs that wait. Doors read no more from their connections then.
+/// Capacity of the input queue. When it is full, the listeners stop reading.
 const INPUTS_MAX: usize = 1 << 14;
 /// Inputs that are handed on together.
 const BATCH: usize = 1 << 10;
 
-/// When so many have typed something within a moment, the game hears of all of them together, and everybody who hears
-/// several of them gets that with one write. Each time costs it a write to the disk, and several threads their sleep.
-const MOMENT: Duration = Duration::from_millis(10);
+/// Under load (`CROWD` inputs at once), input is batched for this long. Each batch costs a disk
+/// write and several thread wakeups, and each client gets its output in one write.
+const BATCH_WINDOW: Duration = Duration::from_millis(10);
 const CROWD: usize = 8;
 
 /// Turns that a connection may have to read before it is given up.
 const SHOWN_MAX: usize = 2_048;
 
 /// A game that is away for so long is talked about.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RESTART_NOTICE_DELAY: Duration = Duration::from_secs(2);
 
-/// What doors tell.
+/// An event from a listener.
 #[derive(Debug)]
 pub(crate) enum Input {
     Connect {
@@ -45,22 +46,22 @@ pub(crate) enum Input {
     Gone(SessionId),
 }
 
-/// The way from the doors to the game.
+/// The listeners' handle to the relay.
 #[derive(Clone, Debug)]
-pub(crate) struct Pulse {
+pub(crate) struct RelayHandle {
     inputs: mpsc::Sender<Input>,
     /// Connections so far, which are their numbers, and those that play now.
     connections: Arc<AtomicU64>,
     playing: Arc<AtomicUsize>,
 }
 
-impl Pulse {
-    /// Waits until there is room. False if nobody lets people in any more.
+impl RelayHandle {
+    /// Waits for queue capacity. Returns false if the relay has stopped.
     pub(crate) async fn send(&self, input: Input) -> bool {
         self.inputs.send(input).await.is_ok()
     }
 
-    /// Announces a new connection, and whether it draws maps. What it is shown comes out of the other end.
+    /// Registers a connection, and returns the channel of its output.
     pub(crate) async fn connect(
         &self,
         id: SessionId,
@@ -76,7 +77,7 @@ impl Pulse {
             draws,
             to,
         };
-        // Without anybody who lets people in the other end says so.
+        // If the relay has stopped, the returned channel is closed.
         let _gone = self.inputs.send(input).await.is_err();
         shown
     }
@@ -90,44 +91,44 @@ impl Pulse {
     }
 }
 
-/// What a run of the game tells its host.
+/// Signals from a game instance to the supervisor.
 #[derive(Debug)]
-pub(crate) struct Wishes {
-    /// Where other regions join, once people may come. Nothing, if it has ended before.
+pub(crate) struct Signals {
+    /// The address for other regions, sent when the game is ready. Closed if it exits before.
     pub(crate) ready: oneshot::Receiver<String>,
     /// An administrator wants another run.
     pub(crate) restart: mpsc::Receiver<SessionId>,
 }
 
-/// What the host wants.
+/// A request from the supervisor.
 #[derive(Debug)]
 enum Order {
-    /// A run of the game is at the other end of this.
+    /// Attaches the game instance at the other end of this socket.
     Meet(UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>),
     /// The present run shall end.
     Rest(Option<String>),
-    /// Somebody has to know something.
+    /// Sends text to one connection.
     Tell(SessionId, String),
 }
 
-/// Tells the porter what to do. Without it everybody has to go.
+/// The supervisor's handle to the relay. Dropping it closes all connections.
 #[derive(Debug)]
-pub(crate) struct Bell {
+pub(crate) struct RelayControl {
     orders: mpsc::Sender<Order>,
 }
 
-impl Bell {
-    pub(crate) async fn meet(&self, stream: UnixStream) -> Wishes {
+impl RelayControl {
+    pub(crate) async fn meet(&self, stream: UnixStream) -> Signals {
         let (ready, is_ready) = oneshot::channel();
         let (restart, restarts) = mpsc::channel(1);
         self.order(Order::Meet(stream, ready, restart)).await;
-        Wishes {
+        Signals {
             ready: is_ready,
             restart: restarts,
         }
     }
 
-    /// Has the present run end. With a text everybody is told it first.
+    /// Asks the current instance to stop, with an optional announcement.
     pub(crate) async fn rest(&self, text: Option<String>) {
         self.order(Order::Rest(text)).await;
     }
@@ -138,56 +139,56 @@ impl Bell {
 
     async fn order(&self, order: Order) {
         let sent = self.orders.send(order).await;
-        sent.expect("the porter stays until everybody is gone");
+        sent.expect("the relay runs until this handle is dropped");
     }
 }
 
 #[derive(Debug, Default)]
-struct Board {
-    seats: BTreeMap<SessionId, Seat>,
+struct Connections {
+    by_id: BTreeMap<SessionId, Connection>,
     playing: Arc<AtomicUsize>,
 }
 
 /// A connection.
 #[derive(Debug)]
-struct Seat {
+struct Connection {
     source: String,
     to: mpsc::Sender<Vec<Shown>>,
-    /// How they come in. Nothing once a run has heard of them.
+    /// Cleared once a game instance has been told about the connection.
     arrival: Option<Arrival>,
     draws: bool,
     who: Option<String>,
-    /// What they type answers a question that nobody remembers: it could be a password.
+    /// Input is dropped: it answers a prompt of a crashed instance, and could be a password.
     is_unheard: bool,
 }
 
-impl Board {
+impl Connections {
     fn remove(&mut self, id: SessionId) {
         if self
-            .seats
+            .by_id
             .remove(&id)
-            .is_some_and(|seat| seat.who.is_some())
+            .is_some_and(|connection| connection.who.is_some())
         {
             self.playing.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     fn show(&mut self, id: SessionId, turn: Vec<Shown>) {
-        let Some(seat) = self.seats.get_mut(&id) else {
+        let Some(connection) = self.by_id.get_mut(&id) else {
             return;
         };
-        seat.is_unheard = false;
+        connection.is_unheard = false;
         for shown in &turn {
             if let Shown::Playing(who) = shown
-                && seat.who.replace(who.clone()).is_none()
+                && connection.who.replace(who.clone()).is_none()
             {
                 self.playing.fetch_add(1, Ordering::Relaxed);
             }
         }
         let is_last = turn.last() == Some(&Shown::End);
-        let is_stuck = seat.to.try_send(turn).is_err();
+        let is_stuck = connection.to.try_send(turn).is_err();
         if is_stuck {
-            // Whoever reads nothing is away: the connection ends, and what comes is kept for them.
+            // Disconnect the slow reader; the game buffers their output.
             tracing::debug!("connection {} reads too slowly", id.0);
         }
         if is_stuck || is_last {
@@ -195,31 +196,31 @@ impl Board {
         }
     }
 
-    /// What a new run has to know.
+    /// Describes all connections to a new instance.
     fn introduce(&mut self) -> Vec<Call> {
-        let introduce = |(id, seat): (&SessionId, &mut Seat)| {
-            let stays = Arrival::Stays(seat.who.clone());
+        let introduce = |(id, connection): (&SessionId, &mut Connection)| {
+            let stays = Arrival::Stays(connection.who.clone());
             Call::Connect {
                 id: *id,
-                source: seat.source.clone(),
-                arrival: seat.arrival.take().unwrap_or(stays),
-                draws: seat.draws,
+                source: connection.source.clone(),
+                arrival: connection.arrival.take().unwrap_or(stays),
+                draws: connection.draws,
             }
         };
-        self.seats.iter_mut().map(introduce).collect()
+        self.by_id.iter_mut().map(introduce).collect()
     }
 
     /// The game has ended without a word.
     fn forget_questions(&mut self) {
-        for seat in self.seats.values_mut() {
-            seat.is_unheard = seat.who.is_none();
+        for connection in self.by_id.values_mut() {
+            connection.is_unheard = connection.who.is_none();
         }
     }
 
     fn say_to_all(&self, text: &str) {
-        for seat in self.seats.values() {
-            // Who reads too slowly finds out later.
-            let _full = seat
+        for connection in self.by_id.values() {
+            // A slow reader misses this notice.
+            let _full = connection
                 .to
                 .try_send(vec![Shown::Text(text.to_owned())])
                 .is_err();
@@ -227,44 +228,44 @@ impl Board {
     }
 }
 
-pub(crate) struct Porter {
+pub(crate) struct Relay {
     inputs: mpsc::Receiver<Input>,
     orders: mpsc::Receiver<Order>,
-    board: Arc<Mutex<Board>>,
+    table: Arc<Mutex<Connections>>,
     /// Lines that wait for the next run.
     held: VecDeque<Call>,
     /// The next run, if it was there before the end of the last one was noticed.
-    next: Option<Meeting>,
+    next: Option<Attachment>,
 }
 
 /// A run at the other end, and where to say what it wants.
-type Meeting = (UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>);
+type Attachment = (UnixStream, oneshot::Sender<String>, mpsc::Sender<SessionId>);
 
-impl Porter {
-    pub(crate) fn new() -> (Self, Pulse, Bell) {
+impl Relay {
+    pub(crate) fn new() -> (Self, RelayHandle, RelayControl) {
         let (sender, inputs) = mpsc::channel(INPUTS_MAX);
-        let (bell, orders) = mpsc::channel(4);
-        let board = Board::default();
-        let pulse = Pulse {
+        let (control, orders) = mpsc::channel(4);
+        let table = Connections::default();
+        let handle = RelayHandle {
             inputs: sender,
             connections: Arc::default(),
-            playing: Arc::clone(&board.playing),
+            playing: Arc::clone(&table.playing),
         };
-        let porter = Self {
+        let relay = Self {
             inputs,
             orders,
-            board: Arc::new(Mutex::new(board)),
+            table: Arc::new(Mutex::new(table)),
             held: VecDeque::new(),
             next: None,
         };
-        (porter, pulse, Bell { orders: bell })
+        (relay, handle, RelayControl { orders: control })
     }
 
-    /// Until everybody has to go.
+    /// Runs until the supervisor's handle is dropped.
     pub(crate) async fn run(mut self) {
         while let Some((stream, ready, restart)) = self.wait().await {
             let (inbox, outbox) = ends(stream);
-            let news = hear(inbox, Arc::clone(&self.board), ready, restart);
+            let news = hear(inbox, Arc::clone(&self.table), ready, restart);
             let mut hearing = tokio::spawn(news);
             let rested = tokio::select! {
                 rested = self.hand_on(outbox) => rested,
@@ -275,13 +276,13 @@ impl Porter {
                 let _said = hearing.await.is_err();
             }
             if !rested {
-                self.board.lock().forget_questions();
+                self.table.lock().forget_questions();
             }
         }
     }
 
-    /// Keeps people company until there is a game.
-    async fn wait(&mut self) -> Option<Meeting> {
+    /// Queues input until a game instance attaches.
+    async fn wait(&mut self) -> Option<Attachment> {
         if let Some(next) = self.next.take() {
             return Some(next);
         }
@@ -295,7 +296,7 @@ impl Porter {
                     Some(Order::Rest(_)) => {}
                     Some(Order::Tell(id, text)) => self.tell(id, text),
                     None => {
-                        self.board.lock().seats.clear();
+                        self.table.lock().by_id.clear();
                         return None;
                     }
                 },
@@ -303,18 +304,18 @@ impl Porter {
                     let call = input.and_then(|input| self.note(input));
                     self.held.extend(call.filter(|call| matches!(call, Call::Line(..))));
                 }
-                () = sleep(PATIENCE), if !is_said => {
+                () = sleep(RESTART_NOTICE_DELAY), if !is_said => {
                     is_said = true;
-                    let text = "The game begins anew. Stay: it will be back in a moment.";
-                    self.board.lock().say_to_all(text);
+                    let text = "The game is restarting. Stay connected: it will be back in a moment.";
+                    self.table.lock().say_to_all(text);
                 }
             }
         }
     }
 
-    /// Tells a run who is there and what they type. True if it was told to end.
+    /// Forwards connections and input to an instance. Returns true if it was asked to stop.
     async fn hand_on(&mut self, mut outbox: Outbox) -> bool {
-        let calls = self.board.lock().introduce();
+        let calls = self.table.lock().introduce();
         for call in calls {
             outbox.put(&call);
         }
@@ -325,7 +326,7 @@ impl Porter {
         let mut next = Instant::now();
         loop {
             if let Err(error) = outbox.flush().await {
-                tracing::debug!("the game is gone: {error}");
+                tracing::debug!("the link to the game is closed: {error}");
                 return false;
             }
             tokio::select! {
@@ -341,21 +342,21 @@ impl Porter {
                     }
                     None => return false,
                 },
-                count = gather(&mut self.inputs, next, &mut batch) => {
+                count = next_batch(&mut self.inputs, next, &mut batch) => {
                     if count == 0 {
                         return false;
                     }
                     if count >= CROWD {
-                        next = Instant::now() + MOMENT;
+                        next = Instant::now() + BATCH_WINDOW;
                     }
                     for input in batch.drain(..) {
                         let Some(call) = self.note(input) else {
                             continue;
                         };
                         if let Call::Connect { id, .. } = &call
-                            && let Some(seat) = self.board.lock().seats.get_mut(id)
+                            && let Some(connection) = self.table.lock().by_id.get_mut(id)
                         {
-                            seat.arrival = None;
+                            connection.arrival = None;
                         }
                         outbox.put(&call);
                     }
@@ -365,12 +366,12 @@ impl Porter {
     }
 
     fn tell(&self, id: SessionId, text: String) {
-        self.board.lock().show(id, vec![Shown::Text(text)]);
+        self.table.lock().show(id, vec![Shown::Text(text)]);
     }
 
-    /// Notes who comes and goes, and says what the game has to know.
+    /// Updates the connection table, and returns the message for the game.
     fn note(&self, input: Input) -> Option<Call> {
-        let mut board = self.board.lock();
+        let mut table = self.table.lock();
         match input {
             Input::Connect {
                 id,
@@ -379,7 +380,7 @@ impl Porter {
                 draws,
                 to,
             } => {
-                let seat = Seat {
+                let connection = Connection {
                     source: source.clone(),
                     to,
                     arrival: Some(arrival.clone()),
@@ -387,7 +388,7 @@ impl Porter {
                     who: None,
                     is_unheard: false,
                 };
-                board.seats.insert(id, seat);
+                table.by_id.insert(id, connection);
                 Some(Call::Connect {
                     id,
                     source,
@@ -396,19 +397,19 @@ impl Porter {
                 })
             }
             Input::Line(id, line) => {
-                let seat = board.seats.get(&id)?;
-                (!seat.is_unheard).then_some(Call::Line(id, line))
+                let connection = table.by_id.get(&id)?;
+                (!connection.is_unheard).then_some(Call::Line(id, line))
             }
             Input::Gone(id) => {
-                board.remove(id);
+                table.remove(id);
                 Some(Call::Gone(id))
             }
         }
     }
 }
 
-/// What has come until a moment, or else comes next. 0 if there is nobody left.
-async fn gather(
+/// Waits until `until`, then for at least one input. Returns 0 if all senders are gone.
+async fn next_batch(
     inputs: &mut mpsc::Receiver<Input>,
     until: Instant,
     batch: &mut Vec<Input>,
@@ -417,20 +418,20 @@ async fn gather(
     inputs.recv_many(batch, BATCH).await
 }
 
-/// Hands out what a run of the game says, until it has ended.
+/// Distributes an instance's output until it exits.
 async fn hear(
     mut inbox: Inbox,
-    board: Arc<Mutex<Board>>,
+    table: Arc<Mutex<Connections>>,
     ready: oneshot::Sender<String>,
     restart: mpsc::Sender<SessionId>,
 ) {
     let mut ready = Some(ready);
     loop {
         match inbox.next::<News>().await {
-            Ok(Some(News::Show(id, turn))) => board.lock().show(id, turn),
+            Ok(Some(News::Show(id, turn))) => table.lock().show(id, turn),
             Ok(Some(News::Ready(address))) => {
                 if let Some(ready) = ready.take() {
-                    // Who started it may have given up.
+                    // The supervisor may have given up.
                     let _gone = ready.send(address).is_err();
                 }
             }
@@ -440,7 +441,7 @@ async fn hear(
             }
             Ok(None) => return,
             Err(error) => {
-                tracing::error!("the game can't be understood: {error}");
+                tracing::error!("invalid message from the game: {error}");
                 return;
             }
         }
