@@ -120,7 +120,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
             let code = status.code().and_then(|code| u8::try_from(code).ok());
             return Ok(ExitCode::from(code.unwrap_or(2)));
         }
-        started => started.context("cannot start the game")?,
+        started => started.map_err(start_error)?,
     };
     greet(&server, &data_dir);
     loop {
@@ -223,8 +223,24 @@ async fn play(options: Options) -> Result<ExitCode> {
     let link = std::io::stdin().as_fd().try_clone_to_owned()?;
     mud::run(options, UnixStream::from(link))
         .await
-        .context("cannot start the game")?;
+        .map_err(start_error)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Unwraps a listener's error, whose hint a transparent wrapper would hide.
+fn start_error(error: StartError) -> anyhow::Error {
+    let cause = match error {
+        // --tls-dir does not cover this port, so the usual hint would mislead.
+        StartError::World(geo::StartError::Listen(error @ listen::Error::Open { .. })) => {
+            let hint = "traffic between regions is not encrypted: on a trusted network, add --insecure-listen";
+            Hint::new(error.to_string(), hint).into()
+        }
+        StartError::Listen(error) | StartError::World(geo::StartError::Listen(error)) => {
+            error.into()
+        }
+        error => anyhow::Error::from(error),
+    };
+    cause.context("cannot start the game")
 }
 
 /// Resolves the address of an actor to that of its region.

@@ -244,7 +244,7 @@ impl Host {
 #[test]
 fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
     let probe = Command::new("unshare")
-        .args(words("--map-root-user --net ip link add a type veth"))
+        .args(words("--map-root-user --net ip link add wan type veth"))
         .output();
     if !probe.is_ok_and(|it| it.status.success()) {
         return println!("skipped: needs unshare, ip and unprivileged user namespaces");

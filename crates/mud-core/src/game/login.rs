@@ -290,11 +290,8 @@ impl Game {
     fn begin(&mut self, id: SessionId, name: &str, reader: bool) {
         let who = &self.new_character_id(name);
         // A second connection of the same account was faster.
-        let own = [who.as_str(), name];
-        if let Some(who) = own
-            .into_iter()
-            .find(|it| self.is_registered(it) && !self.is_foreign(it))
-        {
+        let is_own = |id: &&str| self.character(id).is_some_and(|it| it.home == self.region);
+        if let Some(who) = [who.as_str(), name].into_iter().find(is_own) {
             return self.enter(id, who);
         }
         if !self.is_distinct(id, name) {
