@@ -21,7 +21,7 @@ pub(crate) struct MudArgs {
 
 #[derive(Debug, Subcommand)]
 enum MudCommand {
-    Serve(serve::ServeArgs),
+    Serve(Box<serve::ServeArgs>),
     Play(play::PlayArgs),
     Classic(classic::ClassicArgs),
     /// Print a bundled world file as a starting point for your own, or check a world file.
@@ -45,7 +45,7 @@ enum Bundled {
 
 pub(crate) async fn run(args: MudArgs) -> Result<ExitCode> {
     match args.command {
-        MudCommand::Serve(args) => serve::run(args).await,
+        MudCommand::Serve(args) => serve::run(*args).await,
         MudCommand::Play(args) => play::run(args).await,
         MudCommand::Classic(args) => classic::run(args).await,
         MudCommand::World { name, check } => world(name, check),

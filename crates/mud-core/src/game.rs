@@ -248,6 +248,8 @@ struct Session {
     free_at: Instant,
     /// For an answer: nothing is read until it comes.
     waits: bool,
+    /// Reads of the balance and the problem after sign-in. Input waits for them too.
+    loading: Vec<Ticket>,
 }
 
 /// A timer.
@@ -389,7 +391,7 @@ impl Game {
     /// Runs a connection's queued lines, within its rate limit.
     fn serve(&mut self, id: SessionId) {
         while let Some(session) = self.sessions.get_mut(&id) {
-            if session.waits || session.queue.is_empty() {
+            if session.waits || !session.loading.is_empty() || session.queue.is_empty() {
                 return;
             }
             let free_at = session.free_at;

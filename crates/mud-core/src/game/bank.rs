@@ -4,7 +4,7 @@ use stdx::Instant;
 
 use crate::game::rewards::Claim;
 use crate::game::trading::Offer;
-use crate::game::{Game, Write};
+use crate::game::{Game, SessionId, Write};
 use crate::paint::{bad, coins, good, person};
 use crate::records::Audience;
 
@@ -112,6 +112,23 @@ impl Game {
         self.output.bank.push((self.tickets, deal, writes));
     }
 
+    /// Reads a player's balance and, optionally, their problem. Commands typed ahead wait for the
+    /// answers, or they would see zeros.
+    pub(super) fn load(&mut self, id: SessionId, who: &str, with_problem: bool) {
+        let first = self.tickets + 1;
+        self.ask(
+            Pending::Known(who.to_owned()),
+            Deal::Look(who.to_owned()),
+            Vec::new(),
+        );
+        if with_problem {
+            self.ask_problem(who, 0);
+        }
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.loading = (first..=self.tickets).collect();
+        }
+    }
+
     /// A question with this number was answered.
     pub fn on_banked(&mut self, now: Instant, ticket: Ticket, answer: Result<u64, Refused>) {
         self.now = now;
@@ -124,6 +141,12 @@ impl Game {
                 self.heard(key);
             }
         }
+        let loading = match &pending {
+            Pending::Known(who) | Pending::Worked(who, ..) => {
+                self.people.get(who).and_then(|it| it.session)
+            }
+            _ => None,
+        };
         match (pending, answer) {
             (Pending::Reward(claim), answer) => self.claim_settled(claim, answer.ok()),
             (Pending::Worked(who, level, steps), Ok(done)) => {
@@ -148,6 +171,13 @@ impl Game {
                 self.explain(&offer.buyer, &refused);
                 self.untrade(&offer);
             }
+        }
+        if let Some(id) = loading
+            && let Some(session) = self.sessions.get_mut(&id)
+            && session.loading.contains(&ticket)
+        {
+            session.loading.retain(|it| *it != ticket);
+            self.serve(id);
         }
     }
 

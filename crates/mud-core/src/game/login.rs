@@ -6,9 +6,9 @@ use std::collections::{BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::bank::{Account, Pending};
+use crate::game::bank::Account;
 use crate::game::identity::base;
-use crate::game::{Deal, Game, LINGER, Session, SessionId, Shown, Wake};
+use crate::game::{Game, LINGER, Session, SessionId, Shown, Wake};
 use crate::names::{folded, shown};
 use crate::paint::{bad, good, person, title};
 use crate::records::{Audience, Character, Presence, Settings, key};
@@ -382,9 +382,7 @@ impl Game {
             self.tell(who, text);
         }
         self.mention_mail(who);
-        let deal = Deal::Look(who.to_owned());
-        self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
-        self.ask_problem(who, 0);
+        self.load(id, who, true);
         self.update(who);
     }
 
@@ -494,6 +492,7 @@ impl Session {
             is_flooding: false,
             free_at: now,
             waits: false,
+            loading: Vec::new(),
         }
     }
 }

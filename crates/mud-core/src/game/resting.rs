@@ -12,7 +12,7 @@ use crate::game::contests::Round;
 use crate::game::login::Stage;
 use crate::game::trading::Offer;
 use crate::game::working::Kind;
-use crate::game::{Deal, Game, Pending, Session, SessionId, Shown};
+use crate::game::{Game, Session, SessionId, Shown};
 use crate::paint::bad;
 use crate::records::{decode, encode, key};
 
@@ -217,14 +217,7 @@ impl Game {
         // A crash may have interrupted a password change.
         self.show(id, Shown::Secret(false));
         self.set_prompt(who, if is_solving { "(solving) > " } else { "> " });
-        self.ask(
-            Pending::Known(who.to_owned()),
-            Deal::Look(who.to_owned()),
-            Vec::new(),
-        );
-        if !is_solving {
-            self.ask_problem(who, 0);
-        }
+        self.load(id, who, !is_solving);
         self.update(who);
         self.go_on(id);
     }

@@ -145,6 +145,23 @@ fn coins_that_cannot_be_had_are_explained() {
 }
 
 #[test]
+fn a_line_typed_ahead_of_the_sign_in_sees_the_balance() {
+    let mut alone = Alone::new();
+    alone.sign_up();
+    alone.signed(Ok(()));
+    let reads = alone.types("no").bank;
+    assert!(alone.types("stats").is_empty());
+    for (ticket, ..) in reads.into_iter().rev() {
+        alone.game.on_banked(alone.now, ticket, Ok(7));
+    }
+    let said = texts(&alone.game.take()).concat();
+    assert!(
+        said.contains("You have 7 coins.") && said.contains("93 of 100"),
+        "{said}"
+    );
+}
+
+#[test]
 fn some_worlds_give_everybody_coins() {
     for (coins, earned) in [(0, None), (5, Some(5))] {
         let text = World::GATES.replacen("coins = 0", &format!("coins = {coins}"), 1);
