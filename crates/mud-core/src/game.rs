@@ -1,8 +1,8 @@
-//! The world with everybody in it.
+//! The state machine of one region's game.
 //!
-//! Inputs are `on_..` methods with the time since 1970, which never runs back. [`Game::take`] then says what follows:
-//! what has to be kept, what everybody sees, and what has to be asked. Nobody may see anything before what was to be
-//! kept with it is durable; so a restart takes nothing back that somebody has seen.
+//! Inputs are the `on_..` methods, which take a monotonic Unix time. [`Game::take`] returns the
+//! resulting writes, messages and requests. The driver must make the writes durable before it shows
+//! the messages, so that a crash never undoes anything a player has seen.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,23 +15,33 @@ use crate::records::{
     Audience, Beat, Character, Complaint, Edit, Presence, Standing, Talk, encode, key,
 };
 use crate::things::Things;
+use crate::words::normalized;
 use crate::world::{Room, World};
 
 mod bank;
 mod building;
 mod contests;
+mod folk;
+mod identity;
+mod items;
 mod login;
 mod looking;
+mod mail;
 mod map;
 mod merging;
 mod moving;
 mod order;
+mod password;
 mod quests;
+mod ranking;
+mod reconcile;
 mod resting;
+mod rewards;
 mod settings;
 mod talking;
 mod things;
 mod trading;
+mod triggers;
 mod working;
 
 use bank::Pending;
@@ -39,8 +49,12 @@ pub use bank::{Account, Deal, Refused, Ticket};
 use contests::Round;
 pub use login::NotSigned;
 use login::Stage;
+use mail::Letter;
 pub use map::{Exit, Scene, Spot};
+use password::Dialog;
+pub use password::PasswordChange;
 use resting::{Errand, Rest};
+use rewards::Rewards;
 use trading::Offer;
 use working::Work;
 
@@ -49,13 +63,13 @@ const QUEUE_MAX: usize = 100;
 /// Letters of one line that are read.
 const LINE_MAX: usize = 1_000;
 
-/// Everybody can do so much at once, and then one thing after the other. Who floods the game slows nobody else.
+/// Rate limit per connection: a token bucket with this cost per command, and this burst.
 const COMMAND_COST: Duration = Duration::from_millis(150);
 const COMMAND_CREDIT: Duration = Duration::from_secs(3);
 
-/// Who has lost the connection stays for so long.
+/// Time for which a disconnected player stays in the world.
 const LINGER: Duration = Duration::from_secs(10 * 60);
-/// Lines that are kept for them.
+/// Lines buffered for a disconnected player.
 const MISSED_MAX: usize = 200;
 
 /// Between two signs of life to other regions.
@@ -67,29 +81,30 @@ const TALKS: u64 = 256;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct SessionId(pub u64);
 
-/// What somebody gets to see.
+/// A message to a client.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shown {
     /// A paragraph; see [`crate::paint`].
     Text(String),
-    /// What stands before the line that is typed, from now on.
+    /// Sets the prompt.
     Prompt(String),
-    /// Whether what is typed is a secret, from now on.
+    /// Turns hidden input on or off.
     Secret(bool),
-    /// Whether it is read aloud: no colours, no repeated prompts.
+    /// Turns screen reader mode on or off: no colours, no repeated prompts.
     Reader(bool),
-    /// Who plays. The connection can come back as them.
+    /// An opaque identity with which [`Game::on_return`] resumes this player. A password change
+    /// replaces it.
     Playing(String),
-    /// Where they are, for programs.
+    /// The player's room, as structured data.
     Scene(Scene),
-    /// How they are, for programs.
+    /// The player's status, as structured data.
     Vitals(Vitals),
     /// The end of the connection.
     End,
 }
 
-/// How somebody is, for programs.
+/// A player's status, for clients to display.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Vitals {
     /// The name.
@@ -98,7 +113,7 @@ pub struct Vitals {
     pub level: String,
     /// Coins, as far as they are known.
     pub coins: u64,
-    /// What their computers can do.
+    /// The player's power.
     pub power: u64,
     /// Steps until the problem of the level is solved.
     pub left: u64,
@@ -109,29 +124,32 @@ pub struct Vitals {
 /// A key and its new value.
 pub type Write = (String, Option<String>);
 
-/// What follows from some inputs.
+/// The effects of a batch of inputs.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// To be kept, all at once.
+    /// Writes, to be stored atomically.
     pub keep: Vec<Write>,
     /// To be shown in this order, once everything above is durable.
     pub show: Vec<(SessionId, Shown)>,
     /// Business with coins. The answer goes to [`Game::on_banked`].
     pub bank: Vec<(Ticket, Deal, Vec<Write>)>,
-    /// Who wants to come in. The answer goes to [`Game::on_signed`].
+    /// Sign-ins and sign-ups. The answer goes to [`Game::on_signed`].
     pub sign: Vec<(SessionId, Account)>,
-    /// An administrator wants the game to begin anew.
+    /// Password changes. The answer goes to [`Game::on_password_changed`].
+    pub passwords: Vec<(SessionId, PasswordChange)>,
+    /// The connection of an administrator who has requested a restart.
     pub restart: Option<SessionId>,
 }
 
 impl Output {
-    /// Whether nothing follows.
+    /// Whether there is nothing to do.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.keep.is_empty()
             && self.show.is_empty()
             && self.bank.is_empty()
             && self.sign.is_empty()
+            && self.passwords.is_empty()
             && self.restart.is_none()
     }
 }
@@ -141,15 +159,21 @@ impl Output {
 pub struct Game {
     world: World,
     region: String,
+    topology: Topology,
     admins: BTreeSet<String>,
+    /// Registered names by their UTS 39 skeletons.
+    skeletons: BTreeMap<String, String>,
+    rewards: Rewards,
+    /// The character of each password change in flight.
+    changing: BTreeMap<SessionId, String>,
     now: Instant,
     prng: Prng,
     rooms: BTreeMap<String, Room>,
-    /// How often a room has changed: maps are drawn anew then.
+    /// Counts room changes, so that clients' maps are refreshed.
     maps: u64,
     things: Things,
     people: BTreeMap<String, Person>,
-    /// Who is in which room.
+    /// The players in each room.
     inside: BTreeMap<String, BTreeSet<String>>,
     sessions: BTreeMap<SessionId, Session>,
     /// Connections that draw no maps.
@@ -167,7 +191,7 @@ pub struct Game {
     unheard: BTreeMap<String, u32>,
     wakes: BTreeSet<(Instant, Wake)>,
     is_open: bool,
-    /// What the last run has left behind, until the game is open.
+    /// State saved by the previous run; consumed by `open`.
     rest: Option<Rest>,
     errands: BTreeMap<String, Errand>,
     /// The last run ended as planned, ..
@@ -177,12 +201,24 @@ pub struct Game {
     output: Output,
 }
 
-/// Somebody who was ever here.
+/// How this region relates to others.
+#[derive(Debug, Default)]
+struct Topology {
+    joins: bool,
+    has_local_accounts: bool,
+}
+
+/// A player, online or not.
 #[derive(Clone, Debug, Default)]
 struct Person {
     character: Character,
     standing: Standing,
-    /// Only who is in the world has one.
+    mail: BTreeMap<String, Letter>,
+    /// Time of the last password change in Unix milliseconds, or zero.
+    password_ms: u64,
+    /// A restart interrupted a password change.
+    resumes_dialog: bool,
+    /// Set while the player is in the world.
     presence: Option<Presence>,
     /// The room that lists them.
     seen_in: Option<String>,
@@ -192,7 +228,7 @@ struct Person {
     typed: VecDeque<String>,
     leaves_at: Option<Instant>,
     work: Option<Work>,
-    /// Who told them something last.
+    /// The target of `reply`.
     last_from: Option<String>,
     /// As far as is known.
     coins: u64,
@@ -205,30 +241,40 @@ struct Person {
 #[derive(Debug)]
 struct Session {
     stage: Stage,
+    /// A password change in progress.
+    dialog: Option<Dialog>,
     queue: VecDeque<String>,
     is_flooding: bool,
     free_at: Instant,
     /// For an answer: nothing is read until it comes.
     waits: bool,
+    /// Reads of the balance and the problem after sign-in. Input waits for them too.
+    loading: Vec<Ticket>,
 }
 
-/// What happens at a time.
+/// A timer.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Wake {
     Session(SessionId),
     Work(String),
     Leaves(String),
     Contest(usize),
+    Folk(usize),
+    Respawn(String),
     Beat,
 }
 
 impl Game {
-    /// A world in which nobody is yet. `admins` may do everything.
+    /// Creates a game without players. `admins` have every role.
     #[must_use]
     pub fn new(world: World, region: &str, admins: &[String], seed: u64) -> Self {
         Self {
             region: region.to_owned(),
-            admins: admins.iter().map(|name| name.to_lowercase()).collect(),
+            topology: Topology::default(),
+            admins: admins.iter().map(|name| normalized(name)).collect(),
+            skeletons: BTreeMap::new(),
+            rewards: Rewards::default(),
+            changing: BTreeMap::new(),
             now: Instant::EPOCH,
             prng: Prng::from_seed(seed),
             rooms: world.rooms(),
@@ -258,8 +304,8 @@ impl Game {
         }
     }
 
-    /// Everything that was kept has been told with [`Self::on_record`]: from now on people may come. Who was here when
-    /// the last run ended is still here, without a connection.
+    /// Starts the game, after all stored records were passed to [`Self::on_record`]. Players who
+    /// were present when the last run ended are present and disconnected.
     pub fn open(&mut self, now: Instant) {
         self.now = now;
         self.is_open = true;
@@ -273,16 +319,20 @@ impl Game {
             self.lose(&name);
         }
         self.go_on_from_rest();
+        self.reconcile();
+        for at in 0..self.world.folk.len() {
+            self.plan_stroll(at);
+        }
         self.beat();
         self.wake_after(BEAT, Wake::Beat);
     }
 
-    /// What follows from everything since the last call.
+    /// Takes the output accumulated since the last call.
     pub fn take(&mut self) -> Output {
         core::mem::take(&mut self.output)
     }
 
-    /// When [`Self::on_tick`] has something to do.
+    /// The time at which [`Self::on_tick`] is next due.
     #[must_use]
     pub fn next(&self) -> Option<Instant> {
         self.wakes.first().map(|(at, _)| *at)
@@ -300,7 +350,10 @@ impl Game {
                 Wake::Work(who) => self.work_on(&who),
                 Wake::Leaves(who) => self.leave_if_due(&who),
                 Wake::Contest(at) => self.turn_contest(at),
+                Wake::Folk(at) => self.stroll(at),
+                Wake::Respawn(id) => self.respawn(&id),
                 Wake::Beat => {
+                    self.pay_claims();
                     if !self.regions.is_empty() {
                         self.beat();
                     }
@@ -320,7 +373,7 @@ impl Game {
         self.keep(key("region", &self.region), Some(encode(&Beat { at_ms })));
     }
 
-    /// Somebody has typed a line.
+    /// Handles a line of input.
     pub fn on_line(&mut self, now: Instant, id: SessionId, line: &str) {
         self.now = now;
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -335,10 +388,10 @@ impl Game {
         self.serve(id);
     }
 
-    /// Carries out what somebody has typed, as quickly as they may.
+    /// Runs a connection's queued lines, within its rate limit.
     fn serve(&mut self, id: SessionId) {
         while let Some(session) = self.sessions.get_mut(&id) {
-            if session.waits || session.queue.is_empty() {
+            if session.waits || !session.loading.is_empty() || session.queue.is_empty() {
                 return;
             }
             let free_at = session.free_at;
@@ -356,7 +409,10 @@ impl Game {
             match &session.stage {
                 Stage::Playing(who) => {
                     let who = who.clone();
-                    self.obey(&who, &line);
+                    match session.dialog.take() {
+                        Some(dialog) => self.answer_dialog(id, &who, dialog, line),
+                        None => self.obey(&who, &line),
+                    }
                     self.update(&who);
                 }
                 _ => self.greet(id, &line),
@@ -372,7 +428,7 @@ impl Game {
         }
     }
 
-    /// Has somebody's next command wait until an answer comes.
+    /// Blocks a player's input until `release`.
     fn hold(&mut self, who: &str) {
         let session = self.people.get(who).and_then(|person| person.session);
         if let Some(session) = session.and_then(|id| self.sessions.get_mut(&id)) {
@@ -391,7 +447,7 @@ impl Game {
         self.output.keep.push((key, value));
     }
 
-    /// Keeps what somebody is.
+    /// Stores a player's character.
     fn save(&mut self, who: &str) {
         let seen_ms = self.now_ms();
         if let Some(person) = self.people.get_mut(who) {
@@ -405,7 +461,7 @@ impl Game {
         self.output.show.push((id, shown));
     }
 
-    /// Tells somebody something, now or when they are back.
+    /// Sends a player text, or buffers it while they are disconnected.
     fn tell(&mut self, who: &str, text: impl Into<String>) {
         let Some(person) = self.people.get_mut(who) else {
             return;
@@ -421,7 +477,7 @@ impl Game {
         }
     }
 
-    /// Tells others something that somebody does or says, here and in other regions.
+    /// Delivers a player's message in this region, and publishes it to the others.
     fn spread(&mut self, from: &str, to: Audience, text: &str) {
         self.deliver(from, &to, text);
         if !self.regions.is_empty() {
@@ -437,7 +493,7 @@ impl Game {
         }
     }
 
-    /// Tells everybody of this region whom it concerns.
+    /// Delivers a message to its audience in this region.
     fn deliver(&mut self, from: &str, to: &Audience, text: &str) {
         let names: Vec<String> = match to {
             Audience::Room(room) => self
@@ -461,12 +517,12 @@ impl Game {
         }
     }
 
-    /// Tells the room of somebody what they do. `text` goes on after the name.
+    /// Tells a player's room what they do. `text` follows the name.
     fn act(&mut self, who: &str, text: &str) {
         let Some(character) = self.character(who) else {
             return;
         };
-        let (room, name) = (character.room.clone(), person(&character.name));
+        let (room, name) = (character.room.clone(), person(&self.name_of(who)));
         self.spread(who, Audience::Room(room), &format!("{name} {text}"));
     }
 
@@ -478,16 +534,11 @@ impl Game {
         self.people.get_mut(who).map(|person| &mut person.character)
     }
 
-    /// The room where somebody is.
+    /// A player's room.
     fn room_of(&self, who: &str) -> String {
         self.character(who)
             .map(|character| character.room.clone())
             .unwrap_or_default()
-    }
-
-    fn name_of(&self, who: &str) -> String {
-        self.character(who)
-            .map_or_else(|| who.to_owned(), |character| character.name.clone())
     }
 
     /// Milliseconds since 1970.
@@ -495,7 +546,7 @@ impl Game {
         self.now.as_nanos() / 1_000_000
     }
 
-    /// Somebody's presence, and so the room that they are seen in.
+    /// Sets a player's presence, and updates the room index.
     fn set_presence(&mut self, who: &str, presence: Option<Presence>) {
         let person = self.people.entry(who.to_owned()).or_default();
         let is_in = presence.is_some();
@@ -504,7 +555,7 @@ impl Game {
         self.place(who, is_in.then_some(room));
     }
 
-    /// Has somebody seen in a room, or nowhere.
+    /// Moves a player in the room index, or removes them from it.
     fn place(&mut self, who: &str, room: Option<String>) {
         let person = self.people.entry(who.to_owned()).or_default();
         if person.seen_in == room {
@@ -526,7 +577,11 @@ impl Game {
 }
 
 impl Person {
-    /// Whether they are in the world, and connected to this region or last so.
+    const fn is_registered(&self) -> bool {
+        !self.character.name.is_empty()
+    }
+
+    /// Whether they are in the world through this region, connected or not.
     fn is_here(&self, region: &str) -> bool {
         let presence = self.presence.as_ref();
         presence.is_some_and(|presence| presence.region == region)

@@ -1,4 +1,4 @@
-//! All things, found by their names and by where they are: with thousands of people there are thousands of cups.
+//! All things, indexed by id and by location: thousands of players carry thousands of copies.
 
 use core::ops::Index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,7 +54,7 @@ impl Things {
         self.all.contains_key(id)
     }
 
-    /// What is at a place, in the order of the ids.
+    /// The things at a location, ordered by id.
     pub(crate) fn at<'a>(
         &'a self,
         place: &Place,
@@ -69,6 +69,11 @@ impl Things {
     }
 }
 
+/// The id in the world file of a thing or of a personal copy of it (`cup~ann`).
+pub(crate) fn kind_of(id: &str) -> &str {
+    id.split_once('~').map_or(id, |(kind, _)| kind)
+}
+
 impl FromIterator<(String, Thing)> for Things {
     fn from_iter<I: IntoIterator<Item = (String, Thing)>>(things: I) -> Self {
         let mut all = Self::default();
@@ -79,7 +84,7 @@ impl FromIterator<(String, Thing)> for Things {
     }
 }
 
-/// For who has just found it.
+/// Panics on an unknown id.
 impl<Id: AsRef<str> + ?Sized> Index<&Id> for Things {
     type Output = Thing;
 
@@ -101,6 +106,7 @@ mod tests {
             place: room("hall"),
             fixed: false,
             many: false,
+            respawn_ms: 0,
         };
         let mut things = Things::from_iter([("lamp".to_owned(), lamp.clone())]);
         let ids = |things: &Things, place: &Place| -> Vec<String> {

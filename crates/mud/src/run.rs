@@ -1,25 +1,23 @@
-//! One run of the game: its store and its loop, without the doors.
+//! One instance of the game: its stores and its event loop, without the listeners.
 
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use kv::accounts::People;
-use kv::store::{Location, Store};
 use listen::Boxed;
 use mud_core::Game;
 
 use crate::accounts::Accounts;
-use crate::heart::Heart;
-use crate::host::StartError;
-use crate::keeper::Keeper;
+use crate::event_loop::EventLoop;
 use crate::link::{News, ends};
 use crate::server::Options;
+use crate::store::WorldStore;
+use crate::supervisor::StartError;
 
-/// Plays until whoever is at the other end of `link` has it end, or is gone.
+/// Runs the game until the other end of `link` stops it or closes.
 ///
 /// # Errors
 ///
-/// When a store can't be opened or closed, or is gone.
+/// When a store cannot be opened or closed, or fails.
 ///
 /// # Panics
 ///
@@ -31,32 +29,39 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         let (inbox, mut outbox) = ends(tokio::net::UnixStream::from_std(link)?);
         let dir = options
             .data_dir
-            .expect("whoever starts a run says where everything is kept");
-        let location = options
-            .accounts
-            .unwrap_or_else(|| Location::Directory(dir.join("accounts")));
-        let store = Store::open(&location).await?;
-        let accounts = Accounts::new(People::open(&store, "mud")?);
+            .expect("the caller sets the data directory");
+        let is_first_start = !dir.join("world").exists();
+        let accounts = Arc::new(Accounts::open(options.accounts, &dir, is_first_start).await?);
 
-        let region = format!("{}-mud", options.region);
-        let mut geo_options = geo::Options::new(&region, options.geo_port, 1);
-        geo_options.joins = options.joins;
-        geo_options.data_dir = Some(dir.join("world"));
-        geo_options.reach = options.reach;
-        let geo = geo::Server::start(geo_options).await?;
-
-        let game = Game::new(
+        let mut game = Game::new(
             options.world,
             &options.region,
             &options.admins,
             crate::random()?,
         );
-        let keeper = Keeper::new(geo.local());
+        if !options.joins.is_empty() {
+            game.expect_other_regions();
+        }
+        if !accounts.are_shared() {
+            game.use_local_accounts();
+        }
+
+        let region = format!("{}-mud", options.region);
+        let mut geo_options = geo::Options::new(&region, options.geo_port, 1);
+        geo_options.host = options.geo_host;
+        geo_options.advertise = options.geo_advertise;
+        geo_options.joins = options.joins;
+        geo_options.data_dir = Some(dir.join("world"));
+        geo_options.reach = options.reach;
+        let geo = geo::Server::start(geo_options).await?;
+
+        let store = WorldStore::new(geo.local());
         outbox.put(&News::Ready(geo.address().to_string()));
-        let heart = Heart::new(game, keeper, Arc::new(accounts), (inbox, outbox)).await?;
-        let played = heart.run().await;
+        let event_loop =
+            EventLoop::new(game, store, Arc::clone(&accounts), (inbox, outbox)).await?;
+        let played = event_loop.run().await;
         geo.stop().await;
-        store.close().await?;
+        accounts.close().await?;
         Ok(played?)
     })
 }

@@ -1,15 +1,15 @@
-//! The door for browsers: one page from this binary, and a `WebSocket` for each player.
+//! The web listener: one embedded page, and a `WebSocket` per player.
 
 use core::time::Duration;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
 use axum::extract::connect_info::{ConnectInfo, Connected};
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::http::header;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
@@ -18,13 +18,13 @@ use listen::{Arrivals, Stream};
 use mud_core::paint::spans;
 use mud_core::{SessionId, Shown};
 use serde_json::{Value, json};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, interval, timeout};
 
 use crate::link::Arrival;
-use crate::passes::Passes;
-use crate::porter::{Input, Pulse};
+use crate::relay::{Input, RelayHandle};
 use crate::server::stopped;
+use crate::tokens::Tokens;
 
 const PAGE: &str = include_str!("../web/index.html");
 
@@ -32,11 +32,16 @@ const PAGE: &str = include_str!("../web/index.html");
 const PING: Duration = Duration::from_secs(15);
 const SILENCE_MAX: Duration = Duration::from_secs(40);
 
-/// How long a browser has to say who it is, and to take something.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout for a client's first message, and for each write.
+const IO_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest message.
+/// Limit on an incoming frame, and on a message of several frames.
 const MESSAGE_BYTES: usize = 16 << 10;
+/// The library's default of 128 KiB per connection is far more than a line needs.
+const READ_BUFFER_BYTES: usize = 4 << 10;
+/// Limit on unsent data, including the pongs for a client that pings and does not read.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
+const CONNECTIONS_MAX: usize = 10_000;
 
 /// The listener as `axum` wants it.
 struct Incoming(Arrivals);
@@ -54,7 +59,7 @@ impl axum::serve::Listener for Incoming {
     }
 }
 
-/// Where a browser is.
+/// The peer address of a connection.
 #[derive(Clone, Copy, Debug)]
 struct Peer(SocketAddr);
 
@@ -65,38 +70,43 @@ impl Connected<IncomingStream<'_, Incoming>> for Peer {
 }
 
 #[derive(Clone, Debug)]
-struct Door {
-    pulse: Pulse,
-    passes: Arc<Passes>,
+struct WebState {
+    relay: RelayHandle,
+    tokens: Arc<Tokens>,
+    trusted_proxies: Arc<[IpAddr]>,
+    connections: Arc<Semaphore>,
     stop: watch::Receiver<bool>,
 }
 
-/// Lets people in until the game stops.
+/// Accepts connections until the server stops.
 pub(crate) async fn serve(
     arrivals: Arrivals,
-    pulse: Pulse,
-    passes: Arc<Passes>,
+    relay: RelayHandle,
+    tokens: Arc<Tokens>,
+    trusted_proxies: Vec<IpAddr>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let door = Door {
-        pulse,
-        passes,
+    let state = WebState {
+        relay,
+        tokens,
+        trusted_proxies: trusted_proxies.into(),
+        connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
         stop: stop.clone(),
     };
     let router = Router::new()
         .route("/", get(page))
         .route("/play", get(play))
-        .with_state(door);
+        .with_state(state);
     let service = router.into_make_service_with_connect_info::<Peer>();
     let served = axum::serve(Incoming(arrivals), service)
         .with_graceful_shutdown(async move { stopped(&mut stop).await });
     if let Err(error) = served.await {
-        tracing::error!("the door for browsers failed: {error}");
+        tracing::error!("the web listener failed: {error}");
     }
 }
 
 async fn page() -> impl IntoResponse {
-    // Nothing from elsewhere, and in nobody's frame.
+    // No external resources, and no framing.
     let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
                   img-src data:; frame-ancestors 'none'";
     let headers = [
@@ -108,38 +118,68 @@ async fn page() -> impl IntoResponse {
 }
 
 async fn play(
-    State(door): State<Door>,
+    State(state): State<WebState>,
     ConnectInfo(Peer(peer)): ConnectInfo<Peer>,
+    headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
+    let Ok(permit) = Arc::clone(&state.connections).try_acquire_owned() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "The game is full.\n").into_response();
+    };
+    let peer = client_address(peer.ip(), &headers, &state.trusted_proxies);
     upgrade
+        .read_buffer_size(READ_BUFFER_BYTES)
+        .max_write_buffer_size(UNSENT_BYTES_MAX)
+        .max_frame_size(MESSAGE_BYTES)
         .max_message_size(MESSAGE_BYTES)
         .on_upgrade(move |socket| async move {
-            let id = door.pulse.next_id();
-            let pulse = door.pulse.clone();
-            if let Err(error) = talk(socket, id, door, peer).await {
+            let id = state.relay.next_id();
+            let relay = state.relay.clone();
+            if let Err(error) = talk(socket, id, state, peer).await {
                 tracing::debug!("connection {} from {peer}: {error}", id.0);
             }
-            pulse.send(Input::Gone(id)).await;
+            relay.send(Input::Gone(id)).await;
+            drop(permit);
         })
+}
+
+/// The client's address, by which password attempts are throttled.
+///
+/// Each proxy appends its peer to `X-Forwarded-For`, so the list is read from the end and only as
+/// far as trusted proxies wrote it. Anything before that comes from the client.
+fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[IpAddr]) -> IpAddr {
+    let lines = headers.get_all("x-forwarded-for").iter().rev();
+    let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let parse = |entry: &[u8]| {
+        let entry = core::str::from_utf8(entry).ok()?.trim();
+        let with_port = || Some(entry.parse::<SocketAddr>().ok()?.ip());
+        entry.parse::<IpAddr>().ok().or_else(with_port)
+    };
+    let mut address = peer.to_canonical();
+    while trusted.iter().any(|proxy| proxy.to_canonical() == address)
+        && let Some(previous) = entries.next().and_then(parse)
+    {
+        address = previous.to_canonical();
+    }
+    address
 }
 
 async fn talk(
     mut socket: WebSocket,
     id: SessionId,
-    mut door: Door,
-    peer: SocketAddr,
+    mut state: WebState,
+    peer: IpAddr,
 ) -> Result<(), axum::Error> {
-    // The first message says whether somebody comes back.
-    let Ok(Some(hello)) = timeout(PATIENCE, socket.recv()).await else {
+    // The first message may carry a resume token.
+    let Ok(Some(hello)) = timeout(IO_TIMEOUT, socket.recv()).await else {
         return Ok(());
     };
     let hello = parse(&hello?);
     let pass = hello.get("pass").and_then(Value::as_str);
-    let returns = pass.and_then(|pass| door.passes.check(pass));
+    let returns = pass.and_then(|pass| state.tokens.check(pass));
     let arrival = returns.map_or(Arrival::New(false), Arrival::Back);
-    let source = peer.ip().to_string();
-    let mut shown = door.pulse.connect(id, source, arrival, true).await;
+    let source = peer.to_string();
+    let mut shown = state.relay.connect(id, source, arrival, true).await;
     let mut heard = Instant::now();
     let mut pings = interval(PING);
     loop {
@@ -151,7 +191,7 @@ async fn talk(
                 heard = Instant::now();
                 let message = parse(&message?);
                 if let Some(line) = message.get("line").and_then(Value::as_str)
-                    && !door.pulse.send(Input::Line(id, line.to_owned())).await
+                    && !state.relay.send(Input::Line(id, line.to_owned())).await
                 {
                     return Ok(());
                 }
@@ -161,7 +201,7 @@ async fn talk(
                     return Ok(());
                 };
                 let is_last = turn.last() == Some(&Shown::End);
-                door.tell(&mut socket, turn).await?;
+                state.tell(&mut socket, turn).await?;
                 if is_last {
                     return send(&mut socket, Message::Close(None)).await;
                 }
@@ -172,9 +212,9 @@ async fn talk(
                 }
                 send(&mut socket, Message::Ping(Vec::new().into())).await?;
             }
-            () = stopped(&mut door.stop) => {
+            () = stopped(&mut state.stop) => {
                 while let Ok(last) = shown.try_recv() {
-                    door.tell(&mut socket, last).await?;
+                    state.tell(&mut socket, last).await?;
                 }
                 return send(&mut socket, Message::Close(None)).await;
             }
@@ -188,7 +228,7 @@ async fn send(socket: &mut WebSocket, message: Message) -> Result<(), axum::Erro
 
 /// A browser that takes nothing is gone.
 async fn in_time(sends: impl Future<Output = Result<(), axum::Error>>) -> Result<(), axum::Error> {
-    let sent = timeout(PATIENCE, sends).await;
+    let sent = timeout(IO_TIMEOUT, sends).await;
     sent.unwrap_or_else(|_| Err(axum::Error::new(io::Error::from(io::ErrorKind::TimedOut))))
 }
 
@@ -199,7 +239,7 @@ fn parse(message: &Message) -> Value {
     }
 }
 
-impl Door {
+impl WebState {
     async fn tell(&self, socket: &mut WebSocket, turn: Vec<Shown>) -> Result<(), axum::Error> {
         let tell = async {
             for shown in turn {
@@ -211,7 +251,7 @@ impl Door {
         in_time(tell).await
     }
 
-    /// What the page understands.
+    /// Encodes a message for the web client.
     fn encode(&self, shown: Shown) -> Value {
         match shown {
             Shown::Text(text) => {
@@ -224,10 +264,42 @@ impl Door {
             Shown::Prompt(prompt) => json!({ "prompt": prompt }),
             Shown::Secret(on) => json!({ "secret": on }),
             Shown::Reader(on) => json!({ "reader": on }),
-            Shown::Playing(who) => json!({ "pass": self.passes.issue(&who) }),
+            Shown::Playing(who) => json!({ "pass": self.tokens.issue(&who) }),
             Shown::Scene(scene) => json!({ "scene": scene }),
             Shown::Vitals(vitals) => json!({ "vitals": vitals }),
             Shown::End => json!({ "end": true }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_entries_appended_by_trusted_proxies_count() {
+        let trusted = ["10.0.0.1", "10.0.0.2"].map(|it| it.parse().unwrap());
+        for (peer, lines, expected) in [
+            ("192.0.2.9", &["192.0.2.1"][..], "192.0.2.9"),
+            ("127.0.0.1", &["192.0.2.1"], "127.0.0.1"),
+            ("10.0.0.1", &[], "10.0.0.1"),
+            ("10.0.0.1", &["192.0.2.66, 192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &["192.0.2.66", "192.0.2.1"], "192.0.2.1"),
+            ("10.0.0.1", &["\u{e9}, 192.0.2.1:4711"], "192.0.2.1"),
+            (
+                "10.0.0.1",
+                &["192.0.2.66, 192.0.2.1, 10.0.0.2"],
+                "192.0.2.1",
+            ),
+            ("10.0.0.1", &["192.0.2.66, unknown"], "10.0.0.1"),
+            ("::ffff:10.0.0.1", &["2001:db8::1"], "2001:db8::1"),
+        ] {
+            let mut headers = HeaderMap::new();
+            for line in lines {
+                headers.append("x-forwarded-for", line.parse().unwrap());
+            }
+            let found = client_address(peer.parse().unwrap(), &headers, &trusted);
+            assert_eq!(found.to_string(), expected, "{peer} {lines:?}");
         }
     }
 }

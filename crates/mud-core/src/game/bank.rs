@@ -1,19 +1,20 @@
-//! Business with coins and problems, which is done elsewhere: all regions share them.
+//! Requests on coin accounts and problem counters, which the store replicates between regions.
 
 use stdx::Instant;
 
-use crate::classic::{Hardware, Level};
+use crate::game::rewards::Claim;
 use crate::game::trading::Offer;
-use crate::game::{Game, Write};
+use crate::game::{Game, SessionId, Write};
 use crate::paint::{bad, coins, good, person};
+use crate::records::Audience;
 
 /// The number of a question.
 pub type Ticket = u64;
 
-/// What to do with accounts, and with the steps of problems. The answer is what it comes to then.
+/// An operation on an account or a counter. The answer is its new value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Deal {
-    /// What is on an account?
+    /// Reads a balance.
     Look(String),
     /// More on an account.
     Earn(String, u64),
@@ -21,23 +22,23 @@ pub enum Deal {
     Pay(String, u64),
     /// From one account to another.
     Move {
-        /// Who pays.
+        /// The payer.
         from: String,
-        /// Who gets it.
+        /// The payee.
         to: String,
-        /// How much.
+        /// The number of coins.
         amount: u64,
     },
     /// Steps of a problem are done. The answer is how many ever were.
     Work {
-        /// Which one.
+        /// The problem's name.
         problem: String,
-        /// How many.
+        /// The steps to add; zero only reads.
         steps: u64,
     },
 }
 
-/// Why nothing was done.
+/// The reason a [`Deal`] failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Refused {
     /// There are only so many coins.
@@ -48,19 +49,19 @@ pub enum Refused {
     Later(String),
 }
 
-/// Somebody who wants to come in.
+/// A sign-in or sign-up request.
 #[derive(Clone, Eq, PartialEq)]
 pub enum Account {
     /// With a name that is known.
     SignIn {
-        /// The name, in small letters.
+        /// The folded name.
         name: String,
         /// The password as it was typed.
         password: String,
     },
     /// With a new one.
     SignUp {
-        /// The name, in small letters.
+        /// The folded name.
         name: String,
         /// The password as it was typed.
         password: String,
@@ -77,14 +78,16 @@ impl core::fmt::Debug for Account {
     }
 }
 
-/// What an answer is for.
+/// The purpose of a request in flight.
 #[derive(Clone, Debug)]
 pub(super) enum Pending {
-    /// To know what somebody has.
+    /// Refreshes a player's balance.
     Known(String),
     /// Coins that were mined.
     Mined(String, u64),
-    Bought(String, Hardware, u64),
+    /// Units of the good with this index.
+    Bought(String, usize, u64),
+    Reward(Claim),
     Paid {
         from: String,
         to: String,
@@ -92,13 +95,13 @@ pub(super) enum Pending {
     },
     Traded(Offer),
     /// Steps of the problem of a level.
-    Worked(String, Level, u64),
+    Worked(String, usize, u64),
     /// A prize, and what it is for.
     Prize(String, u64, String),
 }
 
 impl Game {
-    /// Has something done with coins. What is kept with it is kept only if it is done.
+    /// Requests a deal. `writes` are stored atomically with it, and only if it succeeds.
     pub(super) fn ask(&mut self, pending: Pending, deal: Deal, writes: Vec<Write>) {
         self.tickets += 1;
         for (key, _) in &writes {
@@ -109,6 +112,23 @@ impl Game {
         self.output.bank.push((self.tickets, deal, writes));
     }
 
+    /// Reads a player's balance and, optionally, their problem. Commands typed ahead wait for the
+    /// answers, or they would see zeros.
+    pub(super) fn load(&mut self, id: SessionId, who: &str, with_problem: bool) {
+        let first = self.tickets + 1;
+        self.ask(
+            Pending::Known(who.to_owned()),
+            Deal::Look(who.to_owned()),
+            Vec::new(),
+        );
+        if with_problem {
+            self.ask_problem(who, 0);
+        }
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.loading = (first..=self.tickets).collect();
+        }
+    }
+
     /// A question with this number was answered.
     pub fn on_banked(&mut self, now: Instant, ticket: Ticket, answer: Result<u64, Refused>) {
         self.now = now;
@@ -116,12 +136,19 @@ impl Game {
             return;
         };
         if answer.is_err() {
-            // What wasn't written will not be heard.
+            // The store will report no change for these keys.
             for (key, _) in &writes {
                 self.heard(key);
             }
         }
+        let loading = match &pending {
+            Pending::Known(who) | Pending::Worked(who, ..) => {
+                self.people.get(who).and_then(|it| it.session)
+            }
+            _ => None,
+        };
         match (pending, answer) {
+            (Pending::Reward(claim), answer) => self.claim_settled(claim, answer.ok()),
             (Pending::Worked(who, level, steps), Ok(done)) => {
                 self.worked(&who, level, steps, done);
             }
@@ -145,6 +172,13 @@ impl Game {
                 self.untrade(&offer);
             }
         }
+        if let Some(id) = loading
+            && let Some(session) = self.sessions.get_mut(&id)
+            && session.loading.contains(&ticket)
+        {
+            session.loading.retain(|it| *it != ticket);
+            self.serve(id);
+        }
     }
 
     fn done(&mut self, pending: Pending, balance: u64) {
@@ -156,12 +190,13 @@ impl Game {
             | Pending::Worked(who, ..)
             | Pending::Prize(who, ..) => who.clone(),
             Pending::Traded(offer) => offer.buyer.clone(),
+            Pending::Reward(claim) => claim.who.clone(),
         };
         if let Some(person) = self.people.get_mut(&who) {
             person.coins = balance;
         }
         match pending {
-            Pending::Known(_) | Pending::Worked(..) => {}
+            Pending::Known(_) | Pending::Worked(..) | Pending::Reward(_) => {}
             Pending::Mined(who, found) => self.mined(&who, found, balance),
             Pending::Bought(who, kind, count) => self.bought(&who, kind, count, balance),
             Pending::Paid { from, to, amount } => {
@@ -172,21 +207,24 @@ impl Game {
                     format!("You give {} {}.", person(&name), coins(amount)),
                 );
                 let text = format!("{} gives you {}.", person(&payer), coins(amount));
-                self.spread(&from, crate::records::Audience::Person(to), &text);
+                self.spread(&from, Audience::Person(to), &text);
                 self.release(&from);
             }
             Pending::Traded(offer) => self.traded(&offer),
-            Pending::Prize(who, amount, what) => {
-                self.tell(
-                    &who,
-                    good(&format!("{what} brings you {}.", coins_plain(amount))),
-                );
-            }
+            Pending::Prize(who, amount, what) => self.announce_prize(&who, amount, &what),
         }
         self.update(&who);
     }
 
-    /// Somebody was given coins: what is known of theirs grows.
+    /// Tells a player in any region about a payment. An empty `what` keeps it silent.
+    pub(super) fn announce_prize(&mut self, who: &str, amount: u64, what: &str) {
+        if !what.is_empty() {
+            let text = good(&format!("{what} brings you {}.", coins_plain(amount)));
+            self.spread("", Audience::Person(who.to_owned()), &text);
+        }
+    }
+
+    /// Updates the cached balance of a player who has received coins.
     pub(super) fn receive(&mut self, who: &str, amount: u64) {
         if let Some(person) = self.people.get_mut(who) {
             person.coins = person.coins.saturating_add(amount);

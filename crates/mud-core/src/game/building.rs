@@ -1,10 +1,10 @@
-//! Changing the world from inside. Every change is kept with what was there before, so that it can be taken back.
+//! Builder commands. Each edit is stored with the previous values, so that it can be undone.
 
 use core::time::Duration;
 
+use crate::directions::{back_from, direction};
 use crate::game::Game;
 use crate::game::login::span;
-use crate::game::moving::{back_from, direction};
 use crate::paint::{bad, exit, good, person, thing, title};
 use crate::records::{Edit, decode, encode, key};
 use crate::words::around;
@@ -13,12 +13,12 @@ use crate::world::{Place, Room, Thing};
 /// Changes that are listed.
 const CHANGES_SHOWN: usize = 10;
 
-/// Why somebody has lost a thing.
+/// Reasons for which a player loses a thing.
 pub(super) const OUT_OF_THE_WORLD: &str = "a builder has taken it out of the world";
 pub(super) const ELSEWHERE: &str = "somebody in another region had it first";
 
 impl Game {
-    /// Changes rooms and things, and notes who did it. `keys`: `room/..` or `thing/..`, and what they hold afterwards.
+    /// Applies and logs an edit. `keys` holds `room/..` or `thing/..` keys with their new values.
     fn edit(&mut self, who: &str, what: &str, keys: Vec<(String, Option<String>)>) {
         let change = |(name, after): (String, Option<String>)| {
             let before = self.held(&name);
@@ -47,7 +47,7 @@ impl Game {
         );
     }
 
-    /// What a room or a thing is now.
+    /// The current record of a room or thing.
     fn held(&self, name: &str) -> Option<String> {
         match name.split_once('/')? {
             ("room", id) => self.rooms.get(id).map(encode),
@@ -55,7 +55,7 @@ impl Game {
         }
     }
 
-    /// Makes a room or a thing what it shall be, and keeps it.
+    /// Sets and stores the record of a room or thing.
     fn hold_now(&mut self, name: &str, value: Option<String>) {
         let bytes = value.as_deref().map(str::as_bytes);
         match name.split_once('/') {
@@ -229,6 +229,7 @@ impl Game {
             place: Place::Room(self.room_of(who)),
             fixed: false,
             many: false,
+            respawn_ms: 0,
         };
         let id = self.new_id(name);
         self.edit(
@@ -249,7 +250,7 @@ impl Game {
             return self.tell(who, bad(&format!("There is no {rest} here.")));
         };
         let mut it = self.things[&id].clone();
-        it.place = Place::Gone;
+        (it.place, it.respawn_ms) = (Place::Gone, 0);
         let what = format!("{} is gone", it.name);
         self.edit(who, &what, vec![(format!("thing/{id}"), Some(encode(&it)))]);
     }
@@ -279,7 +280,7 @@ impl Game {
         let mut recent = self.edits.iter().rev().take(CHANGES_SHOWN);
         let found = match rest.parse::<usize>() {
             Ok(number) => number.checked_sub(1).and_then(|at| recent.nth(at)),
-            // What another region has overwritten stands in nobody's way.
+            // Skip edits that another region has overwritten.
             Err(_) => recent.find(|(_, edit)| !edit.undone && self.stands(edit)),
         };
         let found = found.filter(|(_, edit)| !edit.undone);
@@ -296,7 +297,7 @@ impl Game {
             let text = "This was changed again since then: take the later change back first.";
             return self.tell(who, bad(text));
         }
-        // Backwards: who is in a room that goes sees what is around them without the way there.
+        // In reverse, so that evacuated players no longer see the exit to the removed room.
         for (name, before, after) in edit.keys.iter().rev() {
             self.take_back(name, before.as_deref(), after.as_deref());
         }
@@ -306,15 +307,17 @@ impl Game {
         self.edits.insert(id, edit);
     }
 
-    /// Whether everything still is what a change has made of it. A thing may have got anywhere since then: it is the same.
+    /// Whether an edit's results are still current. A thing's location does not count.
     fn stands(&self, edit: &Edit) -> bool {
         let stands = |(name, _, after): &(String, Option<String>, Option<String>)| {
             let Some(("thing", id)) = name.split_once('/') else {
-                return self.held(name) == *after;
+                let held = self.held(name);
+                return held == *after || held == self.reconciled(name, after.as_deref());
             };
             let after: Option<Thing> = decode(after.as_deref().map(str::as_bytes));
             let somewhere = |thing: &Thing| Thing {
                 place: Place::Gone,
+                respawn_ms: 0,
                 ..thing.clone()
             };
             self.things.get(id).map(somewhere) == after.as_ref().map(somewhere)
@@ -322,10 +325,19 @@ impl Game {
         edit.keys.iter().all(stands)
     }
 
-    /// Makes a room or a thing what it was before a change. Who has got the thing since then keeps it, if there still is one.
+    /// A room record from the edit history, with the exits that the world file has gained since.
+    fn reconciled(&self, name: &str, record: Option<&str>) -> Option<String> {
+        let mut room: Room = decode(record.map(str::as_bytes))?;
+        crate::directions::canonicalize(&mut room.exits);
+        Some(encode(
+            &self.with_file_exits(name.strip_prefix("room/")?, room),
+        ))
+    }
+
+    /// Restores a room or thing. A player who has taken the thing keeps it, if it still exists.
     fn take_back(&mut self, name: &str, before: Option<&str>, after: Option<&str>) {
         let Some(("thing", id)) = name.split_once('/') else {
-            return self.hold_now(name, before.map(str::to_owned));
+            return self.hold_now(name, self.reconciled(name, before));
         };
         let now = self.things.get(id).cloned();
         let [was, made]: [Option<Thing>; 2] =
@@ -352,7 +364,7 @@ impl Game {
         self.hold_now(name, Some(encode(&was)));
     }
 
-    /// Somebody doesn't have a thing any more, and hasn't done anything for that.
+    /// Tells a player that a thing was taken from them.
     pub(super) fn lost_thing(&mut self, who: &str, name: &str, why: &str) {
         let text = format!("{} is not with you any more: {why}.", thing(name));
         self.tell(who, super::looking::capital(&text));

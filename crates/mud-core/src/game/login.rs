@@ -1,4 +1,4 @@
-//! From a connection to somebody in the world.
+//! Connections, sign-in and sign-up, entering and leaving the world.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -6,36 +6,40 @@ use std::collections::{BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use stdx::Instant;
 
-use crate::game::bank::{Account, Pending};
-use crate::game::{Deal, Game, LINGER, Session, SessionId, Shown, Wake};
+use crate::game::bank::Account;
+use crate::game::identity::base;
+use crate::game::{Game, LINGER, Session, SessionId, Shown, Wake};
 use crate::names::{folded, shown};
 use crate::paint::{bad, good, person, title};
 use crate::records::{Audience, Character, Presence, Settings, key};
 use crate::world::World;
 
 /// The shortest password.
-const PASSWORD_MIN: usize = 6;
+pub(super) const PASSWORD_MIN: usize = 6;
 
 /// Wrong passwords after which a connection ends.
 const TRIES: u8 = 3;
 
-/// What a connection is about to learn.
+const ELSEWHERE: &str =
+    "This name belongs to somebody whose account is in another region. Connect there.";
+
+/// The step of the sign-in dialog that a connection is at.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(super) enum Stage {
     Name,
     /// Of whom, and how often it was wrong.
     Password(String, u8),
-    /// Whether somebody with this name is new.
+    /// Asks whether to register this name.
     IsNew(String),
     Choose(String),
     Repeat(String, String),
-    /// Whether who has this name wants everything read aloud.
+    /// Asks a new player about a screen reader.
     Reader(String),
     Playing(String),
 }
 
 impl Stage {
-    /// What is asked.
+    /// The question.
     const fn prompt(&self) -> &'static str {
         match self {
             Self::Name => "What is your name? ",
@@ -48,7 +52,7 @@ impl Stage {
     }
 }
 
-/// Why somebody doesn't come in.
+/// The reason a sign-in, sign-up or password change failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum NotSigned {
     /// The password is wrong.
@@ -70,12 +74,12 @@ fn is_yes(line: &str) -> Option<bool> {
 }
 
 impl Game {
-    /// A connection that is about to come draws no maps: it is told only in which room somebody is.
+    /// Declares that a connection about to open draws no maps, so its scenes omit them.
     pub fn without_maps(&mut self, id: SessionId) {
         self.mapless.insert(id);
     }
 
-    /// Somebody has connected. `reader`: their program says that it reads aloud.
+    /// Handles a new connection. `reader`: the client reports a screen reader.
     pub fn on_connect(&mut self, now: Instant, id: SessionId, reader: bool) {
         self.now = now;
         self.sessions.insert(id, Session::new(now));
@@ -95,13 +99,9 @@ impl Game {
 
     /// A connection that was lost is back, and has shown whose it was.
     pub fn on_return(&mut self, now: Instant, id: SessionId, who: &str) {
-        if self
-            .people
-            .get(who)
-            .is_none_or(|it| it.character.name.is_empty())
-        {
+        let Some(who) = self.bearer(who) else {
             return self.on_connect(now, id, false);
-        }
+        };
         self.now = now;
         self.sessions.insert(id, Session::new(now));
         self.enter(id, who);
@@ -129,7 +129,7 @@ impl Game {
         self.show(id, Shown::Text(text.to_owned()));
     }
 
-    /// Takes an answer of somebody who isn't in the world yet.
+    /// Handles a line of the sign-in dialog.
     pub(super) fn greet(&mut self, id: SessionId, line: &str) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
@@ -159,7 +159,8 @@ impl Game {
                 self.ask_for(id, Stage::Repeat(name, line.to_owned()));
             }
             Stage::Repeat(name, password) if password == line => {
-                let name = name.to_lowercase();
+                // A run before this one may have left the name as it is shown.
+                let name = crate::words::normalized(&name);
                 self.sign(
                     id,
                     Stage::Repeat(name.clone(), String::new()),
@@ -173,7 +174,7 @@ impl Game {
             Stage::Password(name, tries) => {
                 let password = line.to_owned();
                 let account = Account::SignIn {
-                    name: name.clone(),
+                    name: base(&name).to_owned(),
                     password,
                 };
                 self.sign(id, Stage::Password(name, tries), account);
@@ -190,24 +191,45 @@ impl Game {
         if line.is_empty() {
             return self.ask_for(id, Stage::Name);
         }
-        let who = match folded(line) {
-            Ok(who) => who,
-            Err(error) => {
-                self.say(id, &bad(&format!("{line} can't be a name: {error}.")));
-                return self.ask_for(id, Stage::Name);
+        // Registered names stay valid, even if they would be refused today.
+        if let Some(who) = self.character_for(line) {
+            if self.is_foreign(&who) {
+                return self.refuse(id, ELSEWHERE);
             }
+            return self.ask_for(id, Stage::Password(who, 0));
+        }
+        let name = match folded(line) {
+            Ok(name) => name,
+            Err(error) => return self.refuse(id, &format!("{line} can't be a name: {error}.")),
         };
-        let is_known = self
-            .people
-            .get(&who)
-            .is_some_and(|person| !person.character.name.is_empty());
-        if is_known {
-            self.ask_for(id, Stage::Password(who, 0));
-        } else {
-            let name = shown(line);
-            self.say(id, &format!("Nobody here is called {} yet.", person(&name)));
+        if self.is_distinct(id, &name) {
+            self.say(
+                id,
+                &format!("Nobody here is called {} yet.", person(&shown(&name))),
+            );
             self.ask_for(id, Stage::IsNew(name));
         }
+    }
+
+    /// Refuses a new name that could be mistaken for another. Returns whether it is acceptable.
+    fn is_distinct(&mut self, id: SessionId, name: &str) -> bool {
+        let other = self.lookalike(name);
+        if let Some(other) = &other {
+            self.refuse(
+                id,
+                &format!(
+                    "{} could be mistaken for {other}. Choose another name.",
+                    shown(name)
+                ),
+            );
+        }
+        other.is_none()
+    }
+
+    /// Says why, and asks for a name again.
+    fn refuse(&mut self, id: SessionId, why: &str) {
+        self.say(id, &bad(why));
+        self.ask_for(id, Stage::Name);
     }
 
     fn sign(&mut self, id: SessionId, stage: Stage, account: Account) {
@@ -218,29 +240,26 @@ impl Game {
         self.output.sign.push((id, account));
     }
 
-    /// Whether somebody may come in.
+    /// Handles the answer to an [`Account`] request.
     pub fn on_signed(&mut self, now: Instant, id: SessionId, answer: Result<(), NotSigned>) {
         self.now = now;
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
-        let (who, tries) = match &session.stage {
-            Stage::Password(who, tries) => (who.clone(), *tries),
-            Stage::Repeat(who, _) => (who.clone(), 0),
+        let (who, tries, is_new) = match &session.stage {
+            Stage::Password(who, tries) => (who.clone(), *tries, false),
+            Stage::Repeat(who, _) => (who.clone(), 0, true),
             _ => return,
         };
         match answer {
-            Ok(()) => {
-                let is_known = self
-                    .people
-                    .get(&who)
-                    .is_some_and(|it| !it.character.name.is_empty());
-                if is_known {
-                    self.enter(id, &who);
-                } else {
-                    self.ask_for(id, Stage::Reader(who));
-                }
-            }
+            // A new account never opens a character that another region has created meanwhile.
+            Ok(()) => match self
+                .character_for(&who)
+                .filter(|it| !is_new && !self.is_foreign(it))
+            {
+                Some(who) => self.enter(id, &who),
+                None => self.ask_for(id, Stage::Reader(base(&who).to_owned())),
+            },
             Err(NotSigned::Wrong) if tries + 1 >= TRIES => {
                 self.say(
                     id,
@@ -259,49 +278,49 @@ impl Game {
                 );
                 self.ask_for(id, Stage::Password(who, 0));
             }
-            Err(NotSigned::Elsewhere) => {
-                let text = "This name belongs to somebody whose account is in another region. Connect there.";
-                self.say(id, &bad(text));
-                self.ask_for(id, Stage::Name);
-            }
+            Err(NotSigned::Elsewhere) => self.refuse(id, ELSEWHERE),
             Err(NotSigned::Later(why)) => {
-                self.say(
-                    id,
-                    &bad(&format!("Nobody can come in for a moment ({why}).")),
-                );
-                self.ask_for(id, Stage::Name);
+                self.refuse(id, &format!("Nobody can come in for a moment ({why})."));
             }
         }
         self.go_on(id);
     }
 
-    /// A new life.
-    fn begin(&mut self, id: SessionId, who: &str, reader: bool) {
-        let made_ms = self.now_ms();
+    /// Creates the character of a new account.
+    fn begin(&mut self, id: SessionId, name: &str, reader: bool) {
+        let who = &self.new_character_id(name);
+        // A second connection of the same account was faster.
+        let is_own = |id: &&str| self.character(id).is_some_and(|it| it.home == self.region);
+        if let Some(who) = [who.as_str(), name].into_iter().find(is_own) {
+            return self.enter(id, who);
+        }
+        if !self.is_distinct(id, name) {
+            return;
+        }
         let character = Character {
-            name: shown(who),
+            name: shown(name),
             room: self.world.start.clone(),
+            level: self.world.rules.levels[0].name.clone(),
+            home: self.region.clone(),
             settings: Settings {
                 reader,
                 ..Settings::default()
             },
-            made_ms,
+            made_ms: self.now_ms(),
             ..Character::default()
         };
-        self.people.entry(who.to_owned()).or_default().character = character;
+        self.people.entry(who.clone()).or_default().character = character;
+        self.index_name(who);
         let intro = World::paragraphs(&self.world.intro);
         self.say(
             id,
-            &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(who)))),
+            &format!("{}\n{intro}", good(&format!("Welcome, {}.", shown(name)))),
         );
-        if self.world.coins > 0 {
-            let deal = Deal::Earn(who.to_owned(), self.world.coins);
-            self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
-        }
+        self.reward(who, ("start", 0), self.world.coins, "");
         self.enter(id, who);
     }
 
-    /// Puts somebody into the world, or gives them their place in it back.
+    /// Puts a player into the world, or reattaches them.
     fn enter(&mut self, id: SessionId, who: &str) {
         let now_ms = self.now_ms();
         let Some(person) = self.people.get_mut(who) else {
@@ -321,10 +340,8 @@ impl Game {
         if !self.rooms.contains_key(&person.character.room) {
             person.character.room.clone_from(&self.world.start);
         }
-        let (name, reader) = (
-            person.character.name.clone(),
-            person.character.settings.reader,
-        );
+        self.world.rules.equip(&mut person.character.computers);
+        let (reader, name) = (person.character.settings.reader, self.name_of(who));
         if let Some(old) = old.filter(|old| *old != id) {
             self.say(
                 old,
@@ -340,7 +357,7 @@ impl Game {
         self.save(who);
         self.show(id, Shown::Secret(false));
         self.show(id, Shown::Reader(reader));
-        self.show(id, Shown::Playing(who.to_owned()));
+        self.show(id, Shown::Playing(self.subject(who)));
         self.show(id, Shown::Prompt("> ".to_owned()));
         if was_here {
             self.say(
@@ -359,12 +376,13 @@ impl Game {
             }
         }
         self.look_around(who);
-        let deal = Deal::Look(who.to_owned());
-        self.ask(Pending::Known(who.to_owned()), deal, Vec::new());
-        let level = self.character(who).map(|it| it.level).unwrap_or_default();
-        if level.steps().is_some() {
-            self.ask_problem(who, level, 0);
+        if self.handle(who) != base(who) {
+            let text =
+                format!("Another region had registered your name first. Others see you as {name}.");
+            self.tell(who, text);
         }
+        self.mention_mail(who);
+        self.load(id, who, true);
         self.update(who);
     }
 
@@ -384,7 +402,7 @@ impl Game {
         }
     }
 
-    /// Notes for everybody that somebody is in this region's world.
+    /// Publishes that a player is present in this region.
     pub(super) fn note_presence(&mut self, who: &str, lost: bool) {
         let presence = Presence {
             region: self.region.clone(),
@@ -412,7 +430,7 @@ impl Game {
         }
     }
 
-    /// Somebody is in the world without a connection.
+    /// Marks a player as disconnected, and starts their timeout.
     pub(super) fn lose(&mut self, who: &str) {
         let leaves_at = self.now.after(LINGER);
         if let Some(person) = self.people.get_mut(who) {
@@ -430,7 +448,7 @@ impl Game {
         }
     }
 
-    /// Takes somebody out of the world.
+    /// Removes a player from the world.
     pub(super) fn leave(&mut self, who: &str, how: &str) {
         self.stop_work(who);
         self.act(who, how);
@@ -458,7 +476,7 @@ impl Game {
         self.show(id, Shown::End);
     }
 
-    /// Tells everybody something that concerns the whole game, such as its end.
+    /// Shows an announcement, such as a shutdown notice, to all players of this region.
     pub fn announce(&mut self, now: Instant, text: &str) {
         self.now = now;
         self.deliver("", &Audience::All, &title(text));
@@ -469,15 +487,17 @@ impl Session {
     pub(super) const fn new(now: Instant) -> Self {
         Self {
             stage: Stage::Name,
+            dialog: None,
             queue: VecDeque::new(),
             is_flooding: false,
             free_at: now,
             waits: false,
+            loading: Vec::new(),
         }
     }
 }
 
-/// A span as people say it.
+/// Formats a duration in one rounded unit.
 pub(super) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
     let (count, unit) = match seconds {

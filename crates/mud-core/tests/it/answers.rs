@@ -25,7 +25,7 @@ fn texts(output: &Output) -> Vec<String> {
 impl Alone {
     /// Somebody who is connected, and nothing else.
     fn new() -> Self {
-        Self::in_world(World::gates())
+        Self::in_world(World::parse(crate::stage::OLD_GATES).unwrap())
     }
 
     fn in_world(world: World) -> Self {
@@ -142,6 +142,23 @@ fn coins_that_cannot_be_had_are_explained() {
         let next = "You are doing nothing that could be stopped.";
         assert_eq!(said, [text, next]);
     }
+}
+
+#[test]
+fn a_line_typed_ahead_of_the_sign_in_sees_the_balance() {
+    let mut alone = Alone::new();
+    alone.sign_up();
+    alone.signed(Ok(()));
+    let reads = alone.types("no").bank;
+    assert!(alone.types("stats").is_empty());
+    for (ticket, ..) in reads.into_iter().rev() {
+        alone.game.on_banked(alone.now, ticket, Ok(7));
+    }
+    let said = texts(&alone.game.take()).concat();
+    assert!(
+        said.contains("You have 7 coins.") && said.contains("93 of 100"),
+        "{said}"
+    );
 }
 
 #[test]

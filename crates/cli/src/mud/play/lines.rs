@@ -1,7 +1,7 @@
-//! The game line by line: on a pipe, and for screen readers.
+//! The line-oriented client, for pipes and screen readers.
 
 use core::time::Duration;
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Result;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::mud::play::QUIT;
 use crate::mud::play::wire::News;
 
-/// After the last line a game that is silent for so long has done everything: longer than any attempt takes.
+/// After the end of input, this much silence means that all commands are done. It exceeds an
+/// attempt's duration under the classic rules.
 const SILENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn play(
@@ -62,7 +63,7 @@ pub(super) async fn play(
 
 /// Until the end of the input, which `_end` tells by its own.
 fn read(typed: &mpsc::Sender<String>, _end: mpsc::Sender<()>) {
-    for line in io::stdin().lock().lines().map_while(Result::ok) {
+    for line in crate::mud::input_lines() {
         if typed.blocking_send(line).is_err() {
             return;
         }
@@ -96,7 +97,7 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         if let Err(error) = self.hide(false) {
-            eprintln!("`stty echo` shows again what you type: {error}");
+            eprintln!("cannot restore terminal echo; run `stty echo`: {error}");
         }
     }
 }
