@@ -1,5 +1,6 @@
 //! What clients write, as commands of the database.
 
+use bytes::{Bytes, BytesMut};
 use kv_core::{AppendReturning, Batch, Condition, Put, Reply, ReplyError};
 use sim::linear::{Operation, Outcome};
 
@@ -41,6 +42,21 @@ impl Command {
         let key = &self.number.to_le_bytes();
         batch.push(&kv_core::Command::Get { key });
         batch
+    }
+
+    /// Encodes the command as the payload of a log entry of its own.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let mut payload = BytesMut::new();
+        kv_core::begin_payload(&mut payload, 1);
+        payload.extend_from_slice(self.batch().bytes());
+        payload.freeze()
+    }
+
+    /// Returns the number of the first client command in a log entry's payload, if it has one.
+    #[must_use]
+    pub fn number_of(payload: &[u8]) -> Option<u64> {
+        numbers(payload).next()
     }
 }
 

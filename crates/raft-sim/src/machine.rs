@@ -195,14 +195,13 @@ mod tests {
                 key: 7,
                 operation,
             };
-            let mut payload = BytesMut::new();
-            kv_core::begin_payload(&mut payload, 1);
-            payload.put_slice(command.batch().bytes());
+            let payload = command.encode();
+            assert_eq!(Command::number_of(&payload), Some(number));
             assert!(numbers(&payload).eq([number]));
             let entry = raft::Entry {
                 index: LogIndex::new(number),
                 term: Term::new(1),
-                payload: raft::Payload::Data(payload.freeze()),
+                payload: raft::Payload::Data(payload),
             };
             let mut replies = Vec::new();
             machine.apply(&entry, Some(&mut replies));

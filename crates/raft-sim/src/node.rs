@@ -198,6 +198,12 @@ impl RaftNode {
         &self.group.host.machine
     }
 
+    /// Returns true while a client waits for the outcome of a proposal at this node.
+    #[must_use]
+    pub fn has_proposals(&self) -> bool {
+        self.group.has_proposals()
+    }
+
     fn perform(&mut self, context: &mut NodeContext<'_>, work: Work) {
         match work {
             Work::Apply(committed) => self.apply(context, committed),

@@ -136,6 +136,9 @@ fn test_leader_partition_4a() {
     );
 
     counter.story.connect(old);
+    counter.story.run(Duration::from_secs(1));
+    let node = counter.story.cluster.world.process(old).expect("it runs");
+    assert!(!node.has_proposals(), "all 100 have ended within 1 s");
     counter.count_on(1);
     counter.reach(3, 3);
 }
