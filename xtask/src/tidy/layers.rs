@@ -16,6 +16,9 @@ struct Layer {
     tests_use: &'static [&'static str],
 }
 
+/// The test fixtures, which the tests of any crate may use.
+const TESTKIT: &str = "testkit";
+
 const LAYERS: &[Layer] = &[
     // Foundations: pure.
     Layer {
@@ -27,6 +30,12 @@ const LAYERS: &[Layer] = &[
         name: "sim",
         uses: &["bytes", "stdx"],
         tests_use: &["expect-test"],
+    },
+    // For tests only; see `TESTKIT`.
+    Layer {
+        name: TESTKIT,
+        uses: &["tempfile", "tokio"],
+        tests_use: &[],
     },
     // Cores: pure. No clock, no socket, no file, no thread, no runtime.
     Layer {
@@ -634,7 +643,7 @@ const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "xtask",
-        uses: &["anyhow", "clap", "serde", "serde_json", "toml"],
+        uses: &["anyhow", "clap", "rustix", "serde", "serde_json", "toml"],
         tests_use: &["tempfile"],
     },
 ];
@@ -675,7 +684,7 @@ fn check_manifest(layer: &Layer, path: &str, text: &str, report: &mut Report) {
         };
         for name in found.keys() {
             let name = name.as_str();
-            let in_tests = may_test && layer.tests_use.contains(&name);
+            let in_tests = may_test && (name == TESTKIT || layer.tests_use.contains(&name));
             if !layer.uses.contains(&name) && !in_tests {
                 let line = text.lines().position(|line| line.starts_with(name));
                 let text = format!(

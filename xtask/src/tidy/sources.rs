@@ -110,6 +110,7 @@ pub(crate) fn check_listeners(tree: &Tree, report: &mut Report) {
     let product = rust(tree).filter(|file| {
         file.path.starts_with("crates/")
             && !file.path.starts_with("crates/listen/")
+            && !file.path.starts_with("crates/testkit/")
             && !file.path.contains("/examples/")
             && !is_test(&file.path)
     });

@@ -7,7 +7,7 @@ use actors::{Mailbox, mailbox};
 use bytes::Bytes;
 use listen::{Reach, bind};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::transport::Server;
 
 use crate::relay::Relay;
@@ -85,15 +85,14 @@ impl Drop for Receiver {
 }
 
 async fn arrive(count: u64) {
+    testkit::clock::go_virtual();
     let mut receiver = Receiver::start("127.0.0.1:0", 100);
     let relay = Relay::start(&receiver.address, LATENCY);
     let node = Node::new(1);
     let remote = node.remote(&relay.address(), "numbers").unwrap();
-    let start = Instant::now();
     for number in 0..count {
         remote.tell(&Number(number)).unwrap();
     }
-    assert!(start.elapsed() < LATENCY / 10, "telling takes no time");
     timeout(LIMIT, receiver.expect(0..count)).await.unwrap();
 }
 
@@ -109,8 +108,26 @@ async fn remote_tell_order() {
 
 #[tokio::test]
 async fn remote_tell_no_block() {
-    // One after the other would take 5 x 200 ms at least.
-    arrive(5).await;
+    testkit::clock::go_virtual();
+    let mut receiver = Receiver::start("127.0.0.1:0", 100);
+    let relay = Relay::start(&receiver.address, LATENCY);
+    let node = Node::new(1);
+    let remote = node.remote(&relay.address(), "numbers").unwrap();
+    let telling = async {
+        for number in 0..5 {
+            remote.tell(&Number(number)).unwrap();
+            // Gives the link time to send each message on its own.
+            sleep(LATENCY / 10).await;
+        }
+        assert_eq!(
+            remote.waiting(),
+            5,
+            "all were sent before any was acknowledged"
+        );
+    };
+    // Waiting for each acknowledgement would take five round trips, 2 s.
+    let both = async { tokio::join!(telling, receiver.expect(0..5)) };
+    timeout(LIMIT, both).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -146,10 +163,7 @@ async fn lost_connections_lose_and_repeat_nothing() {
 
 #[tokio::test]
 async fn a_node_that_comes_late_gets_everything() {
-    let address = {
-        let receiver = Receiver::start("127.0.0.1:0", 1);
-        receiver.address.clone()
-    };
+    let address = testkit::free_address();
     let node = Node::new(1);
     let remote = node.remote(&address, "numbers").unwrap();
     for number in 0..10 {
@@ -158,7 +172,7 @@ async fn a_node_that_comes_late_gets_everything() {
     sleep(Duration::from_millis(100)).await;
     assert_eq!(remote.waiting(), 10);
     let mut receiver = Receiver::start(&address, 4);
-    timeout(Duration::from_secs(5), receiver.expect(0..10))
+    timeout(testkit::DEADLINE, receiver.expect(0..10))
         .await
         .unwrap();
 }

@@ -134,7 +134,7 @@ async fn dropping_a_system_ends_its_actors() {
     let (told, mut news) = mailbox("news", 1);
     actor.on_end(move |_| told.tell("ended").unwrap());
     drop(system);
-    let ended = timeout(Duration::from_secs(5), news.pop()).await.unwrap();
+    let ended = timeout(testkit::DEADLINE, news.pop()).await.unwrap();
     assert_eq!(ended, Some("ended"));
     assert!(matches!(
         actor.tell(Message::Fail),
@@ -142,7 +142,7 @@ async fn dropping_a_system_ends_its_actors() {
     ));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_mailbox_hands_messages_back_and_late_ones_wait_for_room() {
     let (system, actor) = careless(0);
     let refused = (0..100)

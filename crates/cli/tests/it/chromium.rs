@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::market::Process;
 
 /// Longer than any page takes.
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = testkit::DEADLINE;
 
 /// A browser without a screen.
 pub(crate) struct Chromium {
@@ -32,19 +32,19 @@ pub(crate) struct Tab {
 impl Chromium {
     /// Starts it, if this machine has one.
     pub(crate) fn start(dir: &Path) -> Option<Self> {
-        let is_there = |name: &&str| {
-            let version = Command::new(name).arg("--version").output();
-            version.is_ok_and(|output| output.status.success())
-        };
         let names = ["chromium", "chromium-browser", "google-chrome"];
-        let name = names.into_iter().find(is_there)?;
+        let program = testkit::peers::any_program(&names)?;
+        // Its sandbox refuses to run as root.
+        let as_root = rustix::process::geteuid().is_root();
         let pipes = ["in", "out"];
         let made = Command::new("mkfifo").args(pipes).current_dir(dir).status();
         assert!(made.unwrap().success());
         // It reads from descriptor 3 and writes to 4. Opened both ways, they wait for nobody.
         let process = Command::new("sh")
-            .args(["-c", r#"exec "$0" "$@" 3<>in 4<>out"#, name])
-            .args(["--headless=new", "--no-sandbox", "--disable-gpu"])
+            .args(["-c", r#"exec "$0" "$@" 3<>in 4<>out"#])
+            .arg(program)
+            .args(as_root.then_some("--no-sandbox"))
+            .args(["--headless=new", "--disable-gpu", "--disable-quic"])
             .args(["--no-first-run", "--disable-background-networking"])
             .args(["--disable-sync", "--disable-component-update"])
             .args(["--remote-debugging-pipe", "--user-data-dir=profile"])

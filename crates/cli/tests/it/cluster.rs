@@ -2,19 +2,18 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, ChildStdout, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use kv::client::{Client, Options, StatusResponse};
 use rustix::process::{Pid, Signal, kill_process};
+pub(crate) use testkit::{eventually as wait_until, free_ports};
 
 use crate::chaos::Machines;
 
 /// Long enough for a busy machine; reached only when something is broken.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = testkit::DEADLINE;
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -41,33 +40,10 @@ pub(crate) fn run(args: &[&str]) -> Output {
         .expect("the binary runs")
 }
 
-/// A range of ports that nobody listens on, and that no other caller gets.
-pub(crate) fn free_ports(count: u16) -> u16 {
-    // Below the ports that the system hands out for outgoing connections. Tests that nextest runs at the same time have different
-    // numbers (see its page on environment variables), and ranges apart: a port stays theirs while its node is down.
-    const ALL: u32 = 11_000;
-    const OWN: u32 = 1_000;
-    const ROOM: u32 = 100;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").ok();
-    let (first, span) = match slot.and_then(|slot| slot.parse::<u32>().ok()) {
-        Some(slot) => (slot * OWN % ALL, OWN - ROOM),
-        None => (0, ALL),
-    };
-    let offset = process::id().wrapping_mul(37) % span;
-    loop {
-        let nth = (offset + NEXT.fetch_add(count.into(), Ordering::Relaxed)) % span;
-        let port = u16::try_from(20_000 + first + nth).expect("below 32,000");
-        if (port..port + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
-            return port;
-        }
-    }
-}
-
 /// A running process of ours. Dropping it kills it.
 #[derive(Debug)]
 pub(crate) struct Process {
-    child: Child,
+    child: testkit::Process,
     lines: std::io::Lines<BufReader<ChildStdout>>,
 }
 
@@ -93,7 +69,7 @@ impl Process {
             .expect("the binary starts");
         let output = child.stdout.take().expect("the output is piped");
         Self {
-            child,
+            child: testkit::Process(child),
             lines: BufReader::new(output).lines(),
         }
     }
@@ -112,7 +88,7 @@ impl Process {
     }
 
     fn pid(&self) -> Pid {
-        Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")).expect("not zero")
+        Pid::from_raw(i32::try_from(self.child.0.id()).expect("a pid")).expect("not zero")
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -121,7 +97,7 @@ impl Process {
 
     /// The processes that it started.
     pub(crate) fn children(&self) -> Vec<Pid> {
-        let pid = self.child.id();
+        let pid = self.child.0.id();
         let path = format!("/proc/{pid}/task/{pid}/children");
         let text = std::fs::read_to_string(path).expect("it runs");
         let pids = text.split_whitespace().filter_map(|word| word.parse().ok());
@@ -129,35 +105,12 @@ impl Process {
     }
 
     pub(crate) fn has_ended(&mut self) -> bool {
-        self.child.try_wait().expect("our own child").is_some()
+        self.child.has_ended()
     }
 
     /// Waits for its end; the exit code, or `None` if a signal ended it.
     pub(crate) fn wait(&mut self) -> Option<i32> {
-        let mut code = None;
-        wait_until("the process ends", || {
-            let status = self.child.try_wait().expect("our own child");
-            code = status.and_then(|status| status.code());
-            status.is_some()
-        });
-        code
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // An error means that it has ended already. A paused process dies of SIGKILL too.
-        let _ended = self.child.kill();
-        let _ended = self.child.wait();
-    }
-}
-
-/// Asks until the answer is yes, for what sends no event.
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "in vain: {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        self.child.wait()
     }
 }
 

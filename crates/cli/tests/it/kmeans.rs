@@ -428,20 +428,18 @@ start = points[:9]
 found = KMeans(9, init=start, n_init=1, tol=0, max_iter=300).fit(points)
 print(found.inertia_, found.n_iter_)
 ";
-    let python = std::env::var("KONTIKI_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let Some(python) = testkit::peers::python(&["sklearn"]) else {
+        return;
+    };
     let directory = tempfile::tempdir().unwrap();
     let input = many_points(directory.path());
     let script = Command::new(&python)
         .args(["-c", SCRIPT])
         .arg(&input)
-        .output();
-    let text = match script {
-        Ok(output) if output.status.success() => String::from_utf8(output.stdout).unwrap(),
-        _ => {
-            println!("skipped: `{python}` has no scikit-learn; KONTIKI_PYTHON names another");
-            return;
-        }
-    };
+        .output()
+        .unwrap();
+    assert!(script.status.success(), "{script:?}");
+    let text = String::from_utf8(script.stdout).unwrap();
     let mut words = text.split_whitespace();
     let inertia: f64 = words.next().unwrap().parse().unwrap();
     let iterations: u64 = words.next().unwrap().parse().unwrap();

@@ -130,7 +130,7 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
     let sleeper = "touch began; exec sleep 600";
-    let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", sleeper]);
+    let holder = shell.spawn(&["lock", "l", "--ttl", "3600s", "--", "sh", "-c", sleeper]);
     shell.wait_for("began");
     let (code, _, errors) = shell.run(&["lock", "l", "--wait", "0s", "--", "true"]);
     assert_eq!(code, Some(124), "{errors}");
@@ -143,13 +143,11 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     let next = shell.spawn(&["lock", "l", "--", "touch", "next"]);
     let is_queued = || shell.run(&["lock", "l"]).1.ends_with("; 1 wait\n");
     wait_until("it waits", is_queued);
-    let signalled = Instant::now();
     kill_process(pid(&holder), Signal::TERM).unwrap();
     assert_eq!(told(holder).0, Some(128 + 15));
     let (code, _, errors) = told(next);
     assert_eq!(code, Some(0), "{errors}");
-    // Long before its 10 seconds were over.
-    assert!(signalled.elapsed() < Duration::from_secs(8));
+    // The lock was released: it would have expired only after an hour.
     assert!(directory.path().join("next").exists());
     cluster.stop();
 }

@@ -3,18 +3,9 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 
-/// A process that does not outlive its test.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Fails if it has ended, which is as good.
-        let _ended = self.0.kill();
-        self.0.wait().unwrap();
-    }
-}
+pub(crate) use testkit::{Process, free_address};
 
 pub(crate) fn kontiki(dir: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
@@ -75,12 +66,6 @@ fn run(dir: &Path, words: &[&str]) -> Output {
 
 fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-/// A port that was free a moment ago.
-pub(crate) fn free_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
 }
 
 /// A market, a seller and a buyer, who say one thing at a time.
@@ -251,7 +236,7 @@ fn the_interactive_programs_read_commands() {
 #[test]
 fn a_killed_market_goes_on_where_it_was() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut server, _, market) = serve(dir.path(), "127.0.0.1:0");
+    let (mut server, _, market) = serve(dir.path(), &free_address());
     let shop = free_address();
     let seller = ["seller", "--market", &market, "--listen", &shop];
     run(dir.path(), &[&seller[..], &["register"]].concat());
@@ -280,7 +265,9 @@ fn a_killed_market_goes_on_where_it_was() {
 /// The documented example, with stubs that are generated for it, and its types checked if there is a checker.
 #[test]
 fn python_drives_every_call_if_it_has_grpcio() {
-    let python = std::env::var("KONTIKI_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let Some(python) = testkit::peers::python(&["grpc", "grpc_tools"]) else {
+        return;
+    };
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../..")
         .canonicalize()
@@ -308,10 +295,8 @@ fn python_drives_every_call_if_it_has_grpcio() {
         &grpc,
         proto,
     ];
-    if !run(&stubs).is_ok_and(|output| output.status.success()) {
-        println!("skip: `{python}` has no grpcio-tools; KONTIKI_PYTHON names another");
-        return;
-    }
+    let generated = run(&stubs).unwrap();
+    assert!(generated.status.success(), "{generated:?}");
     let example = "crates/market/examples/tour.py";
     let check = [
         "-m",
@@ -321,7 +306,7 @@ fn python_drives_every_call_if_it_has_grpcio() {
         "--disallow-untyped-defs",
         example,
     ];
-    if run(&["-c", "import mypy"]).unwrap().status.success() {
+    if testkit::peers::python(&["mypy"]).is_some() {
         let checked = run(&check).unwrap();
         assert!(checked.status.success(), "{}", text(&checked));
     }

@@ -3,23 +3,15 @@
 use std::fs;
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use crate::chromium::Chromium;
 use crate::market::{Process, free_address, kontiki};
 use crate::shop::{join, serve};
 
-/// Debian has it where only administrators look.
-const NGINX: [&str; 2] = ["nginx", "/usr/sbin/nginx"];
-
 /// Starts a proxy for pages and one for calls, if this machine has nginx.
 fn proxy(dir: &Path, pages: [&str; 2], calls: [&str; 2]) -> Option<Process> {
-    let is_there = |name: &&str| {
-        let version = Command::new(name).arg("-v").output();
-        version.is_ok_and(|output| output.status.success())
-    };
-    let nginx = NGINX.into_iter().find(is_there)?;
+    let nginx = testkit::peers::program("nginx")?;
     let ([front, web], [calls, market]) = (pages, calls);
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|it| format!("{it}_temp_path {};", dir.join(it).display()));
@@ -45,15 +37,14 @@ fn proxy(dir: &Path, pages: [&str; 2], calls: [&str; 2]) -> Option<Process> {
     let process = Command::new(nginx)
         .arg("-c")
         .arg(dir.join("nginx.conf"))
-        .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let process = Process(process);
-    let begin = Instant::now();
-    while TcpStream::connect(front).is_err() {
+    let mut process = Process(process);
+    testkit::eventually("nginx listens", || {
         let log = fs::read_to_string(dir.join("nginx.log"));
-        assert!(begin.elapsed() < Duration::from_secs(10), "{log:?}");
-    }
+        assert!(!process.has_ended(), "nginx exited: {log:?}");
+        TcpStream::connect(front).is_ok()
+    });
     Some(process)
 }
 
@@ -62,7 +53,6 @@ fn news_come_at_once_through_nginx() {
     let dir = tempfile::tempdir().unwrap();
     let [market, web, front, calls] = [(); 4].map(|()| free_address());
     let Some(_proxy) = proxy(dir.path(), [&front, &web], [&calls, &market]) else {
-        println!("skip: there is no nginx here");
         return;
     };
     let _server = serve(dir.path(), &market, &web);
@@ -72,7 +62,6 @@ fn news_come_at_once_through_nginx() {
     assert!(said.starts_with("50 done, 0 refused"), "{heard:?}");
 
     let Some(mut browser) = Chromium::start(dir.path()) else {
-        println!("skip: there is no Chromium here");
         return;
     };
     let shop = format!("http://{front}");

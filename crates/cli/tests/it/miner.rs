@@ -2,13 +2,13 @@
 //! for, and a server that is killed in the middle of a job.
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::net::UdpSocket;
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Output, Stdio};
 
 use miner_kernels::{Header, Kernel, Message};
 
-const FAST: [&str; 4] = ["--epoch-ms", "100", "--epoch-limit", "5"];
+/// A peer is lost after 2 s, which is longer than a busy machine stalls a process.
+const FAST: [&str; 4] = ["--epoch-ms", "100", "--epoch-limit", "20"];
 
 fn kontiki(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki"));
@@ -127,11 +127,8 @@ fn ctest_the_client_prints_disconnected() {
 /// Where nobody listens there is nothing to be disconnected from.
 #[test]
 fn a_client_that_finds_no_server_says_so() {
-    let nobody = UdpSocket::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap();
-    let output = client(&nobody.to_string(), "msg", 100);
+    let nobody = testkit::free_address();
+    let output = client(&nobody, "msg", 100);
     assert_eq!(String::from_utf8(output.stdout).unwrap(), "");
     assert_eq!(output.status.code(), Some(1));
     let errors = String::from_utf8(output.stderr).unwrap();
@@ -222,7 +219,7 @@ fn who_is_interrupted_says_goodbye() {
 #[test]
 fn a_job_goes_on_after_its_server_was_killed() {
     let dir = tempfile::tempdir().unwrap();
-    let (server, address) = Process::server("127.0.0.1:0", Some(dir.path()));
+    let (server, address) = Process::server(&testkit::free_address(), Some(dir.path()));
     let slow = ["worker", &address, "--threads", "1", "--kernel", "portable"];
     let _worker = Process::start(&slow);
     let words = [

@@ -1,24 +1,18 @@
 //! The example in Python, with stubs that its own tools generate from `proto/`.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::{env, fs};
 
 use crate::cluster::Cluster;
 
 const EXAMPLE: &str = "docs/guide/orders.py";
 
-fn python() -> Command {
-    let python = env::var("KONTIKI_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+fn command(python: &Path) -> Command {
     let mut command = Command::new(python);
     // A proxy for the world outside knows nothing of this machine.
     command.env("no_grpc_proxy", "127.0.0.1,localhost");
     command
-}
-
-fn has(module: &str) -> bool {
-    let import = python().args(["-c", &format!("import {module}")]).output();
-    import.is_ok_and(|output| output.status.success())
 }
 
 fn repository() -> PathBuf {
@@ -40,10 +34,10 @@ fn output(command: &mut Command) -> String {
 
 #[test]
 fn the_example_with_grpcio_sells_under_a_lock() {
-    if !has("grpc, grpc_tools.protoc") {
-        println!("skip: python3 has no grpcio and grpcio-tools; KONTIKI_PYTHON names another");
+    let Some(interpreter) = testkit::peers::python(&["grpc", "grpc_tools"]) else {
         return;
-    }
+    };
+    let python = || command(&interpreter);
     let directory = tempfile::tempdir().unwrap();
     let example = directory.path().join("orders.py");
     fs::copy(repository().join(EXAMPLE), &example).unwrap();
@@ -57,7 +51,7 @@ fn the_example_with_grpcio_sells_under_a_lock() {
             .args(files.map(|file| proto.join(file)))
             .current_dir(directory.path()),
     );
-    if has("mypy") {
+    if testkit::peers::python(&["mypy"]).is_some() {
         output(
             python()
                 .args(["-m", "mypy", "--disallow-untyped-defs"])
@@ -67,8 +61,6 @@ fn the_example_with_grpcio_sells_under_a_lock() {
                 .arg("orders.py")
                 .current_dir(directory.path()),
         );
-    } else {
-        println!("skip: python3 has no mypy: types are not checked");
     }
 
     let cluster = Cluster::start(directory.path(), 3);

@@ -88,7 +88,7 @@ fn job(name: &str, files: &[String], output: &Path) -> Vec<Vec<u8>> {
 fn words_of_licences_and_documentation() {
     let files = files();
     if files.len() < 10 {
-        println!("skipped: {LICENCES} and {PACKAGES} are not here");
+        testkit::peers::missing(&format!("{LICENCES} and {PACKAGES} are not installed"));
         return;
     }
     let mut counts: BTreeMap<Vec<u8>, u64> = BTreeMap::new();

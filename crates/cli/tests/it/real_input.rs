@@ -64,7 +64,9 @@ fn words(count: usize) -> Vec<String> {
     let all: Vec<String> = if let Ok(text) = fs::read_to_string(WORD_LIST) {
         text.lines().map(str::to_owned).collect()
     } else {
-        println!("note: {WORD_LIST} is not there (Debian: wamerican): using generated words");
+        testkit::peers::missing(&format!(
+            "{WORD_LIST} is not installed: using generated words"
+        ));
         (0..WORD_LIST_LEN).map(|at| format!("word-{at}")).collect()
     };
     let step = (all.len() / count.max(1)).max(1);

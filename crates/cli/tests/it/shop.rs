@@ -22,7 +22,6 @@ pub(crate) fn join(browser: &mut Chromium, shop: &str, name: &str) -> crate::chr
 fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let Some(mut browser) = Chromium::start(dir.path()) else {
-        println!("skip: there is no Chromium here");
         return;
     };
     let (market, web) = (free_address(), free_address());

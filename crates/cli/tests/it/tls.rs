@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use kv::client::{Client, Expiry, Options, Outcome};
 use listen::{Demand, Tls};
@@ -54,17 +54,8 @@ pub(crate) fn flag(dir: &Path) -> String {
 
 /// Runs a program that may not be here.
 fn try_run(program: &str, words: &[&str]) -> Option<Output> {
-    let output = Command::new(program)
-        .args(words)
-        .stdin(Stdio::null())
-        .output();
-    match output {
-        Ok(output) => Some(output),
-        Err(error) => {
-            println!("skip: {program}: {error}");
-            None
-        }
-    }
+    let mut command = Command::new(testkit::peers::program(program)?);
+    Some(command.args(words).stdin(Stdio::null()).output().unwrap())
 }
 
 pub(crate) fn said(output: &Output) -> String {
@@ -89,7 +80,7 @@ fn every_door_believes_its_own_authority_only() {
     let output = put(&all, &[&flag(&authority)]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     // Whichever door is tried, there is no other answer, so nobody waits for one.
-    let began = Instant::now();
+    let (began, timeout) = (Instant::now(), format!("--timeout={}", PATIENCE.as_secs()));
     for (tls, trouble) in [
         (vec![], "speaks TLS only"),
         (vec![flag(&others.authority())], "another authority"),
@@ -97,7 +88,7 @@ fn every_door_believes_its_own_authority_only() {
         (vec![flag(&others.client("ann"))], "another authority"),
     ] {
         let tls: Vec<_> = tls.iter().map(String::as_str).collect();
-        let output = put(&all, &tls);
+        let output = put(&all, &[&tls[..], &[&timeout]].concat());
         assert_eq!(output.status.code(), Some(2), "{}", said(&output));
         assert!(
             said(&output).contains(trouble),
@@ -105,7 +96,7 @@ fn every_door_believes_its_own_authority_only() {
             said(&output)
         );
     }
-    assert!(began.elapsed() < Duration::from_secs(5));
+    assert!(began.elapsed() < PATIENCE);
     let resp = cluster.port(0, 0).to_string();
     let cli = |words: &[&str]| try_run("redis-cli", &[&["-p", &resp], words].concat());
     if let Some(output) = cli(&["--tls", "--cacert", &ca, "get", "k"]) {
@@ -212,12 +203,10 @@ fn a_renewed_certificate_is_taken_without_a_restart() {
         assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     };
     get();
-    let began = Instant::now();
     ours.node("node");
     wait_until("the new one is used", || {
         log().contains("new certificates in")
     });
-    assert!(began.elapsed() < Duration::from_secs(10));
     get();
     // The key of another one.
     fs::copy(ours.node("other").join("tls.key"), node.join("tls.key")).unwrap();

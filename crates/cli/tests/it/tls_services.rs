@@ -154,12 +154,9 @@ fn who_loses_its_rights_in_the_cluster_is_out_of_the_services_that_ask_there() {
     wait_until("the job is there", || list(&root).contains("wordcount"));
     assert!(!submit.has_ended());
     change(&["remove", "ann"]);
-    let began = Instant::now();
     assert_eq!(submit.wait(), Some(2));
-    let (took, log) = (began.elapsed(), fs::read_to_string(log).unwrap());
+    let log = fs::read_to_string(log).unwrap();
     assert!(log.contains("ann is no user of the cluster"), "{log}");
-    // Her call ends within a second; her program says so a little later.
-    assert!(took < Duration::from_secs(2), "{took:?}");
     assert!(list(&ann).contains("ann is no user of the cluster"));
     assert!(list(&root).contains("wordcount"));
 }

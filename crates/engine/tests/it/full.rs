@@ -2,12 +2,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use bytes::BytesMut;
 use engine::{Engine, FjallEngine, Options};
 use kv_core::{Batch, Command as Change, begin_payload};
 use stdx::{ByteSize, LogIndex, Prng, Term};
+use testkit::SmallDisk;
 
 use crate::workload::temporary;
 
@@ -227,61 +227,36 @@ fn a_snapshot_without_room_is_refused_and_can_be_made_later() {
     check(&target, 1, 100);
 }
 
-/// A small file system of its own, until it is dropped.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    /// `None` when this process may not mount anything.
-    fn mount(options: &str) -> Option<Self> {
-        let disk = Self(tempfile::tempdir().unwrap());
-        let mount = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-            .arg(disk.0.path())
-            .output();
-        let mounted = mount.is_ok_and(|output| output.status.success());
-        mounted.then_some(disk)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let unmounted = Command::new("umount").arg("-l").arg(self.0.path()).status();
-        drop(unmounted);
-    }
-}
-
 #[test]
 fn a_real_disk_that_fills_up_is_survived() {
     // Space can be foreseen and inodes can't, so each goes its own way.
     let Some(disk) = SmallDisk::mount("size=24m,nr_inodes=200") else {
-        eprintln!("skipped: mounting a small file system needs root");
         return;
     };
-    let dir = disk.0.path().join("engine");
+    let dir = disk.path().join("engine");
     let engine = FjallEngine::open(&dir, Options::default()).unwrap();
     fill(&engine, 1, 10_000);
     engine.checkpoint().unwrap();
 
     fill(&engine, 2, 10_000);
-    let ballast = disk.0.path().join("ballast");
+    let ballast = disk.path().join("ballast");
     while fs::write(&ballast, vec![1; 1 << 20]).is_ok() {
         fs::rename(
             &ballast,
-            disk.0
-                .path()
-                .join(format!("ballast-{}", files(disk.0.path()).len())),
+            disk.path()
+                .join(format!("ballast-{}", files(disk.path()).len())),
         )
         .unwrap();
     }
     let error = engine.checkpoint().unwrap_err();
     assert!(error.is_disk_full(), "{error}");
     check(&engine, 2, 10_000);
-    remove_ballast(disk.0.path());
+    remove_ballast(disk.path());
     engine.checkpoint().unwrap();
 
     fill(&engine, 3, 10_000);
     let mut number = 0;
-    while File::create(disk.0.path().join(format!("ballast-{number}"))).is_ok() {
+    while File::create(disk.path().join(format!("ballast-{number}"))).is_ok() {
         number += 1;
     }
     let error = engine.checkpoint().unwrap_err();
@@ -292,7 +267,7 @@ fn a_real_disk_that_fills_up_is_survived() {
         assert!(error.is_disk_full(), "{error}");
     }
     check(&engine, 3, 10_000);
-    remove_ballast(disk.0.path());
+    remove_ballast(disk.path());
     engine.checkpoint().unwrap();
     fill(&engine, 4, 10);
     drop(engine);

@@ -1,11 +1,8 @@
 //! The same random commands to the state machine and to a real `redis-server`.
-//!
-//! Skipped with a message where there is no `redis-server`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command as Process, Stdio};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use engine::{Engine, MemoryEngine};
@@ -15,50 +12,22 @@ use kv_core::{
 };
 use stdx::{Prng, Term};
 
-/// A port that two test runs at once hardly share.
-fn port() -> u16 {
-    21_000 + u16::try_from(std::process::id() % 100).unwrap()
-}
-
-/// A running server, killed when dropped.
+/// A running server and a connection to it.
 struct Redis {
-    process: Child,
+    _server: testkit::Redis,
     stream: BufReader<TcpStream>,
 }
 
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 impl Redis {
-    /// A server without persistence; `None` if there is none to start.
-    fn start() -> Option<Self> {
-        let port = port();
-        let process = Process::new("redis-server")
-            .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
-            .args(["--save", "", "--appendonly", "no", "--dir", "/tmp"])
-            .stdout(Stdio::null())
-            .spawn()
-            .ok()?;
-        let deadline = Instant::now() + Duration::from_secs(10);
-        // A listening socket has no event to wait for from outside.
-        let stream = loop {
-            match TcpStream::connect(("127.0.0.1", port)) {
-                Ok(stream) => break stream,
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
-            }
-            std::thread::yield_now();
-        };
+    /// Returns `None` if `redis-server` is not installed.
+    fn start(options: &[&str]) -> Option<Self> {
+        let server = testkit::Redis::start_with(options)?;
+        let stream = TcpStream::connect(server.address()).unwrap();
         stream.set_nodelay(true).unwrap();
-        let mut redis = Self {
-            process,
+        Some(Self {
+            _server: server,
             stream: BufReader::new(stream),
-        };
-        redis.call(&[b"FLUSHALL"]);
-        Some(redis)
+        })
     }
 
     fn call(&mut self, arguments: &[&[u8]]) -> Answer {
@@ -473,8 +442,7 @@ fn contents_of_redis(redis: &mut Redis) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
 
 #[test]
 fn random_commands_have_the_outcome_that_redis_gives_them() {
-    let Some(mut redis) = Redis::start() else {
-        println!("skipped: there is no redis-server to compare with");
+    let Some(mut redis) = Redis::start(&[]) else {
         return;
     };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -503,7 +471,6 @@ fn random_commands_have_the_outcome_that_redis_gives_them() {
         }
     }
     compare_patterns(&mut redis);
-    compare_slots(&mut redis);
 }
 
 fn compare_patterns(redis: &mut Redis) {
@@ -540,17 +507,21 @@ fn compare_patterns(redis: &mut Redis) {
     }
 }
 
-fn compare_slots(redis: &mut Redis) {
+#[test]
+fn keys_have_the_slots_that_redis_gives_them() {
+    // Only a server in cluster mode answers `CLUSTER KEYSLOT`.
+    let bus = testkit::free_ports(1).to_string();
+    let options = ["--cluster-enabled", "yes", "--cluster-port", &bus];
+    let Some(mut redis) = Redis::start(&options) else {
+        return;
+    };
     let mut prng = Prng::from_seed(78);
     for _ in 0..500 {
         let length = prng.index(40);
         let key: Vec<u8> = (0..length)
             .map(|_| *prng.choose(b"ab{}c12").unwrap())
             .collect();
-        match redis.call(&[b"CLUSTER", b"KEYSLOT", &key]) {
-            Answer::Integer(slot) => assert_eq!(i64::from(hash_slot(&key)), slot),
-            // A server that isn't part of a cluster doesn't tell.
-            answer => return assert!(matches!(answer, Answer::Error(_)), "{answer:?}"),
-        }
+        let expected = redis.call(&[b"CLUSTER", b"KEYSLOT", &key]);
+        assert_eq!(Answer::Integer(hash_slot(&key).into()), expected, "{key:?}");
     }
 }

@@ -92,6 +92,7 @@ async fn client_sequential() {
 
 #[tokio::test]
 async fn client_concurrent() {
+    testkit::clock::go_virtual();
     let region = Region::start("a", 1, &[]).await;
     // Each call takes two seconds.
     let relay = Relay::start(&region.server.actors()[0], Duration::from_secs(1));

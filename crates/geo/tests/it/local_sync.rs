@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use crate::regions::{LOCAL, Region, all_see, eventually, everything};
 
 async fn basic(actors: usize, keys: usize) {
+    testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     for key in 0..keys {
         let value = key.to_string();
@@ -41,6 +42,7 @@ async fn local_sync_basic4() {
 
 /// Writes every 10 ms for 3 s, to one actor or to all in turn.
 async fn frequency(actors: usize, writers: usize) {
+    testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     let start = Instant::now();
     let clients = region.clients();
@@ -80,6 +82,7 @@ async fn local_sync_frequency4() {
 
 /// The same writes cost at most twice the bytes after a thousand other keys have come.
 async fn size(actors: usize, writers: usize) {
+    testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     let clients = region.clients();
     let trace = async || {
@@ -126,6 +129,7 @@ async fn local_sync_size4() {
 
 /// The last writer wins: `writes` are 10 ms apart, each at an actor.
 async fn last_writer_wins(actors: usize, writes: &[(usize, &str)]) {
+    testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     for (actor, value) in writes {
         region
@@ -153,6 +157,7 @@ async fn local_sync_lww2() {
 
 #[tokio::test]
 async fn local_sync_lww3() {
+    testkit::clock::go_virtual();
     // A write that follows on what was read, at the same and at a third actor.
     let region = Region::start("a", 3, &[]).await;
     region.client(0).put("k", "1").await.unwrap();
@@ -171,6 +176,7 @@ async fn local_sync_lww4() {
 
 /// Four clients at every actor, a hundred operations each; then all actors have the same.
 async fn stress(actors: usize) {
+    testkit::clock::go_virtual();
     let region = Region::start("a", actors, &[]).await;
     let working = (0..actors * 4).map(|number| {
         let client = region.client(number % actors);

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use geo::{Always, Client, Clock, Options, Server, proto as pb};
-use tokio::time::{Instant, sleep};
+pub(crate) use testkit::clock::eventually;
+use tokio::time::Instant;
 
 use crate::relay::Relay;
 
@@ -54,7 +55,7 @@ impl Region {
         options.advertise = Some(relay.address());
         options.joins = joins.iter().map(|region| region.relay.address()).collect();
         let clock_ms = Arc::new(AtomicI64::new(0));
-        options.clock = skewed(&options.clock, &clock_ms);
+        options.clock = skewed(&clock_ms);
         change(&mut options);
         let server = Server::start(options).await.unwrap();
         relay.lead(&server.address());
@@ -104,9 +105,14 @@ impl Region {
     }
 }
 
-fn skewed(clock: &Clock, by: &Arc<AtomicI64>) -> Clock {
-    let (clock, by) = (Arc::clone(clock), Arc::clone(by));
-    Arc::new(move || clock().saturating_add_signed(by.load(Ordering::Relaxed)))
+/// The test's wall clock, real or virtual, plus an adjustable offset.
+fn skewed(by: &Arc<AtomicI64>) -> Clock {
+    let by = Arc::clone(by);
+    Arc::new(move || {
+        let since = testkit::clock::system_time().duration_since(UNIX_EPOCH);
+        let now_ms = u64::try_from(since.unwrap().as_millis()).unwrap();
+        now_ms.saturating_add_signed(by.load(Ordering::Relaxed))
+    })
 }
 
 /// Regions that all know each other: `a`, `b`, ..
@@ -121,19 +127,6 @@ pub(crate) async fn regions(count: usize, actors: usize) -> Vec<Region> {
         region.meet(count - 1).await;
     }
     regions
-}
-
-/// Waits until something is so.
-///
-/// # Panics
-///
-/// When it takes longer than `within`.
-pub(crate) async fn eventually(within: Duration, what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let start = Instant::now();
-    while !is_so().await {
-        assert!(start.elapsed() < within, "{what}: not within {within:?}");
-        sleep(Duration::from_millis(10)).await;
-    }
 }
 
 /// Waits until a key has a value for all of these clients.

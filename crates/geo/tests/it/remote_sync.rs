@@ -12,6 +12,7 @@ fn clients(regions: &[Region]) -> Vec<Client> {
 }
 
 async fn basic(count: usize, actors: usize, keys: usize) {
+    testkit::clock::go_virtual();
     let regions = regions(count, actors).await;
     let clients = clients(&regions);
     for key in 0..keys {
@@ -66,6 +67,7 @@ async fn remote_sync_local4() {
 
 /// Writes every 10 ms for 3 s, to one region or to all in turn.
 async fn frequency(count: usize, actors: usize, writers: usize) {
+    testkit::clock::go_virtual();
     let regions = regions(count, actors).await;
     let before: Vec<u64> = packets(&regions).await;
     let clients = clients(&regions);
@@ -144,6 +146,7 @@ async fn trace(regions: &[Region], clients: &[Client], mark: &str) -> u64 {
 }
 
 async fn size(count: usize, actors: usize) {
+    testkit::clock::go_virtual();
     let regions = regions(count, actors).await;
     let clients = clients(&regions);
     let first = trace(&regions, &clients, "1").await;
@@ -178,6 +181,7 @@ async fn remote_sync_size4() {
 
 /// A region with four actors receives no more than twice the bytes of one with a single actor.
 async fn no_broadcast(writers: usize) {
+    testkit::clock::go_virtual();
     let writer = Region::start("a", writers, &[]).await;
     let small = Region::start("b", 1, &[&writer]).await;
     let large = Region::start("c", 4, &[&writer, &small]).await;
@@ -215,6 +219,7 @@ async fn remote_sync_no_bcast2() {
 
 /// The last writer wins, whichever region it writes in: `writes` are 10 ms apart.
 async fn last_writer_wins(count: usize, writes: &[(usize, &str)]) {
+    testkit::clock::go_virtual();
     let regions = regions(count, 1).await;
     let clients = clients(&regions);
     for (region, value) in writes {
@@ -242,6 +247,7 @@ async fn remote_sync_lww2() {
 
 #[tokio::test]
 async fn remote_sync_lww3() {
+    testkit::clock::go_virtual();
     let regions = regions(3, 1).await;
     let clients = clients(&regions);
     for (region, value) in [(0, "1"), (1, "2"), (2, "3")] {
@@ -257,6 +263,7 @@ async fn remote_sync_lww4() {
 
 /// Four clients at every actor of every region, a hundred operations each.
 async fn stress(count: usize, actors: usize) {
+    testkit::clock::go_virtual();
     let regions = regions(count, actors).await;
     let clients = clients(&regions);
     let working = (0..clients.len() * 4).map(|number| {

@@ -8,6 +8,7 @@ use crate::regions::{REMOTE, Region, all_see};
 
 #[tokio::test]
 async fn server_startup1() {
+    testkit::clock::go_virtual();
     let old = Region::start("a", 1, &[]).await;
     old.client(0).put("k", "v").await.unwrap();
     let new = Region::start("b", 1, &[&old]).await;
@@ -16,6 +17,7 @@ async fn server_startup1() {
 
 #[tokio::test]
 async fn server_startup2() {
+    testkit::clock::go_virtual();
     let mut regions: Vec<Region> = Vec::new();
     for (number, name) in ["a", "b", "c", "d"].into_iter().enumerate() {
         let region = Region::start(name, 4, &regions.iter().collect::<Vec<_>>()).await;
@@ -35,6 +37,7 @@ async fn server_startup2() {
 
 #[tokio::test]
 async fn server_startup3() {
+    testkit::clock::go_virtual();
     let old = Region::start("a", 1, &[]).await;
     let client = old.client(0);
     for number in 0..5_000 {
@@ -48,6 +51,7 @@ async fn server_startup3() {
 
 #[tokio::test]
 async fn server_startup4() {
+    testkit::clock::go_virtual();
     let old = Region::start("a", 2, &[]).await;
     old.client(0).put("k", "old").await.unwrap();
     sleep(Duration::from_millis(10)).await;
@@ -65,6 +69,7 @@ async fn server_startup4() {
 
 #[tokio::test]
 async fn server_startup5() {
+    testkit::clock::go_virtual();
     let mut regions: Vec<Region> = Vec::new();
     for name in ["a", "b", "c", "d"] {
         let region = Region::start(name, 1, &regions.iter().collect::<Vec<_>>()).await;

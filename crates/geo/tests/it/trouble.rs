@@ -13,6 +13,7 @@ use crate::regions::{LATENCY, REMOTE, Region, all_see, eventually, everything, r
 
 #[tokio::test]
 async fn a_deleted_key_stays_deleted_when_a_region_returns_with_an_old_write() {
+    testkit::clock::go_virtual();
     let regions = regions(3, 1).await;
     let clients: Vec<Client> = regions.iter().map(|region| region.client(0)).collect();
     clients[0].put("k", "old").await.unwrap();
@@ -62,6 +63,7 @@ impl Router for Traveller {
 
 #[tokio::test]
 async fn a_write_after_a_read_wins_though_the_clock_is_five_seconds_slow() {
+    testkit::clock::go_virtual();
     let regions = regions(2, 1).await;
     regions[1].clock_ms.store(-5_000, Ordering::Relaxed);
     let addresses = regions
@@ -85,6 +87,7 @@ async fn a_write_after_a_read_wins_though_the_clock_is_five_seconds_slow() {
 
 #[tokio::test]
 async fn a_stamp_from_the_future_poisons_nothing() {
+    testkit::clock::go_virtual();
     let regions = regions(3, 1).await;
     let clients: Vec<Client> = regions.iter().map(|region| region.client(0)).collect();
     regions[2].clock_ms.store(3_600_000, Ordering::Relaxed);
@@ -138,6 +141,7 @@ async fn a_clock_is_put_right_while_a_key_is_written_all_the_time() {
 
 #[tokio::test]
 async fn a_deletion_and_an_edit_that_collide_are_listed_in_both_regions() {
+    testkit::clock::go_virtual();
     let regions = regions(2, 1).await;
     let clients: Vec<Client> = regions.iter().map(|region| region.client(0)).collect();
     clients[0].put("k", "1").await.unwrap();
@@ -290,6 +294,7 @@ async fn a_message_that_makes_no_sense_is_set_aside_and_stops_nobody() {
 
 #[tokio::test]
 async fn a_session_reads_its_own_writes_at_every_actor_of_every_region() {
+    testkit::clock::go_virtual();
     let regions = regions(2, 3).await;
     let actors = regions.iter().flat_map(|region| region.server.actors());
     let addresses: Vec<String> = actors.map(ToString::to_string).collect();
@@ -303,6 +308,7 @@ async fn a_session_reads_its_own_writes_at_every_actor_of_every_region() {
 
 #[tokio::test]
 async fn a_region_that_was_cut_off_catches_up_by_itself() {
+    testkit::clock::go_virtual();
     let regions = regions(3, 1).await;
     regions[2].relay.block(true);
     let clients = [regions[0].client(0), regions[1].client(0)];

@@ -1,8 +1,6 @@
 //! Nodes for tests: short timeouts, a free port, a directory each.
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +11,11 @@ use kv::node::{Handle, Node, NodeStatus, Role, StartError};
 use kv_core::{Batch, Reply};
 use stdx::{ByteSize, NodeId};
 use tempfile::TempDir;
+pub(crate) use testkit::clock::within;
+pub(crate) use testkit::free_address;
 use wal::disk::MemoryDisk;
 
-/// Nothing in a test may take longer.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-/// Waits for something that must happen.
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, future).await {
-        Ok(value) => value,
-        Err(_) => panic!("{what}: did not happen within {PATIENCE:?}"),
-    }
-}
+const PATIENCE: Duration = testkit::DEADLINE;
 
 /// Nodes and the directory that they live in.
 pub(crate) struct TestCluster {
@@ -38,15 +29,6 @@ pub(crate) struct TestCluster {
 
 pub(crate) const fn n(id: u64) -> NodeId {
     NodeId::new(id)
-}
-
-/// A port that nobody listened on a moment ago. Where the loopback has many addresses, as on Linux, each process takes its own: there
-/// no other test and no outgoing connection gets the port before a node listens, or while it is down.
-pub(crate) fn free_address() -> String {
-    let [_, high, middle, low] = std::process::id().to_be_bytes();
-    let own = TcpListener::bind((Ipv4Addr::new(127, high + 1, middle, low), 0));
-    let listener = own.or_else(|_| TcpListener::bind("127.0.0.1:0")).unwrap();
-    listener.local_addr().unwrap().to_string()
 }
 
 impl TestCluster {

@@ -1,69 +1,9 @@
 //! The same commands to this server and to `redis-server`: every reply must be the same bytes.
-//!
-//! Skipped, with a message, where `redis-server` is not installed.
-
-use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use stdx::Prng;
-use tempfile::TempDir;
+use testkit::Redis;
 
 use crate::doors::{Client, Doors};
-
-struct Redis {
-    process: Child,
-    port: u16,
-    _dir: TempDir,
-}
-
-impl Redis {
-    /// A server of its own on a free port; `None` if there is no program.
-    fn start() -> Option<Self> {
-        let dir = TempDir::new().unwrap();
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
-        let process = Command::new("redis-server")
-            .args([
-                "--port",
-                &port.to_string(),
-                "--bind",
-                "127.0.0.1",
-                "--save",
-                "",
-            ])
-            .args(["--databases", "1", "--dir"])
-            .arg(dir.path())
-            .stdout(Stdio::null())
-            .spawn()
-            .ok()?;
-        let redis = Self {
-            process,
-            port,
-            _dir: dir,
-        };
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while std::net::TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < deadline, "redis-server does not listen");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Some(redis)
-    }
-
-    fn connect(&self) -> Client {
-        Client::connect(([127, 0, 0, 1], self.port).into())
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
 
 /// Lines that meet options, errors and corners which random ones seldom meet.
 const LINES: &str = r#"
@@ -334,11 +274,10 @@ RESET
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_gives_the_same_replies() {
     let Some(redis) = Redis::start() else {
-        println!("skipped: redis-server is not installed");
         return;
     };
     let doors = Doors::open().await;
-    let (mut theirs, mut ours) = (redis.connect(), doors.connect());
+    let (mut theirs, mut ours) = (Client::connect(redis.address()), doors.connect());
     let mut different = Vec::new();
     for line in LINES.lines().filter(|line| !line.is_empty()) {
         let (expected, found) = (theirs.line(line), ours.line(line));
@@ -411,13 +350,12 @@ fn request(prng: &mut Prng) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_gives_the_same_replies_to_random_sessions() {
     let Some(redis) = Redis::start() else {
-        println!("skipped: redis-server is not installed");
         return;
     };
     let doors = Doors::open().await;
     let mut prng = Prng::from_seed(0xd1ff);
     let mut history = Vec::new();
-    let (mut theirs, mut ours) = (redis.connect(), doors.connect());
+    let (mut theirs, mut ours) = (Client::connect(redis.address()), doors.connect());
     for _ in 0..1_500 {
         let words = request(&mut prng);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();

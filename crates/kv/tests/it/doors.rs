@@ -3,7 +3,6 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::num::NonZeroUsize;
-use std::time::Duration;
 
 use bytes::BytesMut;
 use kv::grpc::{self, GrpcMetrics};
@@ -122,9 +121,7 @@ impl Client {
     pub(crate) fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream
-            .set_read_timeout(Some(Duration::from_secs(20)))
-            .unwrap();
+        stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
         Self {
             stream,
             input: BytesMut::new(),

@@ -286,9 +286,7 @@ async fn status_names_the_leader_and_its_members() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_there_is_a_rejection_that_names_the_address() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = testkit::free_address();
     let options = Options {
         timeout: Duration::from_secs(2),
         ..Options::new([address])

@@ -1,7 +1,7 @@
 //! `INFO`, as monitoring reads it: every number is true, and what isn't known isn't there.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use resp::Value;
 
@@ -38,10 +38,7 @@ async fn keys_that_expire_are_counted_before_and_after() {
     assert_eq!(found["db0"], "keys=3,expires=2");
     assert_eq!(found["expired_keys"], "0");
     assert_eq!(client.line("PEXPIRE b 1"), ":1");
-    let began = Instant::now();
-    while info(&mut client)["expired_keys"] != "1" {
-        assert!(began.elapsed() < Duration::from_secs(20), "b stays");
-    }
+    testkit::eventually("b expires", || info(&mut client)["expired_keys"] == "1");
     assert_eq!(info(&mut client)["db0"], "keys=2,expires=1");
     doors.close().await;
 }

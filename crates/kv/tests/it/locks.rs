@@ -30,7 +30,7 @@ fn client(address: SocketAddr) -> Client {
 /// 10 ms later.
 async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<AtomicU64>) {
     let name = id.to_string();
-    while Instant::now() < until {
+    loop {
         let lock = client.lock("l", &LockOptions::default()).await.unwrap();
         let lock = lock.expect("30 s are enough for everybody's turn");
         let writer = client.fenced("l", lock.token());
@@ -47,6 +47,9 @@ async fn take_turns(client: Client, id: usize, until: Instant, turns: Arc<Atomic
         written.committed().unwrap();
         lock.release().await.unwrap();
         turns.fetch_add(1, Ordering::Relaxed);
+        if Instant::now() >= until {
+            return;
+        }
     }
 }
 
@@ -362,14 +365,15 @@ async fn services_hold_locks_of_their_store() {
         Location::Cluster(vec![doors.grpc.to_string()]),
     ] {
         let store = Store::open(&location).await.unwrap();
+        // Long enough that a renewal is in time on an overloaded machine.
         let options = LockOptions {
-            ttl: Duration::from_millis(300),
+            ttl: Duration::from_secs(4),
             ..LockOptions::default()
         };
         let lock = store.lock(b"job", &options).await.unwrap().unwrap();
         let holder = store.fenced(b"job", lock.token());
         // Longer than it lasts by itself.
-        sleep(Duration::from_millis(900)).await;
+        sleep(options.ttl + Duration::from_secs(1)).await;
         assert_eq!(holder.put(b"state", b"1").await.unwrap(), 1);
         let count = Txn::new().increment(b"runs", 1);
         for store in [&holder, &holder] {

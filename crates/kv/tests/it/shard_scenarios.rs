@@ -9,6 +9,7 @@ use kv::config::Config;
 use kv::node::Handle;
 use kv_core::{Batch, Command, Reply, hash_slot};
 use stdx::NodeId;
+use testkit::DEADLINE;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -75,7 +76,7 @@ async fn test_static_shards_5a() {
     cluster.kill(n(3));
     let span = Duration::from_secs(2);
     assert_eq!(readable(&handle, &ten, span).await, 5);
-    assert_eq!(readable(&handle, &alive, span).await, alive.len());
+    assert_eq!(readable(&handle, &alive, DEADLINE).await, alive.len());
     cluster.start(n(3)).await;
     assert_eq!(
         readable(&handle, &dead, Duration::from_secs(30)).await,
@@ -167,10 +168,11 @@ async fn test_many_join_leave_reliable_5a() {
         sleep(Duration::from_millis(200)).await;
     }
     assert_eq!(settled(&handle).await.held_by(group(1)).len(), 16_384);
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
 }
 
-/// At least 100 reads in 4 s of what stays where it is, while a group comes and goes all the time.
+/// A key that stays in its shard can be read while a group joins and leaves. `shard-sim` asserts
+/// the rate, 100 reads in 4 s, in virtual time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_progress_join_5a() {
     let cluster = TestCluster::started(1).await;
@@ -185,31 +187,31 @@ async fn test_progress_join_5a() {
         })
         .unwrap();
     set(&handle, &stays, "here").await;
-    let stop = Arc::<AtomicBool>::default();
-    let (is_over, changer) = (Arc::clone(&stop), handle.clone());
-    let changes = tokio::spawn(async move {
-        let mut changes = 0;
-        while !is_over.load(Ordering::Relaxed) {
-            change(&changer, |it| it.join(group(3), vec![n(1)])).await;
-            change(&changer, |it| it.leave(group(3))).await;
-            changes += 2;
+    let (done, finished) = (AtomicBool::new(false), AtomicBool::new(false));
+    let changes = async {
+        let mut rounds = 0;
+        while rounds < 2 || !done.load(Ordering::Relaxed) {
+            change(&handle, |it| it.join(group(3), vec![n(1)])).await;
+            change(&handle, |it| it.leave(group(3))).await;
+            rounds += 1;
         }
-        changes
-    });
-    let (began, mut reads) = (Instant::now(), 0);
-    while began.elapsed() < Duration::from_secs(4) {
-        assert_eq!(get(&handle, &stays).await.as_deref(), Some("here"));
-        reads += 1;
-    }
-    stop.store(true, Ordering::Relaxed);
-    let changes = changes.await.unwrap();
-    assert!(
-        reads >= 100 && changes >= 4,
-        "{reads} reads, {changes} changes"
-    );
+        finished.store(true, Ordering::Relaxed);
+    };
+    let reads = async {
+        let mut count = 0;
+        while !finished.load(Ordering::Relaxed) {
+            assert_eq!(get(&handle, &stays).await.as_deref(), Some("here"));
+            count += 1;
+            done.store(count >= 100, Ordering::Relaxed);
+            tokio::task::yield_now().await;
+        }
+    };
+    let both = async { tokio::join!(changes, reads) };
+    within("100 reads during at least 4 changes", both).await;
 }
 
-/// It doesn't end while a group is down, and within 2 s once that is back.
+/// A migration waits for a group that is down, and ends once it is back. `shard-sim` asserts the
+/// limit of 2 s in virtual time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_join_leave_5b() {
     let mut cluster = two_groups_apart().await;
@@ -221,14 +223,8 @@ async fn test_join_leave_5b() {
     let waited = timeout(Duration::from_secs(1), settled(&handle)).await;
     assert!(waited.is_err(), "its slots are where nobody reads them");
     cluster.start(n(3)).await;
-    let began = Instant::now();
     settled(&handle).await;
-    assert!(
-        began.elapsed() < Duration::from_secs(2) * 5,
-        "{:?}",
-        began.elapsed()
-    );
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
 }
 
 /// And `TestAcquireLockConcurrentUnreliable5C`: 4 administrators at once for 2 s; each configuration has one maker.
@@ -256,7 +252,7 @@ async fn test_concurrent_reliable_5c() {
     let expected: Vec<u64> = (2..2 + numbers.len() as u64).collect();
     assert_eq!(numbers, expected);
     settled(&handle).await;
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
 }
 
 /// It must not take itself for the group's only member, as it once was.
@@ -291,10 +287,10 @@ async fn a_group_comes_back_to_the_node_where_it_began() {
     for count in counts {
         count.await.unwrap();
     }
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
     cluster.shut_down(n(1)).await;
     cluster.start(n(1)).await;
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
 }
 
 /// A group goes from two nodes to two others, one at a time, and is written to all the time.
@@ -340,7 +336,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
     let span = Duration::from_secs(1);
     assert_eq!(readable(&handle, &keys, span).await, 0);
     cluster.start(n(3)).await;
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
     assert_eq!(get(&handle, "counted").await, Some(written.to_string()));
     // And back to those that had it once, also after a restart.
     cluster.shut_down(n(2)).await;
@@ -348,7 +344,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
     place(&handle, group(2), &[n(1), n(2), n(3)]).await;
     place(&handle, group(2), &[n(1), n(2)]).await;
     cluster.shut_down(n(3)).await;
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 60);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
     assert_eq!(get(&handle, "counted").await, Some(written.to_string()));
     let refused = handle
         .change_shards(|it| it.place(group(2), vec![n(4)]))
@@ -394,7 +390,7 @@ async fn a_node_cut_off_from_the_controllers_leader_only_disturbs_nobody_else() 
     within("another leader", led_by(&|node| node != cut)).await;
     let keys = fill(&handle, 40).await;
     change(&handle, |it| it.assign(&it.held_by(led), group(1))).await;
-    assert_eq!(readable(&handle, &keys, Duration::from_secs(10)).await, 40);
+    assert_eq!(readable(&handle, &keys, DEADLINE).await, 40);
     assert_eq!(handle.status().term, term);
 
     switch.cut(None);

@@ -397,6 +397,7 @@ async fn all_end(mut submitted: Submitted) {
 }
 
 /// MIT 6.5840, lab 4A: commands at a leader that is alone end once it isn't any more.
+/// `raft-sim` asserts the limit of 1 s in virtual time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_leader_partition_4a() {
     let mut cluster = TestCluster::started(3).await;
@@ -408,13 +409,10 @@ async fn test_leader_partition_4a() {
     for id in (1..=3).map(n).filter(|id| *id != leader) {
         cluster.start(id).await;
     }
-    let together = Instant::now();
     while let Some(ended) = within("an end", submitted.join_next()).await {
         // Who still waited may have been heard.
         drop(ended.unwrap());
     }
-    let took = together.elapsed();
-    assert!(took <= Duration::from_secs(1), "{took:?}");
 }
 
 /// MIT 6.5840, lab 4A: commands that wait for a majority end with their server.

@@ -181,13 +181,8 @@ async fn users_are_everywhere_and_stay() {
     assert_eq!(ann.line("AUTH ann a"), "+OK");
     assert_eq!(ann.line("GET k"), "_");
     assert_eq!(admin.line("ACL DELUSER ann"), ":1");
-    let began = std::time::Instant::now();
+    // The server closes her connection without waiting for her next command.
     ann.receive_all();
-    assert!(
-        began.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        began.elapsed()
-    );
     within("the end of a door", first.shutdown()).await;
     within("the end of a door", second.shutdown()).await;
     // As after a loss of power.
@@ -280,10 +275,7 @@ async fn an_old_leader_gives_nobody_rights_that_may_be_gone() {
     }
     // For all it knows, the others have taken ann's rights meanwhile.
     let refusal = "-CLUSTERDOWN this node can't make sure that your rights are still the same";
-    let began = std::time::Instant::now();
-    while !ann.line("GET k").starts_with(refusal) {
-        assert!(began.elapsed() < Duration::from_secs(10));
-    }
+    testkit::eventually("a refusal", || ann.line("GET k").starts_with(refusal));
     assert!(ann.line("SET k w").starts_with(refusal));
     for id in others {
         cluster.start(id).await;

@@ -1,11 +1,12 @@
 //! Inputs and outputs in an object store: the small one of these tests, and moto's where Python has it.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
 
 use mapreduce_data::storage::{self, Created, Move};
 use mapreduce_data::{Cancel, InputError, InputOptions, Progress, len_now, plan_splits};
+use testkit::Process;
 
 use crate::stores::{self, Store};
 use crate::world::{World, builtin, text, word_counts};
@@ -186,32 +187,23 @@ fn without_permission() {
     }
 }
 
-struct Moto(Child);
-
-impl Drop for Moto {
-    fn drop(&mut self) {
-        let _gone = self.0.kill();
-        let _gone = self.0.wait();
-    }
-}
-
 /// `None` where moto is absent.
-fn start_moto(port: u16) -> Option<Moto> {
+fn start_moto(port: u16) -> Option<Process> {
     let script = "import sys\nfrom moto.server import ThreadedMotoServer\n\
                   server = ThreadedMotoServer(ip_address='127.0.0.1', port=int(sys.argv[1]))\n\
                   server.start()\nprint('ready', flush=True)\nsys.stdin.read()\n";
-    let python = std::env::var("KONTIKI_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let python = testkit::peers::python(&["moto", "flask", "flask_cors"])?;
     let child = Command::new(python)
         .args(["-c", script, &port.to_string()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(Stdio::null())
         .spawn();
-    let mut moto = Moto(child.ok()?);
+    let mut moto = Process(child.unwrap());
     // It may say other things first.
-    let lines = BufReader::new(moto.0.stdout.take()?).lines();
+    let lines = BufReader::new(moto.0.stdout.take().unwrap()).lines();
     let ready = lines.map_while(Result::ok).any(|line| line == "ready");
-    ready.then_some(moto)
+    assert!(ready, "moto exited at startup");
+    Some(moto)
 }
 
 /// A request whose signature moto does not check.
@@ -233,11 +225,8 @@ fn put(port: u16, path: &str, body: &[u8]) {
 /// The same objects in a store that somebody else wrote.
 #[test]
 fn moto_gives_the_same_if_it_is_here() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = free.local_addr().unwrap().port();
-    drop(free);
+    let port = testkit::free_ports(1);
     let Some(moto) = start_moto(port) else {
-        println!("skipped: no moto (PyPI) for python3 here; KONTIKI_PYTHON names another");
         return;
     };
     put(port, "/bucket", b"");

@@ -177,10 +177,5 @@ pub(crate) fn word_counts(text: &str) -> Vec<String> {
 
 /// Whether a program can be run.
 pub(crate) fn have(program: &str) -> bool {
-    let found = std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(program).exists()));
-    if !found {
-        println!("skipped: no {program} here");
-    }
-    found
+    testkit::peers::program(program).is_some()
 }

@@ -11,7 +11,7 @@ pub(crate) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     pub(crate) fn new(lab: &'a Lab) -> Self {
-        let (coordinator, address) = lab.coordinator("127.0.0.1:0");
+        let (coordinator, address) = lab.coordinator(&testkit::free_address());
         Self {
             lab,
             coordinator,

@@ -135,6 +135,9 @@ fn a_worker_that_comes_late_is_used_and_one_that_leaves_is_drained() {
 /// A job ends also when the one who would end it can't: here its state is destroyed.
 #[test]
 fn a_coordinator_that_cannot_go_on_ends_the_run() {
+    if testkit::peers::program("ps").is_none() {
+        return;
+    }
     let lab = Lab::new(2);
     let log = lab.tokens("log", 0);
     let argument = format!("map-log={}", log.display());

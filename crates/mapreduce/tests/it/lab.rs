@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
+pub(crate) use testkit::{Process, eventually};
 
 /// The example with the jobs, which cargo has built beside the tests.
 pub(crate) fn program() -> PathBuf {
@@ -233,36 +233,4 @@ pub(crate) fn succeeded(output: &Output) -> String {
 pub(crate) fn failed(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
-}
-
-/// A process that is killed when the test ends.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have ended already, and then there is nothing to do.
-        let _ended = self.0.kill();
-        let _status = self.0.wait();
-    }
-}
-
-impl Process {
-    pub(crate) fn signal(&self, name: &str) {
-        let pid = self.0.id().to_string();
-        let status = Command::new("kill").args([name, &pid]).status().unwrap();
-        assert!(status.success());
-    }
-}
-
-/// Waits until something holds; a bound, not an expectation of speed.
-#[track_caller]
-pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let since = Instant::now();
-    while !holds() {
-        assert!(
-            since.elapsed() < Duration::from_secs(60),
-            "{what}: not within 60 s"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }

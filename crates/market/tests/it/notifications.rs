@@ -68,7 +68,7 @@ async fn notify_client_catches_up_with_who_was_away_over_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let market = Running::start(dir.path()).await;
     let item_id = seller_with_item(&mut market.client(), "127.0.0.1:6001", 5).await;
-    let mut buyer = End::listen("127.0.0.1:0");
+    let mut buyer = End::listen(&testkit::free_address());
     wish(&market, item_id, &buyer.address).await;
     update(&market, "127.0.0.1:6001", item_id, 1).await;
     assert_eq!(buyer.next().await.quantity, 1);

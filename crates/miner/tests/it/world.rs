@@ -19,12 +19,12 @@ pub(crate) fn original_config() -> lsp::Config {
     config
 }
 
-/// A peer is lost after three tenths of a second.
+/// A peer is lost after 2 s, which is longer than a busy machine stalls a process.
 pub(crate) fn lsp_config() -> lsp::Config {
     let mut config = lsp::Config::default();
     config.core.protocol = lsp::Protocol::Auto;
     config.core.epoch = Duration::from_millis(50);
-    config.core.epoch_limit = 6;
+    config.core.epoch_limit = 40;
     config
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) async fn start(store: Option<Store>) -> Self {
-        Self::start_at(SocketAddr::from(([127, 0, 0, 1], 0)), store).await
+        Self::start_at(testkit::free_address().parse().unwrap(), store).await
     }
 
     pub(crate) async fn start_at(listen: SocketAddr, store: Option<Store>) -> Self {

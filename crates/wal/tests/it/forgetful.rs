@@ -22,8 +22,8 @@ struct ForgetfulDisk {
 
 impl ForgetfulDisk {
     /// `None`, with a message, when this process may not mount anything.
-    #[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
     fn new() -> Option<Self> {
+        let mkfs = testkit::peers::program("mkfs.ext4")?;
         let disk = Self {
             dir: TempDir::new().unwrap(),
         };
@@ -36,10 +36,10 @@ impl ForgetfulDisk {
             .arg(&below))
             && File::create(&image).is_ok_and(|file| file.set_len(64 << 20).is_ok())
             // A journal would notice, and stop everything.
-            && run(Command::new("mkfs.ext4").args(["-q", "-O", "^has_journal"]).arg(&image))
+            && run(Command::new(mkfs).args(["-q", "-O", "^has_journal"]).arg(&image))
             && disk.mount();
         if !made {
-            eprintln!("skip: making a file system of its own needs root and mkfs.ext4");
+            testkit::peers::skip("mounting a loop device needs root");
         }
         made.then_some(disk)
     }

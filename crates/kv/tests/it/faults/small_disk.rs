@@ -3,29 +3,16 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::PathBuf;
-use std::process::Command;
-
-use tempfile::TempDir;
 
 use crate::cluster::TestCluster;
 
 /// Mounted until it is dropped.
-pub(super) struct SmallDisk(TempDir);
+pub(super) struct SmallDisk(testkit::SmallDisk);
 
 impl SmallDisk {
     /// `None`, with a message, when this process may not mount anything.
-    #[expect(clippy::print_stderr, reason = "a test that is skipped says so")]
     pub(super) fn mount(options: &str) -> Option<Self> {
-        let disk = Self(TempDir::new().unwrap());
-        let mount = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-            .arg(disk.0.path())
-            .output();
-        if mount.is_ok_and(|output| output.status.success()) {
-            return Some(disk);
-        }
-        eprintln!("skipped: mounting a small file system needs root");
-        None
+        testkit::SmallDisk::mount(options).map(Self)
     }
 
     /// One node with its files here.
@@ -57,13 +44,5 @@ impl SmallDisk {
     /// Gives it back.
     pub(super) fn free(&self) {
         fs::remove_file(self.ballast()).unwrap();
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // Nodes may still run here in a test that failed, so it goes when they are gone.
-        let unmounted = Command::new("umount").arg("-l").arg(self.0.path()).status();
-        drop(unmounted);
     }
 }

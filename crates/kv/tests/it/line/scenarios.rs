@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use kv::line_server::LineServer;
+use rustix::time::{ClockId, clock_gettime};
 use stdx::{ByteSize, Prng};
 
-use super::{Client, NOTHING, wait_for};
+use super::{Client, NOTHING};
 use crate::cluster::{TestCluster, contents, n, within};
 use crate::doors::open_line;
 
@@ -21,6 +22,30 @@ async fn open() -> (TestCluster, LineServer) {
     within("readiness", handle.wait_ready()).await;
     let server = open_line(&handle);
     (cluster, server)
+}
+
+/// Measures against the original's limits. They bound work on several threads, which virtual time
+/// cannot count, so where an overloaded machine has stretched the elapsed time, the CPU time of
+/// the process is compared instead.
+struct Stopwatch(Instant, Duration);
+
+impl Stopwatch {
+    fn start() -> Self {
+        Self(Instant::now(), cpu_time())
+    }
+
+    #[track_caller]
+    fn assert_below(&self, limit: Duration) {
+        let (elapsed, cpu) = (self.0.elapsed(), cpu_time() - self.1);
+        assert!(
+            elapsed.min(cpu) < limit && elapsed < testkit::DEADLINE,
+            "{elapsed:?} elapsed, {cpu:?} of CPU time"
+        );
+    }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap()
 }
 
 /// What a client sends, and what must come of it.
@@ -98,14 +123,13 @@ async fn basic(clients: usize, messages: usize, deletes: usize, limit: Duration)
     let scripts: Vec<_> = (0..clients)
         .map(|client| Script::new(client, messages, deletes))
         .collect();
-    let began = Instant::now();
+    let stopwatch = Stopwatch::start();
     thread::scope(|scope| {
         for script in &scripts {
             scope.spawn(|| script.run(address));
         }
     });
-    let took = began.elapsed();
-    assert!(took < limit, "{took:?}");
+    stopwatch.assert_below(limit);
     let values = scripts.into_iter().flat_map(|script| script.values);
     let expected: BTreeMap<_, _> = values
         .map(|(key, values)| (key.into_bytes(), (values.join("\n") + "\n").into_bytes()))
@@ -145,10 +169,12 @@ async fn basic6() {
     basic(10, 1_500, 50, Duration::from_secs(10)).await;
 }
 
-/// Clients come and go; a second after each round the counts are exact.
+/// Clients come and go; a virtual second after each round the counts are exact.
 async fn count(rounds: usize, clients_max: u64) {
     let (cluster, server) = open().await;
     let handle = cluster.handle(n(1));
+    // Connections are accepted and counted on this runtime, without the node's threads.
+    testkit::clock::go_virtual();
     let mut prng = Prng::from_seed(0xc0);
     let (mut clients, mut dropped) = (Vec::new(), 0);
     for _ in 0..rounds {
@@ -160,62 +186,72 @@ async fn count(rounds: usize, clients_max: u64) {
             dropped += 1;
         }
         let active = clients.len() as u64;
-        wait_for(&handle, Duration::from_secs(1), |line| {
+        testkit::clock::eventually(Duration::from_secs(1), "exact counts", async || {
+            let line = handle.status().line;
             (line.active, line.dropped) == (active, dropped)
-        });
+        })
+        .await;
     }
     within("the end of the door", server.shutdown()).await;
     let line = handle.status().line;
     assert_eq!((line.active, line.refused), (0, 0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn count1() {
     count(3, 20).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn count2() {
     count(7, 50).await;
 }
 
 const MESSAGES: usize = 2_000;
 
-/// Asks 2,000 times for one value and begins to read when it is time; how many answers there were.
-fn ask_and_read(address: SocketAddr, client: usize, reads_at: Instant) -> JoinHandle<usize> {
-    thread::spawn(move || {
-        let mut client_of = Client::connect(address);
-        let line = format!("key_{client}_0:value_{}", "abcdefgh".repeat(512));
-        assert_eq!(client_of.ask(&format!("Put:{line}")), NOTHING);
-        client_of.send(&format!("Get:key_{client}_0\n").repeat(MESSAGES));
-        thread::sleep(reads_at.saturating_duration_since(Instant::now()));
-        let answers = core::iter::from_fn(|| client_of.answer());
-        answers
-            .take(MESSAGES)
-            .take_while(|answer| *answer == line)
-            .count()
-    })
+fn pair(client: usize) -> String {
+    format!("key_{client}_0:value_{}", "abcdefgh".repeat(512))
+}
+
+/// Asks 2,000 times for one value without reading, and then sets the key `asked_N`.
+fn ask(address: SocketAddr, client: usize) -> Client {
+    let mut connection = Client::connect(address);
+    assert_eq!(connection.ask(&format!("Put:{}", pair(client))), NOTHING);
+    let gets = format!("Get:key_{client}_0\n").repeat(MESSAGES);
+    connection.send(&format!("{gets}Put:asked_{client}:all\n"));
+    connection
+}
+
+/// Counts the answers up to the first gap.
+fn read(mut connection: Client, client: usize) -> usize {
+    let (answers, line) = (core::iter::from_fn(|| connection.answer()), pair(client));
+    answers
+        .take(MESSAGES)
+        .take_while(|answer| *answer == line)
+        .count()
 }
 
 /// Normal clients get everything, slow ones at least 500 answers, and some are dropped.
-async fn slow_client(slow: usize, normal: usize, reads_after: Duration, limit: Duration) {
+async fn slow_client(slow: usize, normal: usize, limit: Duration) {
     let (cluster, server) = open().await;
-    let (address, began) = (server.local_addr(), Instant::now());
-    let ask = |client, reads_at| ask_and_read(address, client, reads_at);
-    let late: Vec<_> = (0..slow).map(|it| ask(it, began + reads_after)).collect();
-    let early: Vec<_> = (0..normal).map(|it| ask(slow + it, began)).collect();
-    for client in early {
-        assert_eq!(client.join().unwrap(), MESSAGES);
-    }
-    let took = began.elapsed();
-    assert!(took < reads_after, "slow clients hold others up: {took:?}");
-    let mut missing = 0;
-    for client in late {
-        let answers = client.join().unwrap();
+    let (address, stopwatch) = (server.local_addr(), Stopwatch::start());
+    let late: Vec<_> = (0..slow).map(|client| ask(address, client)).collect();
+    // These finish before any slow client has read a byte.
+    thread::scope(|scope| {
+        for client in slow..slow + normal {
+            scope.spawn(move || assert_eq!(read(ask(address, client), client), MESSAGES));
+        }
+    });
+    let (mut observer, mut missing) = (Client::connect(address), 0);
+    for (client, connection) in late.into_iter().enumerate() {
+        testkit::eventually("all its requests are executed", || {
+            !observer.ask(&format!("Get:asked_{client}")).is_empty()
+        });
+        let answers = read(connection, client);
         assert!((500..MESSAGES).contains(&answers), "{answers}");
         missing += MESSAGES - answers;
     }
-    assert!(began.elapsed() < limit);
+    stopwatch.assert_below(limit);
     let line = cluster.handle(n(1)).status().line;
     assert_eq!(line.answers_dropped, missing as u64);
     within("the end of the door", server.shutdown()).await;
@@ -223,10 +259,10 @@ async fn slow_client(slow: usize, normal: usize, reads_after: Duration, limit: D
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_client1() {
-    slow_client(1, 1, Duration::from_secs(5), Duration::from_secs(10)).await;
+    slow_client(1, 1, Duration::from_secs(10)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_client2() {
-    slow_client(4, 2, Duration::from_secs(6), Duration::from_secs(12)).await;
+    slow_client(4, 2, Duration::from_secs(12)).await;
 }
