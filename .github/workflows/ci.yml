@@ -27,7 +27,7 @@ jobs:
         with: { persist-credentials: false }
       - run: cargo xtask ci smoke
 
-  # The promise of the README: this passes on a fresh clone.
+  # Every test, from a fresh clone. GitHub sets CI=true, so a missing peer fails its test.
   test:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
@@ -36,6 +36,7 @@ jobs:
     steps:
       - uses: actions/checkout@11bd71901bbe5b1630ceea73d27597364c9af683 # v4.2.2
         with: { persist-credentials: false }
+      - run: .ci/install-peers
       - run: cargo xtask ci test
 
   # Other seeds at every commit: what the fixed seeds of the tests don't reach.

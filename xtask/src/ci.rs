@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::{sh, suite, tidy};
+use crate::{runner, sh, suite, tidy};
 
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -24,7 +24,7 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
     for job in if jobs.is_empty() { &default } else { jobs } {
         match job {
             Job::Smoke => smoke()?,
-            Job::Test => suite::test(&[])?,
+            Job::Test => runner::run(&runner::TestArgs::default())?,
             Job::Sim => sim()?,
             Job::Deny => deny()?,
         }

@@ -2,7 +2,7 @@
 //!
 //! Everything that a developer or a machine runs on this repository is a command here, so
 //! that both run the same thing: CI is `cargo xtask ci <job>` and nothing else. The tool
-//! needs only a Rust toolchain; whatever else it can use (cargo-nextest, redis-server,
+//! needs only a Rust toolchain; whatever else it can use (cargo-deny, redis-server,
 //! etcd, perf) is optional, and what is skipped without it is said.
 #![expect(
     clippy::print_stdout,
@@ -19,6 +19,7 @@ mod chaos;
 mod ci;
 mod mutants;
 mod reference;
+mod runner;
 mod sh;
 mod suite;
 mod tidy;
@@ -33,12 +34,8 @@ struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run every test: cargo-nextest where it is installed, else cargo test; then the doctests.
-    Test {
-        /// Arguments for the test runner, e.g. `-p raft` or a filter.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        args: Vec<String>,
-    },
+    /// Run every test in its own process, then the doctests.
+    Test(runner::TestArgs),
     /// Run what CI runs: one job, or smoke, test and deny when none is named.
     Ci {
         /// Which jobs.
@@ -73,7 +70,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Args::parse().command {
-        Command::Test { args } => suite::test(&args),
+        Command::Test(args) => runner::run(&args),
         Command::Ci { jobs } => ci::run(&jobs),
         Command::Tidy => tidy::run(),
         Command::Mutants(args) => mutants::run(&args),

@@ -1,61 +1,9 @@
-//! The commands that run cargo on the project: tests, simulation, documentation.
-
-use std::time::Instant;
+//! The commands that run cargo on the project: blessing, simulation, documentation, demos.
 
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 
 use crate::{reference, sh};
-
-/// Programs that some tests use when they are there: name, how to ask, what is skipped.
-const OPTIONAL: &[(&str, &[&str], &str)] = &[
-    (
-        "redis-cli",
-        &["--version"],
-        "the tests that drive a node with redis-cli",
-    ),
-    (
-        "redis-benchmark",
-        &["--version"],
-        "the test that drives a node with redis-benchmark",
-    ),
-];
-
-/// Runs every test of the workspace, then the doctests.
-pub(crate) fn test(args: &[String]) -> Result<()> {
-    let started = Instant::now();
-    for (program, ask, what) in OPTIONAL {
-        if !sh::have(program, ask) {
-            eprintln!("skip: {program} is not installed: {what} will pass without checking");
-        }
-    }
-    let nextest = sh::have(&sh::cargo(), &["nextest", "--version"]);
-    // Without a filter the whole workspace is tested; `-p raft` narrows it.
-    let narrowed = args
-        .iter()
-        .any(|arg| arg == "-p" || arg.starts_with("--package"));
-    let scope: &[&str] = if narrowed { &[] } else { &["--workspace"] };
-    let rest: Vec<&str> = args.iter().map(String::as_str).collect();
-    let runner = if nextest {
-        sh::run_cargo(&[&["nextest", "run"], scope, &rest].concat(), &[])?;
-        "cargo nextest"
-    } else {
-        eprintln!("note: cargo-nextest is not installed: running cargo test, which is slower");
-        let targets = ["--lib", "--bins", "--tests", "--examples"];
-        sh::run_cargo(&[&["test"], scope, &targets, &rest].concat(), &[])?;
-        "cargo test"
-    };
-    if args.is_empty() {
-        sh::run_cargo(&["test", "--quiet", "--workspace", "--doc"], &[])?;
-    } else {
-        eprintln!("note: arguments were given: doctests are left out");
-    }
-    println!(
-        "all tests passed ({runner}, {:.0} s)",
-        started.elapsed().as_secs_f64()
-    );
-    Ok(())
-}
 
 /// Rewrites the expected output that tests hold.
 pub(crate) fn bless(args: &[String]) -> Result<()> {

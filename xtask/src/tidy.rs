@@ -19,6 +19,8 @@ mod markdown;
 mod modules;
 mod sources;
 
+pub(crate) use manifests::CORES;
+
 /// Directories that hold nothing of ours.
 const SKIPPED: &[&str] = &[
     ".git",

@@ -1,0 +1,151 @@
+//! The test runner behind `cargo xtask test`. It needs nothing but cargo and `sh`.
+//!
+//! Every test runs in its own process, with its own temporary directory and a timeout. Tests that
+//! only compute run first, one per core. Tests that use real time follow, as many at once as the
+//! machine has spare CPU for.
+
+mod attempt;
+mod discover;
+mod load;
+mod policy;
+mod report;
+
+use std::collections::VecDeque;
+use std::num::NonZeroUsize;
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use anyhow::{Result, ensure};
+use clap::Args;
+
+use crate::runner::attempt::{Attempt, Scratch};
+use crate::runner::discover::Test;
+use crate::runner::load::Load;
+use crate::runner::report::Report;
+use crate::sh;
+
+/// The most real-time tests per core. They mostly wait.
+const WAITING_PER_CORE: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Arguments of `cargo xtask test`.
+#[derive(Args, Debug, Default)]
+pub(crate) struct TestArgs {
+    /// Run only the tests whose name contains one of these.
+    filters: Vec<String>,
+    /// Test only this package; may be repeated.
+    #[arg(short, long, value_name = "NAME")]
+    package: Vec<String>,
+    /// Run exactly this many tests at once, whatever the machine's load.
+    #[arg(short, long, value_name = "COUNT")]
+    jobs: Option<NonZeroUsize>,
+    /// Run every test this many times, to find a flaky one.
+    #[arg(long, value_name = "COUNT")]
+    repeat: Option<NonZeroUsize>,
+    /// Kill a test after this many seconds [default: 300].
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    /// List the tests and how each is run, without running them.
+    #[arg(long)]
+    list: bool,
+}
+
+/// Builds and runs the selected tests, and the doctests if nothing was selected.
+pub(crate) fn run(args: &TestArgs) -> Result<()> {
+    let mut tests = discover::tests(&args.package)?;
+    tests.retain(|test| {
+        let matches = |filter: &String| test.name.contains(filter);
+        args.filters.is_empty() || args.filters.iter().any(matches)
+    });
+    ensure!(!tests.is_empty(), "no test matches {:?}", args.filters);
+    tests.sort_by_key(policy::order);
+    if args.list {
+        for test in &tests {
+            println!("{test} ({})", policy::describe(test));
+        }
+        return Ok(());
+    }
+
+    let started = Instant::now();
+    let mut runner = Runner {
+        scratch: Scratch::new()?,
+        timeout: Duration::from_secs(args.timeout.unwrap_or(300)),
+        report: Report::default(),
+    };
+    let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+    let jobs = args.jobs.map(NonZeroUsize::get);
+    let all = (0..args.repeat.map_or(1, NonZeroUsize::get)).flat_map(|_| &tests);
+    let (waiting, computing) = all.partition(|test| policy::uses_real_time(test));
+    let mut failed = runner.run(computing, Width::Fixed(jobs.unwrap_or(cores)))?;
+    let adaptive = || Width::Adaptive(cores * WAITING_PER_CORE, Load::new(cores));
+    failed.extend(runner.run(waiting, jobs.map_or_else(adaptive, Width::Fixed))?);
+
+    let is_ci = env::var("CI").is_ok_and(|value| value == "true");
+    for test in failed {
+        if is_ci && policy::may_retry(test) {
+            println!("retrying {test}");
+            if runner.run([test].into(), Width::Fixed(1))?.is_empty() {
+                runner.report.flaky(test);
+                continue;
+            }
+        }
+        runner.report.failed(test);
+    }
+    let doctests = match args.package.is_empty() && args.filters.is_empty() {
+        true => sh::run_cargo(&["test", "--quiet", "--workspace", "--doc"], &[]),
+        false => Ok(()),
+    };
+    runner.report.summarize(started.elapsed()).and(doctests)
+}
+
+/// How many tests run at once.
+enum Width {
+    Fixed(usize),
+    /// One, and more up to this limit while the CPUs are not busy.
+    Adaptive(usize, Load),
+}
+
+impl Width {
+    fn admits(&mut self, running: usize) -> bool {
+        match self {
+            Self::Fixed(width) => running < *width,
+            Self::Adaptive(max, load) => (load.has_room() && running < *max) || running == 0,
+        }
+    }
+}
+
+struct Runner {
+    scratch: Scratch,
+    timeout: Duration,
+    report: Report,
+}
+
+impl Runner {
+    /// Runs each test once, and returns those that failed.
+    fn run<'a>(
+        &mut self,
+        mut queue: VecDeque<&'a Test>,
+        mut width: Width,
+    ) -> Result<Vec<&'a Test>> {
+        let (mut running, mut failed) = (Vec::new(), Vec::new());
+        while !(queue.is_empty() && running.is_empty()) {
+            while width.admits(running.len())
+                && let Some(test) = queue.pop_front()
+            {
+                running.push((test, Attempt::start(test, &mut self.scratch)?));
+            }
+            thread::sleep(POLL_INTERVAL);
+            for (test, mut attempt) in std::mem::take(&mut running) {
+                let Some(outcome) = attempt.poll(self.timeout)? else {
+                    running.push((test, attempt));
+                    continue;
+                };
+                self.report.attempt(test, &outcome);
+                if outcome.failure.is_some() {
+                    failed.push(test);
+                }
+            }
+        }
+        Ok(failed)
+    }
+}

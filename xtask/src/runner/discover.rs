@@ -1,0 +1,113 @@
+//! Builds the test binaries and lists the tests in them.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use serde::Deserialize;
+
+use crate::sh;
+
+/// One `#[test]` function.
+#[derive(Debug, Default)]
+pub(super) struct Test {
+    /// The name of its crate's directory.
+    pub(super) package: String,
+    /// Its path within the binary.
+    pub(super) name: String,
+    /// True if it is under `tests/`, false for a unit test.
+    pub(super) is_integration: bool,
+    pub(super) binary: PathBuf,
+    /// The crate's directory, in which cargo would run it.
+    pub(super) directory: PathBuf,
+}
+
+impl fmt::Display for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.package, self.name)
+    }
+}
+
+/// The part of cargo's JSON messages that describes a built executable.
+#[derive(Deserialize)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+enum Message {
+    CompilerArtifact {
+        manifest_path: PathBuf,
+        target: Target,
+        profile: Profile,
+        executable: Option<PathBuf>,
+    },
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    kind: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Profile {
+    test: bool,
+}
+
+/// Returns the tests of these packages, or of the workspace if there are none.
+pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
+    // Without a target selection cargo also builds the examples, which some tests run.
+    let mut build = Command::new(sh::cargo());
+    build.args([
+        "test",
+        "--no-run",
+        "--message-format=json-render-diagnostics",
+    ]);
+    build.args(packages.iter().flat_map(|name| ["--package", name]));
+    build.args(packages.is_empty().then_some("--workspace"));
+    let mut tests = Vec::new();
+    for line in output(build.current_dir(sh::root()))?.lines() {
+        // Cargo's messages are the lines that start with a brace; a macro may print others.
+        if line.starts_with('{')
+            && let Message::CompilerArtifact {
+                manifest_path,
+                target,
+                profile: Profile { test: true },
+                executable: Some(binary),
+            } = serde_json::from_str(line).context("cannot read a message of cargo")?
+        {
+            let directory = manifest_path.parent().context("a manifest's directory")?;
+            let package = directory.file_name().context("a crate's name")?;
+            // Ignored tests are child processes of other tests.
+            let ignored = list(&binary, &["--ignored"])?;
+            let names = list(&binary, &[])?.into_iter();
+            tests.extend(
+                names
+                    .filter(|name| !ignored.contains(name))
+                    .map(|name| Test {
+                        package: package.to_string_lossy().into_owned(),
+                        name,
+                        is_integration: target.kind == ["test"],
+                        binary: binary.clone(),
+                        directory: directory.to_owned(),
+                    }),
+            );
+        }
+    }
+    Ok(tests)
+}
+
+fn list(binary: &Path, options: &[&str]) -> Result<Vec<String>> {
+    let mut command = Command::new(binary);
+    let listed = output(command.args(["--list", "--format=terse"]).args(options))?;
+    let names = listed
+        .lines()
+        .filter_map(|line| line.strip_suffix(": test"));
+    Ok(names.map(str::to_owned).collect())
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {}", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

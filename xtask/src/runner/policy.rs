@@ -1,0 +1,132 @@
+//! Decides how each test runs: in which phase, on which file system, and whether CI may retry it.
+
+use crate::runner::discover::Test;
+use crate::tidy::CORES;
+
+/// Crates whose integration tests run servers in real time, those with the longest tests first.
+const SERVERS: &[&str] = &[
+    "cli",
+    "kv",
+    "mapreduce",
+    "geo",
+    "miner",
+    "market",
+    "mud",
+    "lsp",
+];
+
+/// Crates whose subject is the disk. All others keep their temporary files in memory.
+const STORAGE: &[&str] = &["backup", "engine", "files", "wal"];
+
+/// A test checks a safety property if a word of its name or of its modules starts with one of
+/// these. Such a test may fail once in a thousand runs because it has found a real bug.
+const SAFETY: &[&str] = &[
+    // Linearizability, isolation and mutual exclusion.
+    "atomic",
+    "bank",
+    "chaos",
+    "clerks",
+    "fenc",
+    "frozen",
+    "lineariz",
+    "reliable",
+    "stale",
+    "transaction",
+    "unreliable",
+    "winner",
+    "zombie",
+    // Durability.
+    "acknowledged",
+    "backup",
+    "crash",
+    "damage",
+    "durab",
+    "faults",
+    "keeps_everything",
+    "keeps_its_data",
+    "lose",
+    "losing",
+    "lost",
+    "migrat",
+    "outlive",
+    "released",
+    "repair",
+    "restor",
+    "surviv",
+    "upgrade",
+    "whole",
+    "worst_day",
+    // Conservation, exactly-once execution and agreement with a reference.
+    "conserv",
+    "count_right",
+    "differential",
+    "exactly",
+    "half",
+    "model",
+    "money",
+    "nobody_notices",
+    "once",
+    "oversell",
+    "twice",
+];
+
+/// Returns true for the tests whose outcome an overloaded machine could change.
+pub(super) fn uses_real_time(test: &Test) -> bool {
+    let package = test.package.as_str();
+    test.is_integration && !CORES.contains(&package) && !package.ends_with("-kernels")
+}
+
+pub(super) fn needs_disk(test: &Test) -> bool {
+    STORAGE.contains(&test.package.as_str())
+}
+
+/// Returns true if CI may run a failed test once more. Unit tests, simulations and safety checks
+/// are never retried.
+pub(super) fn may_retry(test: &Test) -> bool {
+    // "At once" means immediately, not exactly once.
+    let words = format!("_{}", test.name.replace("::", "_")).replace("_at_once", "");
+    let is_safety = SAFETY.iter().any(|it| words.contains(&format!("_{it}")));
+    test.is_integration && SERVERS.contains(&test.package.as_str()) && !is_safety
+}
+
+/// A sort key that starts long tests early.
+pub(super) fn order(test: &Test) -> (usize, bool) {
+    let rank = SERVERS.iter().position(|name| *name == test.package);
+    let is_simulation = test.package.ends_with("sim");
+    (rank.unwrap_or(SERVERS.len()), !is_simulation)
+}
+
+pub(super) fn describe(test: &Test) -> &'static str {
+    match (uses_real_time(test), may_retry(test)) {
+        (false, _) => "deterministic",
+        (true, false) => "real time, never retried",
+        (true, true) => "real time, retried once in CI",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_real_process_tests_that_check_no_safety_property_are_retried() {
+        for (package, name, is_integration, expected) in [
+            ("cli", "up::a_port_in_use_is_named", true, true),
+            ("cli", "mr::it_closes_and_says_so_at_once", true, true),
+            ("cli", "up::tests::flags_are_parsed", false, false),
+            ("cli", "chaos::every_answer_can_be_explained", true, false),
+            ("cli", "shop::every_unit_is_sold_once", true, false),
+            ("kv", "three::no_acknowledged_write_is_lost", true, false),
+            ("raft-sim", "swarm::seeds_pass", true, false),
+            ("wal", "files::segments_rotate", true, false),
+        ] {
+            let test = Test {
+                package: package.to_owned(),
+                name: name.to_owned(),
+                is_integration,
+                ..Test::default()
+            };
+            assert_eq!(may_retry(&test), expected, "{test}");
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Prints each result as it arrives, and a summary of what was skipped, flaky or failed.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::runner::attempt::Outcome;
+use crate::runner::discover::Test;
+
+/// The results so far.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    passed: usize,
+    skipped: usize,
+    failed: usize,
+    /// One line for each skip, flaky test and failure.
+    notes: Vec<String>,
+}
+
+impl Report {
+    /// Records an attempt. A failed one counts only through [`Self::failed`], as it may be retried.
+    pub(super) fn attempt(&mut self, test: &Test, outcome: &Outcome) {
+        let seconds = outcome.took.as_secs_f64();
+        if let Some(failure) = &outcome.failure {
+            println!("FAIL {seconds:7.2} s  {test}: {failure}");
+            for line in outcome.output.lines() {
+                println!("    | {line}");
+            }
+            return;
+        }
+        let before = self.notes.len();
+        let lines = outcome.output.lines();
+        let reasons = lines.filter_map(|line| line.strip_prefix("skip: "));
+        self.notes
+            .extend(reasons.map(|reason| format!("SKIPPED {test}: {reason}")));
+        let (label, count) = match self.notes.len() == before {
+            true => ("ok  ", &mut self.passed),
+            false => ("skip", &mut self.skipped),
+        };
+        *count += 1;
+        println!("{label} {seconds:7.2} s  {test}");
+    }
+
+    pub(super) fn flaky(&mut self, test: &Test) {
+        let note = format!("FLAKY   {test}: passed only when retried, which is a bug to fix");
+        self.notes.push(note);
+    }
+
+    pub(super) fn failed(&mut self, test: &Test) {
+        self.failed += 1;
+        self.notes.push(format!("FAILED  {test}"));
+    }
+
+    /// Prints the summary, and returns an error if a test failed.
+    pub(super) fn summarize(&self, took: Duration) -> Result<()> {
+        println!("\nThe tests took {:.0} s.", took.as_secs_f64());
+        for note in &self.notes {
+            println!("{note}");
+        }
+        let (passed, failed, skipped) = (self.passed, self.failed, self.skipped);
+        println!("{passed} passed, {failed} failed, {skipped} skipped");
+        ensure!(failed == 0, "tests failed; their output is above");
+        Ok(())
+    }
+}
