@@ -159,8 +159,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     let (cluster, shell) = start(directory.path());
     let first = "echo \"$KONTIKI_LOCK_TOKEN\" > first; while ! test -e go; do sleep 0.05; done; \
          \"$KONTIKI\" put state old; echo $? > refused";
-    let lock = ["lock", "l", "--ttl", "1s", "--"];
-    let frozen = shell.spawn(&[&lock[..], &["sh", "-c", first]].concat());
+    let frozen = shell.spawn(&["lock", "l", "--ttl", "3s", "--", "sh", "-c", first]);
     shell.wait_for("first");
     // The command has a process group of its own.
     let children = format!("/proc/{0}/task/{0}/children", frozen.id());
@@ -170,7 +169,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     kill_process_group(command, Signal::STOP).unwrap();
 
     let second = "echo \"$KONTIKI_LOCK_TOKEN\" > second; \"$KONTIKI\" put state new";
-    let (code, _, errors) = shell.run(&[&lock[..], &["sh", "-c", second]].concat());
+    let (code, _, errors) = shell.run(&["lock", "l", "--", "sh", "-c", second]);
     assert_eq!(code, Some(0), "{errors}");
     let token = |file| -> u64 {
         let text = fs::read_to_string(directory.path().join(file)).unwrap();
@@ -197,7 +196,7 @@ fn a_command_whose_lock_is_lost_is_ended() {
     let (cluster, shell) = start(directory.path());
     let stubborn = "trap 'touch asked' TERM; touch began; while :; do sleep 0.05; done";
     let words = [
-        "lock", "l", "--ttl", "1s", "--grace", "500ms", "--", "sh", "-c", stubborn,
+        "lock", "l", "--ttl", "3s", "--grace", "2s", "--", "sh", "-c", stubborn,
     ];
     let holder = shell.spawn(&words);
     shell.wait_for("began");

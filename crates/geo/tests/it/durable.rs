@@ -10,20 +10,16 @@ use crate::regions::{REMOTE, Region, all_see, eventually, everything};
 
 /// Starts a region again whose last process, here a part of this one, may not have let go of its directory yet.
 async fn reopen(name: &str, actors: usize, joins: &[&Region], dir: &Path) -> Region {
-    for _ in 0..500 {
-        let mut options = Options::new(name, 0, actors);
-        options.data_dir = Some(dir.to_owned());
-        match Server::start(options).await {
-            Ok(server) => {
-                drop(server);
-                break;
+    let start = std::time::Instant::now();
+    loop {
+        let in_dir = |options: &mut Options| options.data_dir = Some(dir.to_owned());
+        match Region::try_start_with(name, actors, joins, in_dir).await {
+            Err(StartError::Journal(_)) if start.elapsed() < testkit::DEADLINE => {
+                sleep(Duration::from_millis(10)).await;
             }
-            Err(StartError::Journal(_)) => sleep(Duration::from_millis(10)).await,
-            Err(error) => panic!("{error}"),
+            started => return started.unwrap(),
         }
     }
-    sleep(Duration::from_millis(100)).await;
-    Region::start_in(name, actors, joins, Some(dir)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -50,6 +50,16 @@ impl Region {
         joins: &[&Self],
         change: impl FnOnce(&mut Options),
     ) -> Self {
+        let started = Self::try_start_with(name, actors, joins, change).await;
+        started.unwrap()
+    }
+
+    pub(crate) async fn try_start_with(
+        name: &str,
+        actors: usize,
+        joins: &[&Self],
+        change: impl FnOnce(&mut Options),
+    ) -> Result<Self, geo::StartError> {
         let relay = Relay::ahead(LATENCY);
         let mut options = Options::new(name, 0, actors);
         options.advertise = Some(relay.address());
@@ -57,13 +67,13 @@ impl Region {
         let clock_ms = Arc::new(AtomicI64::new(0));
         options.clock = skewed(&clock_ms);
         change(&mut options);
-        let server = Server::start(options).await.unwrap();
+        let server = Server::start(options).await?;
         relay.lead(&server.address());
-        Self {
+        Ok(Self {
             server,
             relay,
             clock_ms,
-        }
+        })
     }
 
     pub(crate) fn client(&self, actor: usize) -> Client {

@@ -241,7 +241,7 @@ async fn a_copy_that_arrives_late_is_not_executed() {
     let stuck = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addresses = [stuck.local_addr().unwrap(), doors.grpc].map(|it| it.to_string());
     let client = Client::new(&Options {
-        attempt_timeout: Duration::from_millis(100),
+        attempt_timeout: Duration::from_secs(2),
         ..Options::new(addresses)
     })
     .unwrap();

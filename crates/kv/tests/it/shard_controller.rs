@@ -77,7 +77,12 @@ async fn group_0_outlives_the_nodes_that_it_began_with() {
     let is_right =
         matches!(sent_on, Err(AdminError::NotLeader { leader, .. }) if leader == Some(n(2)));
     assert!(is_right, "{sent_on:?}");
-    (within("the removal", second.remove_member(n(1))).await).unwrap();
+    // A new leader refuses membership changes until it has committed an entry of its term.
+    let removal = async || match second.remove_member(n(1)).await {
+        Err(AdminError::Refused { .. }) => false,
+        result => result.map(|_| true).unwrap(),
+    };
+    testkit::clock::eventually(testkit::DEADLINE, "the removal", removal).await;
     assert_eq!(second.controller_nodes(), [n(2)]);
     cluster.kill(n(1));
 

@@ -72,11 +72,12 @@ async fn test_static_shards_5a() {
     let (alive, dead): (Vec<_>, Vec<_>) = keys
         .into_iter()
         .partition(|key| configuration.holder(hash_slot(key.as_bytes())) == group(2));
-    let ten = [&alive[..5], &dead[..5]].concat();
     cluster.kill(n(3));
-    let span = Duration::from_secs(2);
-    assert_eq!(readable(&handle, &ten, span).await, 5);
-    assert_eq!(readable(&handle, &alive, DEADLINE).await, alive.len());
+    let read = tokio::join!(
+        readable(&handle, &dead[..5], Duration::from_secs(2)),
+        readable(&handle, &alive, DEADLINE)
+    );
+    assert_eq!(read, (0, alive.len()));
     cluster.start(n(3)).await;
     assert_eq!(
         readable(&handle, &dead, Duration::from_secs(30)).await,

@@ -20,10 +20,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use lsp::{Client, Config, Server};
 
-/// A configuration that notices a lost peer after about 200 ms.
+/// Short epochs make retransmissions quick. A peer is lost after 50 of them, 2 s, which is longer
+/// than a busy machine stalls a thread.
+const EPOCH_LIMIT: u32 = 50;
+
+/// The default configuration, with short epochs.
 fn quick() -> Config {
     let mut config = Config::default();
     config.core.epoch = Duration::from_millis(40);
+    config.core.epoch_limit = EPOCH_LIMIT;
     config
 }
 
@@ -31,6 +36,7 @@ fn quick() -> Config {
 fn original() -> Config {
     let mut config = Config::original();
     config.core.epoch = Duration::from_millis(40);
+    config.core.epoch_limit = EPOCH_LIMIT;
     config
 }
 

@@ -122,7 +122,7 @@ async fn heartbeats_keep_an_idle_foreign_client() {
             let peer = tiny();
             let id = peer.connect(address, 1);
             // Twice as many as the limit of silence, each answered.
-            for _ in 0..10 {
+            for _ in 0..2 * crate::EPOCH_LIMIT {
                 let heard = peer.hear();
                 assert_eq!((heard.kind, heard.id, heard.seq), (ACK, id, 0));
                 peer.send(address, ACK, id, 0);

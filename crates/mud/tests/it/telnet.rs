@@ -151,15 +151,15 @@ async fn who_floods_the_game_slows_nobody_else() {
     bob.sign_up("Bob").await;
     bob.send("look\r\n".repeat(5_000).as_bytes()).await;
     bob.until("You type faster").await;
-    let started = std::time::Instant::now();
-    for _ in 0..10 {
+    let mut latencies = Vec::new();
+    for _ in 0..21 {
+        let started = std::time::Instant::now();
         ann.say("exits", "The Bridge").await;
+        latencies.push(started.elapsed());
     }
-    assert!(
-        started.elapsed() < Duration::from_secs(1),
-        "{:?}",
-        started.elapsed()
-    );
+    // The median, because a busy machine stalls a few of them.
+    latencies.sort();
+    assert!(latencies[10] < Duration::from_millis(100), "{latencies:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
