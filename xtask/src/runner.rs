@@ -42,7 +42,7 @@ pub(crate) struct TestArgs {
     /// Run every test this many times, to find a flaky one.
     #[arg(long, value_name = "COUNT")]
     repeat: Option<NonZeroUsize>,
-    /// Kill a test after this many seconds [default: 300].
+    /// Kill a test after this many seconds instead of 300.
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// List the tests and how each is run, without running them.

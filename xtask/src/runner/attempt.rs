@@ -18,8 +18,11 @@ use crate::sh;
 const MEMORY: &str = "/dev/shm";
 /// Containers have 64 MiB there by default, which is less than a node keeps in reserve.
 const MEMORY_FREE_MIN: u64 = 4 << 30;
-/// Where `.ci/install-peers` puts the Python peers.
-const PYTHON: &str = "target/python/bin/python";
+/// The variables by which tests find what `.ci/install-peers` has put under `target`.
+const PEERS: [(&str, &str); 2] = [
+    ("KONTIKI_PYTHON", "target/python/bin/python"),
+    ("NODE_PATH", "target/node/node_modules"),
+];
 
 /// The directories that hold the temporary files of all tests.
 #[derive(Debug)]
@@ -89,9 +92,11 @@ impl Attempt {
         let output = File::create(&log).with_context(|| log.display().to_string())?;
         let group = Cleanup::new("kill -KILL 0", &[])?;
         let mut command = Command::new(&test.binary);
-        let python = sh::root().join(PYTHON);
-        if env::var_os("KONTIKI_PYTHON").is_none() && python.exists() {
-            command.env("KONTIKI_PYTHON", python);
+        for (variable, path) in PEERS {
+            let path = sh::root().join(path);
+            if env::var_os(variable).is_none() && path.exists() {
+                command.env(variable, path);
+            }
         }
         let child = command
             .args([&test.name, "--exact", "--nocapture", "--quiet"])

@@ -30,7 +30,10 @@ impl Report {
         }
         let before = self.notes.len();
         let lines = outcome.output.lines();
-        let reasons = lines.filter_map(|line| line.strip_prefix("skip: "));
+        let reasons = lines.filter_map(|line| match line.split_once(": ")? {
+            ("skip" | "skipped", reason) => Some(reason),
+            _ => None,
+        });
         self.notes
             .extend(reasons.map(|reason| format!("SKIPPED {test}: {reason}")));
         let (label, count) = match self.notes.len() == before {
