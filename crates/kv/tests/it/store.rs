@@ -139,16 +139,19 @@ async fn exercise_updates(store: &Store) {
 
 /// More than one page.
 async fn exercise_lists(store: &Store) {
+    const WRITERS: usize = 64;
     let mut puts = JoinSet::new();
-    for number in 0..2_345 {
+    // With all of them in flight at once, the last would wait for longer than a client does.
+    for writer in 0..WRITERS {
         let store = store.clone();
         puts.spawn(async move {
-            let key = format!("list/{number:04}");
-            store.put(key.as_bytes(), b"v").await.unwrap()
+            for number in (writer..2_345).step_by(WRITERS) {
+                let key = format!("list/{number:04}");
+                assert_eq!(store.put(key.as_bytes(), b"v").await.unwrap(), 1);
+            }
         });
     }
-    let versions = within("many puts", puts.join_all()).await;
-    assert!(versions.into_iter().all(|version| version == 1));
+    within("many puts", puts.join_all()).await;
     let keys = store.list(b"list/").await.unwrap().into_iter();
     let keys: Vec<Bytes> = keys.map(|(key, _)| key).collect();
     let expected: Vec<Bytes> = (0..2_345)
