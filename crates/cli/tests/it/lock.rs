@@ -130,7 +130,7 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, shell) = start(directory.path());
     let sleeper = "touch began; exec sleep 600";
-    let holder = shell.spawn(&["lock", "l", "--", "sh", "-c", sleeper]);
+    let holder = shell.spawn(&["lock", "l", "--ttl", "3600s", "--", "sh", "-c", sleeper]);
     shell.wait_for("began");
     let (code, _, errors) = shell.run(&["lock", "l", "--wait", "0s", "--", "true"]);
     assert_eq!(code, Some(124), "{errors}");
@@ -143,13 +143,11 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     let next = shell.spawn(&["lock", "l", "--", "touch", "next"]);
     let is_queued = || shell.run(&["lock", "l"]).1.ends_with("; 1 wait\n");
     wait_until("it waits", is_queued);
-    let signalled = Instant::now();
     kill_process(pid(&holder), Signal::TERM).unwrap();
     assert_eq!(told(holder).0, Some(128 + 15));
     let (code, _, errors) = told(next);
     assert_eq!(code, Some(0), "{errors}");
-    // Long before its 10 seconds were over.
-    assert!(signalled.elapsed() < Duration::from_secs(8));
+    // The lock was released: it would have expired only after an hour.
     assert!(directory.path().join("next").exists());
     cluster.stop();
 }
@@ -161,8 +159,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     let (cluster, shell) = start(directory.path());
     let first = "echo \"$KONTIKI_LOCK_TOKEN\" > first; while ! test -e go; do sleep 0.05; done; \
          \"$KONTIKI\" put state old; echo $? > refused";
-    let lock = ["lock", "l", "--ttl", "1s", "--"];
-    let frozen = shell.spawn(&[&lock[..], &["sh", "-c", first]].concat());
+    let frozen = shell.spawn(&["lock", "l", "--ttl", "3s", "--", "sh", "-c", first]);
     shell.wait_for("first");
     // The command has a process group of its own.
     let children = format!("/proc/{0}/task/{0}/children", frozen.id());
@@ -172,7 +169,7 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     kill_process_group(command, Signal::STOP).unwrap();
 
     let second = "echo \"$KONTIKI_LOCK_TOKEN\" > second; \"$KONTIKI\" put state new";
-    let (code, _, errors) = shell.run(&[&lock[..], &["sh", "-c", second]].concat());
+    let (code, _, errors) = shell.run(&["lock", "l", "--", "sh", "-c", second]);
     assert_eq!(code, Some(0), "{errors}");
     let token = |file| -> u64 {
         let text = fs::read_to_string(directory.path().join(file)).unwrap();
@@ -199,7 +196,7 @@ fn a_command_whose_lock_is_lost_is_ended() {
     let (cluster, shell) = start(directory.path());
     let stubborn = "trap 'touch asked' TERM; touch began; while :; do sleep 0.05; done";
     let words = [
-        "lock", "l", "--ttl", "1s", "--grace", "500ms", "--", "sh", "-c", stubborn,
+        "lock", "l", "--ttl", "3s", "--grace", "2s", "--", "sh", "-c", stubborn,
     ];
     let holder = shell.spawn(&words);
     shell.wait_for("began");
