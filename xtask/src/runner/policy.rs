@@ -67,7 +67,11 @@ const SAFETY: &[&str] = &[
     "nobody_notices",
     "once",
     "oversell",
+    "topology",
     "twice",
+    // Access control.
+    "pki",
+    "security",
 ];
 
 /// Returns true for the tests whose outcome an overloaded machine could change.

@@ -247,7 +247,7 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
         .args(words("--map-root-user --net ip link add wan type veth"))
         .output();
     if !probe.is_ok_and(|it| it.status.success()) {
-        return println!("skipped: needs unshare, ip and unprivileged user namespaces");
+        return testkit::peers::skip("needs unshare, ip and unprivileged user namespaces");
     }
     let mut unshare = Command::new("unshare");
     unshare.arg("--map-root-user");
@@ -367,7 +367,7 @@ fn input_that_is_not_utf_8_does_not_end_a_game() {
 fn typing_in_a_browser_reaches_the_input_after_a_click_on_an_exit() {
     let dir = tempfile::tempdir().unwrap();
     let Some(mut browser) = Chromium::start(dir.path()) else {
-        return println!("skipped: needs Chromium");
+        return;
     };
     let game = Game::start(kontiki(), &dir.path().join("game"), "");
     let tab = browser.person(&format!("{}/", game.web));

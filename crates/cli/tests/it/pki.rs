@@ -17,10 +17,7 @@ struct Pki(TempDir);
 
 impl Pki {
     fn new() -> Option<Self> {
-        if Command::new("openssl").arg("version").output().is_err() {
-            println!("skip: no openssl");
-            return None;
-        }
+        testkit::peers::program("openssl")?;
         let pki = Self(tempfile::tempdir().unwrap());
         pki.sh(&format!(
             "mkdir root issuing

@@ -59,7 +59,7 @@ fn the_guide_works_on_separate_hosts() {
         "ip link add one type veth peer name two && ip link add hub type bridge",
     ]);
     if !probe.output().is_ok_and(|it| it.status.success()) {
-        println!("skip: no network namespaces, which need root, `unshare` and `ip`");
+        testkit::peers::skip("no network namespaces, which need root, `unshare` and `ip`");
         return;
     }
     let directory = tempfile::tempdir().unwrap();
@@ -165,7 +165,7 @@ fn follow_the_guide(directory: &Path) {
 fn run_client([program, option]: [&str; 2], import: &str, script: &str) {
     let run = |script| Command::new(program).args([option, script]).output();
     if !run(import).is_ok_and(|it| it.status.success()) {
-        println!("skip: {program} cannot {import}");
+        testkit::peers::missing(&format!("{program} cannot {import}"));
         return;
     }
     let output = run(script).unwrap();

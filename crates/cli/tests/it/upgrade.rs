@@ -145,7 +145,9 @@ fn under_load(layout: &Layout<'_>, rounds: &[AtomicI64; 3], without: u16, step: 
 #[test]
 fn a_sharded_cluster_of_the_previous_release_is_upgraded_with_no_failed_request() {
     let Some(old_binary) = std::env::var_os(OLD_BINARY) else {
-        return println!("skip: {OLD_BINARY} does not name a binary of the previous release");
+        return testkit::peers::skip(&format!(
+            "{OLD_BINARY} does not name a binary of the previous release"
+        ));
     };
     let directory = tempfile::tempdir().unwrap();
     let layout = Layout {
