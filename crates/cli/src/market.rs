@@ -18,6 +18,7 @@ use clap::{Args, Subcommand};
 use kv::store::Location;
 use listen::{Demand, Reach, Tls};
 use market::{Config, Console, Server, Web};
+use market_core::Currency;
 use market_proto::v1::{AppointRequest, AuditRequest, LedgerRequest, SetPasswordRequest};
 use tonic::Code;
 
@@ -149,17 +150,18 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
     match args.command {
         MarketCommand::Serve(args) => {
             let store = args.store.unwrap_or(Location::Directory(args.data_dir));
-            serve(args.listen, store, &args.doors, args.web.into_config()?).await
+            let (currency, web) = (args.web.currency, args.web.into_config()?);
+            serve(args.listen, store, &args.doors, web, currency).await
         }
         MarketCommand::Demo(args) => {
             let store = Location::Directory(args.data_dir);
-            let web = args.web.for_demo()?;
+            let (currency, web) = (args.web.currency, args.web.for_demo()?);
             println!(
                 "sign in as `{}`, or as a seller such as `North Lights`: the password is `{}`",
                 market::demo::BUYER,
                 market::demo::PASSWORD
             );
-            serve(args.listen, store, &args.doors, web).await
+            serve(args.listen, store, &args.doors, web, currency).await
         }
         MarketCommand::Admin(args) => admin(args).await,
         MarketCommand::Passwd(args) => passwd(args).await,
@@ -178,6 +180,7 @@ async fn serve(
     store: Location,
     doors: &DoorArgs,
     web: Option<Web>,
+    currency: Option<Currency>,
 ) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let demand = if doors.tls_optional {
@@ -197,7 +200,8 @@ async fn serve(
         console: Console::printing().context("cannot start a thread")?,
         seed: u64::from_ne_bytes(super::miner::random()?),
     };
-    let server = Server::open(config).await.context("cannot start")?;
+    let server = Server::open_with_currency(config, currency).await;
+    let server = server.context("cannot start")?;
     println!("the market is at {}", server.local_addr());
     if let Some(web) = server.web_addr() {
         println!("the shop is at {scheme}://{web}/");

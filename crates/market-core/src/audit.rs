@@ -10,7 +10,7 @@ use crate::coupon::{Coupon, CouponUse};
 use crate::draft::decode;
 use crate::goods::{Catalogue, Item, Rating, Shelf};
 use crate::journal::{Entry, What};
-use crate::key::{Key, parts};
+use crate::key::{Key, kind, parts};
 use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
@@ -89,6 +89,12 @@ const KINDS: [&str; 11] = [
     "wishers",
     "wishing",
 ];
+
+/// Returns whether the audit reads the record under a key.
+pub(crate) fn is_audited(key: &Key) -> bool {
+    let kind = kind(key.as_str());
+    KINDS.contains(&kind) || matches!(kind, "journal" | "catalogue")
+}
 
 impl Audit {
     /// What the keys of all records begin with that it is to be given, besides the ledger and the [`Catalogue`].

@@ -1,14 +1,18 @@
 //! Carts: what somebody is about to buy, held for them for a while.
 
+use core::fmt;
+use core::str::FromStr;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::classic::check_web;
 use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Hold, Item, Kept, check_quantity, item_on_sale, shelf};
 use crate::key::Key;
 use crate::limits::LINES_MAX;
 use crate::order::{Method, Order, OrderId, Purchase, Wanted, buy};
+use crate::reserved::put_shelf;
 use crate::{Moment, Party, Refusal};
 
 /// Some units of an item in a cart.
@@ -42,6 +46,83 @@ impl Entity for Cart {
     }
 }
 
+/// The lines that a checkout page displayed, written as `item:quantity:price,..`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Shown(Vec<(u64, i64, i64)>);
+
+impl Shown {
+    /// Takes the item, quantity and unit price of each line.
+    pub fn new(lines: impl IntoIterator<Item = (u64, i64, i64)>) -> Self {
+        let mut lines: Vec<_> = lines.into_iter().collect();
+        // As the lines of an order are.
+        lines.sort_unstable();
+        Self(lines)
+    }
+
+    /// Checks that an order has exactly these items and quantities, at no higher price. Call it in
+    /// the rule that runs [`check_out`], so that a refusal discards the order.
+    ///
+    /// # Errors
+    ///
+    /// When the cart or a price changed after the page was shown.
+    pub fn check(&self, order: &Order) -> Result<(), Refusal> {
+        let mut pairs = self.0.iter().zip(&order.lines);
+        let is_same = pairs.all(|(&(item, quantity, price), line)| {
+            (line.item, line.quantity) == (item, quantity) && line.price <= price
+        });
+        if is_same && self.0.len() == order.lines.len() {
+            return Ok(());
+        }
+        let why = "your cart changed after the page was shown: check it and order again";
+        Err(Refusal::State(why.into()))
+    }
+}
+
+impl fmt::Display for Shown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines = self.0.iter();
+        let lines = lines.map(|(item, quantity, price)| format!("{item}:{quantity}:{price}"));
+        f.write_str(&lines.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl FromStr for Shown {
+    type Err = Refusal;
+
+    fn from_str(text: &str) -> Result<Self, Refusal> {
+        let line = |line: &str| {
+            let (item, rest) = line.split_once(':')?;
+            let (quantity, price) = rest.split_once(':')?;
+            Some((
+                item.parse().ok()?,
+                quantity.parse().ok()?,
+                price.parse().ok()?,
+            ))
+        };
+        let lines: Option<Vec<_>> = text.split(',').map(line).collect();
+        lines.map(Self::new).ok_or_else(Refusal::damaged_form)
+    }
+}
+
+/// Adds units to those that the cart has of an item, and renews the hold on all of them.
+///
+/// # Errors
+///
+/// As [`set`].
+pub fn add(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    item: u64,
+    quantity: i64,
+    hold_for: Duration,
+) -> Result<(), Halt> {
+    check_quantity(quantity, 1)?;
+    let cart = draft.get::<Cart>(buyer)?.unwrap_or_default();
+    let line = cart.lines.iter().find(|line| line.item == item);
+    let total = quantity + line.map_or(0, |line| line.quantity);
+    set(draft, buyer, item, total, hold_for)
+}
+
 /// Puts so many units of an item into a cart, instead of what it has of them, and holds them. 0 takes them
 /// out.
 ///
@@ -73,6 +154,7 @@ pub fn set(
     cart.lines.retain(|line| line.item != item || quantity > 0);
     if quantity > 0 {
         let found = item_on_sale(draft, item)?;
+        check_web(&found.seller, &found.name, item)?;
         let name = found.name.clone();
         match kept {
             Ok(()) => {}
@@ -98,7 +180,7 @@ pub fn set(
         }
         cart.ordered = None;
     }
-    draft.put(&item, shelf);
+    put_shelf(draft, item, shelf);
     draft.put(buyer, cart);
     Ok(())
 }
@@ -158,6 +240,10 @@ pub fn check_out(
         method: method.clone(),
     };
     let order = buy(draft, &purchase)?;
+    // A cart that an earlier version stored may contain classic items.
+    for line in &order.lines {
+        check_web(&line.seller, &line.name, line.item)?;
+    }
     let ordered = Cart {
         lines: Vec::new(),
         ordered: Some(order.id.clone()),

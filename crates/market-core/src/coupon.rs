@@ -129,6 +129,24 @@ pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), H
     Ok(())
 }
 
+/// Ends a coupon now. Orders that already use it keep their discount.
+///
+/// # Errors
+///
+/// When the seller has no such coupon.
+pub fn end(draft: &mut Draft<'_>, seller: &Party, code: &str) -> Result<(), Halt> {
+    let found = draft.get::<Coupon>(code)?;
+    let found = found.filter(|coupon| coupon.seller == *seller);
+    let found = found.ok_or_else(|| Refusal::Unknown(format!("coupon {code} of yours").into()))?;
+    let now = draft.now();
+    let ended = Coupon {
+        until: Some(found.until.map_or(now, |until| until.min(now))),
+        ..Coupon::clone(&found)
+    };
+    draft.put(code, ended);
+    Ok(())
+}
+
 /// Takes a coupon off an order. `until` is when the use ends by itself, unless the order is paid.
 pub(crate) fn redeem(
     draft: &mut Draft<'_>,
@@ -240,5 +258,32 @@ pub(crate) fn give_back(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> 
         coupon.pending.retain(|pending| pending.order != order.id);
         draft.put::<Coupon>(&*user.0, coupon);
     }
+    Ok(())
+}
+
+/// Returns the coupon use of a settled order if the coupon's seller is among the `cancelled`.
+pub(crate) fn return_use(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    order: &mut Order,
+    cancelled: &[Party],
+) -> Result<(), Halt> {
+    let Some(code) = &order.coupon else {
+        return Ok(());
+    };
+    let user = (code.clone(), buyer.clone());
+    draft.need([Coupon::key(code), CouponUse::key(&user)])?;
+    let found = draft.get::<Coupon>(code)?;
+    let Some(found) = found.filter(|coupon| cancelled.contains(&coupon.seller)) else {
+        return Ok(());
+    };
+    let mut coupon = Coupon::clone(&found);
+    coupon.used = coupon.used.saturating_sub(1);
+    draft.put::<Coupon>(code, coupon);
+    let used = draft.get::<CouponUse>(&user)?.map_or(0, |it| it.used);
+    let used = used.saturating_sub(1);
+    draft.put(&user, CouponUse { used });
+    // The audit counts one use for each settled order that names a coupon.
+    order.coupon = None;
     Ok(())
 }

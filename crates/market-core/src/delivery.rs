@@ -2,12 +2,13 @@
 
 use crate::coupon;
 use crate::draft::{Draft, Entity as _, Halt};
-use crate::goods::{Item, Shelf, save, shelf, tell_wishers};
+use crate::goods::{Item, Shelf, announce_back, shelf};
 use crate::journal::What;
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, PartState, Pay, note, release};
 use crate::payment;
-use crate::wish::{Fan, FanId};
+use crate::reserved::put_shelf;
+use crate::wish::{FanId, Rated, retract_rating};
 use crate::{Money, Party, Refusal, sale};
 
 fn existing(draft: &mut Draft<'_>, id: &(Party, OrderId)) -> Result<Order, Halt> {
@@ -42,8 +43,8 @@ pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Res
     Ok(())
 }
 
-/// Takes an order back, or a seller's part of it: its goods return to the stock, and its money to the
-/// buyer. Returns tasks of telling that something is back.
+/// Cancels an order, or a seller's part of it. The goods return to stock, the money and the coupon
+/// use to the buyer, and ratings based on it are removed. Returns the tasks that notify wishers.
 ///
 /// # Errors
 ///
@@ -79,6 +80,11 @@ pub fn cancel(
         return Ok(fans);
     }
     if order.is_settled() {
+        let items = order.lines.iter().map(|line| line.item);
+        draft.need(items.flat_map(|item| {
+            let rating = (item, id.0.clone());
+            [Item::key(&item), Shelf::key(&item), Rated::key(&rating)]
+        }))?;
         let mut back = 0;
         for line in order
             .lines
@@ -90,6 +96,7 @@ pub fn cancel(
         }
         let back = Money::new(back, order.currency);
         payment::give_back(draft, &id.0, &mut order, back)?;
+        coupon::return_use(draft, &id.0, &mut order, &open)?;
     } else {
         // Nobody pays for a part of an order.
         release(draft, &order)?;
@@ -121,30 +128,18 @@ fn take_back(
     order: &Order,
     line: &Line,
 ) -> Result<Option<FanId>, Halt> {
-    draft.need([Item::key(&line.item), Shelf::key(&line.item)])?;
     let mut shelf = shelf(draft, line.item)?;
     let was_empty = shelf.free(draft.now()) == 0;
     shelf.stock += line.quantity;
     let left = shelf.free(draft.now());
     let moved = (line.quantity, shelf.stock);
     note(draft, What::Returned, line, moved, buyer, order);
-    draft.put(&line.item, shelf);
-    let Some(item) = draft.get::<Item>(&line.item)? else {
-        return Ok(None);
-    };
-    if !was_empty || item.gone {
+    put_shelf(draft, line.item, shelf);
+    retract_rating(draft, buyer, line.item, &order.id)?;
+    if !was_empty {
         return Ok(None);
     }
-    let fan = Fan {
-        was: item.price,
-        price: item.price,
-        left,
-        back: true,
-        gone: false,
-        page: 0,
-    };
-    let edit = save(draft, Item::clone(&item))?;
-    tell_wishers(draft, line.item, edit, fan)
+    announce_back(draft, line.item, left)
 }
 
 pub(crate) fn tell_buyer(

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::draft::{Book, Draft, Halt, Loaded, Round, Written};
 use crate::key::Key;
-use crate::limits::{ROUND_RECORDS_AIM, ROUND_REQUESTS_MAX};
+use crate::limits::{ROUND_RECORDS_AIM, ROUND_REQUESTS_MAX, SNAPSHOT_ROUND_REQUESTS_MAX};
 use crate::notice::Notice;
 use crate::{Moment, Party, Refusal, journal};
 
@@ -223,7 +223,8 @@ impl Desk {
         // What waits for records isn't held up by others that may need more of them.
         let is_new = self.batch.is_empty();
         loop {
-            let is_full = round.records() + missing.len() > ROUND_RECORDS_AIM;
+            let is_full = round.records() + missing.len() > ROUND_RECORDS_AIM
+                || (round.has_snapshot() && decided >= SNAPSHOT_ROUND_REQUESTS_MAX);
             if decided == self.batch.len() {
                 if !is_new || self.batch.len() == ROUND_REQUESTS_MAX || is_full {
                     break;

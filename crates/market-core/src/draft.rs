@@ -13,10 +13,12 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::audit::is_audited;
 use crate::journal::Entry;
 use crate::key::Key;
 use crate::limits::{HELD_MAX, ROUND_RECORDS_AIM};
 use crate::notice::{Inbox, News, Notice};
+use crate::snapshot::{Image, Snapshot};
 use crate::{Moment, Party, Refusal};
 
 /// What can be kept under a key.
@@ -157,6 +159,8 @@ pub(crate) struct Round {
     /// Versions as they were read: they must stand when the round is written.
     reads: BTreeMap<Key, u64>,
     changes: Changes,
+    /// The snapshot that needs before-images of this round's changes.
+    snapshot: Option<Arc<Snapshot>>,
 }
 
 #[derive(Debug, Default)]
@@ -192,6 +196,11 @@ impl Round {
         writes.is_empty() && journal.is_empty()
     }
 
+    /// Returns whether the round writes before-images for a snapshot.
+    pub(crate) const fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
     /// Whether something moved that the ledger is to know.
     pub(crate) fn has_entries(&self) -> bool {
         !self.changes.journal.is_empty()
@@ -217,12 +226,22 @@ impl Round {
                 None => written.delete.push(key.clone()),
             }
         }
+        let appended = written.put.len();
         for (party, notices) in &self.changes.notices {
             let last = notices.last().map_or(0, |notice| notice.number);
             written.put.push((Notice::key(party, last), lines(notices)));
         }
         if !self.changes.journal.is_empty() {
             written.put.push((journal, lines(&self.changes.journal)));
+        }
+        if let Some(snapshot) = &self.snapshot {
+            // Notices and ledger entries always get new keys.
+            let images = written.put[appended..].iter().map(|(key, _)| {
+                let key = Image::key(&(snapshot.id.clone(), key.clone()));
+                (key, Record::new(Image(None)).encoded())
+            });
+            let images: Vec<_> = images.collect();
+            written.put.extend(images);
         }
         written
     }
@@ -438,9 +457,44 @@ impl<'a> Draft<'a> {
         own.or_else(|| self.round.changes.writes.get(key))
     }
 
-    /// Takes over what was written, if it is to be; tells what must be loaded.
-    pub(crate) fn finish(self, keep: bool) -> Vec<Key> {
+    /// Stores before-images of the audited records that this request changes, if a
+    /// [snapshot](crate::snapshot) is being read.
+    fn preserve(&mut self) -> Result<(), Halt> {
+        if !self.own.writes.keys().any(is_audited) {
+            return Ok(());
+        }
+        let Some(snapshot) = self.get_new::<Snapshot>(&())? else {
+            return Ok(());
+        };
+        let changed = self.own.writes.keys().filter(|key| is_audited(key));
+        for key in changed.cloned().collect::<Vec<_>>() {
+            let id = (snapshot.id.clone(), key);
+            if self.get_new::<Image>(&id)?.is_none() {
+                let image = Image(self.stored(&id.1));
+                self.put(&id, image);
+            }
+        }
+        self.round.snapshot = Some(snapshot);
+        Ok(())
+    }
+
+    /// A record's value before this round. Rules write an audited record unread only if it is new.
+    fn stored(&mut self, key: &Key) -> Option<String> {
+        self.round.reads.get(key)?;
+        let bytes = match &self.book.get(key)?.content {
+            Content::Absent => return None,
+            Content::Bytes(bytes) => bytes.clone(),
+            Content::Record(record) => record.encoded(),
+        };
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// Adds this request's changes to the round if `keep` is set. Returns the keys to load.
+    pub(crate) fn finish(mut self, keep: bool) -> Vec<Key> {
         if keep && self.missing.is_empty() {
+            // It loads nothing, so it fails only on a damaged snapshot record. That must not stop
+            // sales: the snapshot's reader finds the same damage and reports it.
+            let _damaged = self.preserve();
             let all = &mut self.round.changes;
             all.writes.extend(self.own.writes);
             all.journal.extend(self.own.journal);

@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 
 use crate::draft::{Draft, Entity, Halt};
+use crate::edit::{checked_or_sold_out, fields_of};
 use crate::journal::{Entry, What};
 use crate::key::{Key, digits};
 use crate::limits::{
     DESCRIPTION_BYTES_MAX, EDITS_KEPT, HOLDS_MAX, NAME_CHARS_MAX, PRICE_MAX, QUANTITY_MAX,
 };
+use crate::reserved::{Reserved, put_shelf};
 use crate::wish::{Fan, FanId, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
@@ -270,9 +272,7 @@ impl Goods {
     ///
     /// When something is missing, or too much.
     pub fn checked(mut self) -> Result<Self, Refusal> {
-        // However its accents were typed, it is the same name.
-        let name: String = self.name.nfc().collect();
-        self.name = name.split_whitespace().collect::<Vec<_>>().join(" ");
+        self.name = normal_name(&self.name);
         self.description = self.description.trim().replace("\r\n", "\n");
         let is_control = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
         if self.name.is_empty() {
@@ -297,6 +297,12 @@ impl Goods {
         check_quantity(self.quantity, 1)?;
         Ok(self)
     }
+}
+
+/// Normalizes a name as it is stored: NFC, with single spaces between words.
+pub(crate) fn normal_name(name: &str) -> String {
+    let name: String = name.nfc().collect();
+    name.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 fn check_price(price: Money) -> Result<(), Refusal> {
@@ -392,6 +398,20 @@ pub struct Change {
     pub quantity: Option<i64>,
 }
 
+impl Change {
+    /// Returns `goods` with this change applied, without validating the result.
+    pub(crate) fn applied_to(&self, goods: Goods) -> Goods {
+        let price = self.price.unwrap_or(goods.price.minor);
+        Goods {
+            name: self.name.clone().unwrap_or(goods.name),
+            category: self.category.unwrap_or(goods.category),
+            description: self.description.clone().unwrap_or(goods.description),
+            quantity: self.quantity.unwrap_or(goods.quantity),
+            price: Money::new(price, goods.price.currency),
+        }
+    }
+}
+
 /// Changes an item. Returns the task of telling those who wished for it, if there are any.
 ///
 /// # Errors
@@ -406,22 +426,8 @@ pub fn update(
     let mut item = own_item(draft, seller, id)?;
     let mut shelf = shelf(draft, id)?;
     let (was, free_before) = (item.price, shelf.free(draft.now()));
-    let goods = Goods {
-        name: change.name.clone().unwrap_or_else(|| item.name.to_string()),
-        category: change.category.unwrap_or(item.category),
-        description: change
-            .description
-            .clone()
-            .unwrap_or_else(|| item.description.to_string()),
-        quantity: 1,
-        price: Money::new(
-            change.price.unwrap_or(item.price.minor),
-            item.price.currency,
-        ),
-    }
-    .checked()?;
-    let quantity = change.quantity.unwrap_or(shelf.stock);
-    check_quantity(quantity, 0)?;
+    let goods = checked_or_sold_out(&change.applied_to(fields_of(&item, shelf.stock)))?;
+    let quantity = goods.quantity;
     let by = quantity - shelf.stock;
     shelf.set(quantity, draft.now());
     item.name = goods.name.into();
@@ -440,7 +446,7 @@ pub fn update(
         gone: false,
         page: 0,
     };
-    draft.put(&id, shelf);
+    put_shelf(draft, id, shelf);
     let edit = save(draft, item)?;
     tell_wishers(draft, id, edit, fan)
 }
@@ -468,13 +474,40 @@ pub fn withdraw(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Option
     tell_wishers(draft, id, edit, fan)
 }
 
-pub(crate) fn tell_wishers(
+/// Returns the task that tells wishers that `left` units are available again.
+pub(crate) fn announce_back(
+    draft: &mut Draft<'_>,
+    id: u64,
+    left: i64,
+) -> Result<Option<FanId>, Halt> {
+    draft.need([Item::key(&id), Wishers::key(&id)])?;
+    let Some(item) = draft.get::<Item>(&id)?.filter(|item| !item.gone) else {
+        return Ok(None);
+    };
+    let fan = Fan {
+        was: item.price,
+        price: item.price,
+        left,
+        back: true,
+        gone: false,
+        page: 0,
+    };
+    // The edit's number identifies the task.
+    let edit = save(draft, Item::clone(&item))?;
+    tell_wishers(draft, id, edit, fan)
+}
+
+fn tell_wishers(
     draft: &mut Draft<'_>,
     item: u64,
     edit: u64,
     fan: Fan,
 ) -> Result<Option<FanId>, Halt> {
     let id = FanId { item, edit };
+    if fan.back {
+        // Otherwise the marker would announce the same units again.
+        draft.remove::<Reserved>(&item);
+    }
     if draft.get::<Wishers>(&item)?.is_none() {
         return Ok(None);
     }
@@ -499,7 +532,7 @@ pub(crate) fn shelf(draft: &mut Draft<'_>, id: u64) -> Result<Shelf, Halt> {
     Ok(shelf.map(|shelf| Shelf::clone(&shelf)).unwrap_or_default())
 }
 
-fn own_item(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Item, Halt> {
+pub(crate) fn own_item(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Item, Halt> {
     let item = item_on_sale(draft, id)?;
     if item.seller != *seller {
         let why = format!("item {id} belongs to another seller");

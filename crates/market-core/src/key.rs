@@ -82,13 +82,17 @@ fn place(text: &str) -> u32 {
     (hash ^ hash >> 16) % PLACES
 }
 
-/// The kind of a record by its key, and the parts behind it as they were before they stood there.
-pub(crate) fn parts(key: &str) -> (&str, Vec<String>) {
-    let mut parts = key.split('/').skip(1);
-    let tag = parts.next().unwrap_or_default();
+/// The kind of the record under a key.
+pub(crate) fn kind(key: &str) -> &str {
+    let tag = key.split('/').nth(1).unwrap_or_default();
     let kind = tag.trim_start_matches('{').split(['.', '}']).next();
+    kind.unwrap_or_default()
+}
+
+/// Splits a key into its kind and its unescaped parts.
+pub(crate) fn parts(key: &str) -> (&str, Vec<String>) {
     let part = |part: &str| part.replace("%2F", "/").replace("%25", "%");
-    (kind.unwrap_or_default(), parts.map(part).collect())
+    (kind(key), key.split('/').skip(2).map(part).collect())
 }
 
 /// A number in keys: sorted as numbers are.

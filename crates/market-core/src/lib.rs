@@ -23,10 +23,12 @@
 
 pub mod audit;
 pub mod cart;
+pub mod classic;
 pub mod coupon;
 pub mod delivery;
 mod desk;
 mod draft;
+pub mod edit;
 pub mod format;
 pub mod goods;
 pub mod journal;
@@ -40,9 +42,12 @@ pub mod order;
 mod party;
 pub mod payment;
 mod refusal;
+pub mod reserved;
 pub mod sale;
 pub mod search;
 pub mod seller;
+pub mod settings;
+pub mod snapshot;
 pub mod wish;
 pub mod words;
 

@@ -37,6 +37,10 @@ pub const WISHES_TOGETHER: usize = 200;
 /// fit the 16 MiB that it may have, each character escaped.
 pub const ROUND_REQUESTS_MAX: usize = 700;
 
+/// Requests per transaction while an audit runs. A before-image is escaped a second time, so a
+/// change can take three times its usual bytes.
+pub const SNAPSHOT_ROUND_REQUESTS_MAX: usize = ROUND_REQUESTS_MAX / 3;
+
 /// Records that one transaction compares or writes, about: a transaction of the database takes 10,000.
 pub const ROUND_RECORDS_AIM: usize = 4_000;
 

@@ -19,6 +19,7 @@ use crate::key::Key;
 use crate::limits::{LINES_MAX, TOTAL_MAX, WORD_BYTES_MAX};
 use crate::notice::{Inbox, News};
 use crate::payment::{self, Payment};
+use crate::reserved::put_shelf;
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
 /// An order's number, as people read it out: `7ZK3-9QWX-M2PD`.
@@ -126,7 +127,7 @@ pub enum Pay {
     },
     /// It was.
     Paid,
-    /// The payment was refused, or the order taken back before it.
+    /// The order was cancelled before payment, or a late payment found the goods sold.
     Off,
 }
 
@@ -146,7 +147,7 @@ pub struct Order {
     pub parts: BTreeMap<Party, PartState>,
     /// In which money.
     pub currency: Currency,
-    /// The coupon that was used.
+    /// The coupon that was used; cleared when a cancellation returns its use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coupon: Option<Box<str>>,
     /// How it is paid.
@@ -192,6 +193,21 @@ impl Order {
     pub fn total(&self) -> Money {
         let total = self.lines.iter().map(Line::total).sum();
         Money::new(total, self.currency)
+    }
+
+    /// The total of the parts that were not cancelled.
+    #[must_use]
+    pub fn remaining(&self) -> Money {
+        let is_kept = |line: &&Line| self.part(&line.seller) != PartState::Cancelled;
+        let total = self.lines.iter().filter(is_kept).map(Line::total).sum();
+        Money::new(total, self.currency)
+    }
+
+    /// Returns whether nothing of the order will be delivered.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        let is_cancelled = |line: &Line| self.part(&line.seller) == PartState::Cancelled;
+        self.pay == Pay::Off || self.lines.iter().all(is_cancelled)
     }
 
     /// The sellers, in the order of their first lines, and how far they are.
@@ -483,7 +499,7 @@ pub(crate) fn hand_over(
             buyer,
             order,
         );
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
         let news = News::Sold {
             item: line.item,
             quantity: line.quantity,
@@ -528,7 +544,7 @@ fn hold_all(
             until,
         };
         shelf.hold(hold, now).map_err(|kept| not_kept(line, kept))?;
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
     }
     Ok(())
 }
@@ -539,7 +555,7 @@ pub(crate) fn release(draft: &mut Draft<'_>, order: &Order) -> Result<(), Halt> 
     for line in &order.lines {
         let mut shelf = shelf(draft, line.item)?;
         shelf.holds.retain(|hold| *hold.by != *holder);
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
     }
     Ok(())
 }

@@ -7,6 +7,7 @@
 //! | early | it is kept for the order |
 //! | in time | the goods leave the stock |
 //! | late | as in time, if there are goods left; else the money goes back |
+//! | declined | the order stays open, and the buyer can pay again |
 //! | twice | once |
 //! | never | the goods are free again at the order's date, by themselves |
 
@@ -91,6 +92,22 @@ impl Entity for Early {
 
     fn key((buyer, order): &(Party, OrderId)) -> Key {
         Key::of("early", &[buyer.id(), order.as_str()])
+    }
+}
+
+/// The last declined payment attempt of an order.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Declined {
+    /// The provider's reference for the attempt.
+    pub reference: Box<str>,
+}
+
+impl Entity for Declined {
+    /// The buyer and the order.
+    type Id = (Party, OrderId);
+
+    fn key((buyer, order): &(Party, OrderId)) -> Key {
+        Key::of("declined", &[buyer.id(), order.as_str()])
     }
 }
 
@@ -193,11 +210,13 @@ fn apply(
         return Ok(());
     }
     if message.event == Event::Declined {
-        if matches!(order.pay, Pay::Due { .. }) {
-            release(draft, order)?;
-            coupon::give_back(draft, buyer, order)?;
-            order.pay = Pay::Off;
-            tell_buyer(draft, &id, "the payment was declined")?;
+        let reference = message.reference.clone();
+        let declined = Declined { reference };
+        if matches!(order.pay, Pay::Due { .. })
+            && draft.get::<Declined>(&id)?.as_deref() != Some(&declined)
+        {
+            draft.put(&id, declined);
+            tell_buyer(draft, &id, "the payment was declined, you can try again")?;
         }
         return Ok(());
     }

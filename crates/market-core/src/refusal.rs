@@ -73,6 +73,11 @@ impl Refusal {
         Self::Invalid(why.into())
     }
 
+    /// A hidden field of a form cannot be parsed.
+    pub(crate) fn damaged_form() -> Self {
+        Self::invalid("the form is damaged: reload the page")
+    }
+
     /// There is no such item.
     #[must_use]
     pub fn no_item(id: u64) -> Self {

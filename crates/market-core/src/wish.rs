@@ -240,6 +240,52 @@ impl Entity for Rated {
     }
 }
 
+/// The order that entitled a buyer to a rating.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct RatedOrder {
+    order: OrderId,
+}
+
+impl Entity for RatedOrder {
+    type Id = (u64, Party);
+
+    fn key((item, party): &(u64, Party)) -> Key {
+        Key::of("rated-order", &[&digits(*item), party.id()])
+    }
+}
+
+/// Removes a buyer's rating when the order that it is based on is cancelled.
+///
+/// Ratings from earlier versions name no order, so any cancellation of the item removes them. The
+/// buyer can then rate it again from another order.
+pub(crate) fn retract_rating(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    item: u64,
+    cancelled: &OrderId,
+) -> Result<(), Halt> {
+    let id = (item, buyer.clone());
+    // Classic ratings need no purchase.
+    let Some(rated) = draft
+        .get::<Rated>(&id)?
+        .filter(|_| buyer.address().is_none())
+    else {
+        return Ok(());
+    };
+    let basis = draft.get::<RatedOrder>(&id)?;
+    if basis.is_some_and(|basis| basis.order != *cancelled) {
+        return Ok(());
+    }
+    let found = draft.get::<Item>(&item)?;
+    let mut item = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
+    item.rating.stars = item.rating.stars.saturating_sub(rated.stars);
+    item.rating.count = item.rating.count.saturating_sub(1);
+    draft.remove::<Rated>(&id);
+    draft.remove::<RatedOrder>(&id);
+    save(draft, item)?;
+    Ok(())
+}
+
 /// Rates an item, once. `bought` names the order that proves that it was bought; the original asks for
 /// none.
 ///
@@ -279,6 +325,9 @@ pub fn rate(
         return Err(Refusal::Exists(why.into()).into());
     }
     draft.put(&id, Rated { stars });
+    if let Some(order) = bought.cloned() {
+        draft.put_counted(&id, RatedOrder { order });
+    }
     rated.rating.stars += stars;
     rated.rating.count += 1;
     save(draft, rated)?;

@@ -85,3 +85,30 @@ pub fn set_terms(draft: &mut Draft<'_>, seller: &Party, text: &str) -> Result<()
     draft.put(seller, Terms { text });
     Ok(())
 }
+
+/// As [`set_terms`], for a form that showed the text `shown`.
+///
+/// # Errors
+///
+/// When the text is too long, or another one was saved after the form was shown.
+pub fn edit_terms(
+    draft: &mut Draft<'_>,
+    seller: &Party,
+    shown: &str,
+    text: &str,
+) -> Result<(), Halt> {
+    let (shown, typed) = (letter(shown)?, letter(text)?);
+    if typed == shown {
+        return Ok(());
+    }
+    let current = draft.get::<Terms>(seller)?.unwrap_or_default();
+    if current.text != shown && current.text != typed {
+        let why = format!(
+            "not saved: the text was changed to {:?} while you were editing. Save again to \
+             replace it",
+            current.text
+        );
+        return Err(Refusal::State(why.into()).into());
+    }
+    set_terms(draft, seller, text)
+}

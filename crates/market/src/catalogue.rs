@@ -4,11 +4,13 @@
 //! search first reads one record, and what changed since, by whichever server; then it looks in memory.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use market_core::goods::{Catalogue as Count, Category, Edit, Item, Shelf};
 use market_core::search::{Found, Index, Query};
+use market_core::settings::ShopCurrency;
 use market_core::{Entity as _, Money, Party, Refusal};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -37,6 +39,16 @@ pub(crate) struct Offer {
     /// How many can be had.
     pub(crate) left: i64,
     pub(crate) price: Money,
+}
+
+/// One page of a seller's items.
+#[derive(Debug)]
+pub(crate) struct OfferPage {
+    pub(crate) offers: Vec<Offer>,
+    /// The number of items on all pages.
+    pub(crate) count: usize,
+    /// The id after which the next page starts.
+    pub(crate) next: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -116,6 +128,36 @@ impl Catalogue {
         Ok((self.offers(found).await?, count))
     }
 
+    /// Returns up to `most` of a seller's items with ids above `after`.
+    pub(crate) async fn page_of_seller(
+        &self,
+        seller: &Party,
+        after: u64,
+        most: usize,
+    ) -> Result<OfferPage, Refusal> {
+        self.follow().await?;
+        let (found, count, has_more) = {
+            let known = self.known.read();
+            let none = BTreeSet::new();
+            let ids = known.stalls.get(seller).map_or(&none, |stall| &stall.items);
+            let mut rest = ids.range((Bound::Excluded(after), Bound::Unbounded));
+            let found = known.entries(rest.by_ref().take(most));
+            (found, ids.len(), rest.next().is_some())
+        };
+        let next = found.last().map(|item| item.id).filter(|_| has_more);
+        let offers = self.offers(found).await?;
+        Ok(OfferPage {
+            offers,
+            count,
+            next,
+        })
+    }
+
+    /// Returns the currency of most of the loaded web shop items.
+    pub(crate) fn currency(&self) -> Option<ShopCurrency> {
+        ShopCurrency::infer(self.known.read().items.values().map(Arc::as_ref))
+    }
+
     /// A page of items by words, as people type them.
     pub(crate) async fn search(&self, query: &Query) -> Result<(Vec<Offer>, Found), Refusal> {
         self.follow().await?;
@@ -183,7 +225,7 @@ impl Catalogue {
     }
 
     /// Learns what changed. Of many who ask at the same time one looks, and the others hear of it.
-    async fn follow(&self) -> Result<(), Refusal> {
+    pub(crate) async fn follow(&self) -> Result<(), Refusal> {
         let asked = Instant::now();
         let mut looked = self.looked.lock().await;
         if let Some(look) = &*looked

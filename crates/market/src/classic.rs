@@ -7,7 +7,7 @@ use market_core::goods::{self, Category, Change, Goods};
 use market_core::notice::Notice;
 use market_core::order::{Method, Purchase, Wanted};
 use market_core::seller::{self, Seller};
-use market_core::{Currency, Draft, Money, Party, Refusal, order, wish};
+use market_core::{Currency, Draft, Money, Party, Refusal, classic, wish};
 use market_proto::classic::v1 as pb;
 use pb::market_server::Market;
 use tokio::sync::mpsc;
@@ -78,6 +78,7 @@ fn item(item: &goods::Item, left: i64, price: Money) -> pb::Item {
         seller_address: item.seller.name().to_owned(),
         rating: item.rating.average(),
         ratings: item.rating.count,
+        currency: price.currency.into(),
     }
 }
 
@@ -309,7 +310,7 @@ impl Market for Classic {
                 coupon: None,
                 method: Method::Direct,
             };
-            let rule = move |draft: &mut Draft<'_>| order::buy(draft, &purchase).map(drop);
+            let rule = move |draft: &mut Draft<'_>| classic::buy(draft, &purchase).map(drop);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;
@@ -343,7 +344,7 @@ impl Market for Classic {
             .say(|| format!("{buyer} rated item {id} with {stars} stars."));
         let done = async {
             let buyer = Party::at(&asked.buyer_address)?;
-            let rule = move |draft: &mut Draft<'_>| wish::rate(draft, &buyer, id, stars, None);
+            let rule = move |draft: &mut Draft<'_>| classic::rate(draft, &buyer, id, stars);
             self.shop.counter.run(rule).await
         };
         let (status, reason, ()) = told(done.await)?;

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv::store::{Answer, Store, StoreError, Txn};
 use market_core::limits::ROUND_REQUESTS_MAX;
+use market_core::snapshot::IMAGES;
 use market_core::{
     Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, request,
 };
@@ -12,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tracing::warn;
 
+use crate::audit::IMAGE_LIFE;
 use crate::bells::Bells;
 use crate::records::{Records, as_loaded, unreadable};
 
@@ -160,10 +162,12 @@ async fn execute(store: &Store, marker: &Key, commit: &Commit) -> Result<Written
         };
     }
     for (key, value) in &commit.put {
-        let is_marker = key == marker;
+        let (is_marker, is_image) = (key == marker, key.as_str().starts_with(IMAGES));
         let key = key.as_str().as_bytes();
         txn = if is_marker {
             txn.put_for(key, value, MARKER_LIFE)
+        } else if is_image {
+            txn.put_for(key, value, IMAGE_LIFE)
         } else {
             txn.put(key, value)
         };

@@ -17,6 +17,7 @@
 //! The original's clients are called back at an address that they name. So a market that only this machine
 //! can reach calls only this machine, and one that others can reach calls whatever address it is told.
 
+mod audit;
 mod bells;
 mod catalogue;
 mod classic;
@@ -30,6 +31,7 @@ mod format;
 mod office;
 mod records;
 mod server;
+mod settings;
 mod shop;
 pub mod show;
 mod web;

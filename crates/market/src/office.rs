@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use kv::accounts::PeopleError;
 use listen::grpc::Peer;
-use market_core::audit::{Audit, Report};
 use market_core::goods::{self, Catalogue as Count, Category, Change, Goods, Item, Shelf};
 use market_core::journal::Entry;
 use market_core::{Draft, Entity as _, Money, Refusal};
@@ -18,8 +17,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use crate::counter::now;
-use crate::records::{Records, unreadable};
+use crate::audit::audit;
+use crate::records::Records;
 use crate::show::plain;
 use crate::web::{ADMIN, SELLER, Site, check_password, party_of};
 
@@ -57,24 +56,6 @@ impl From<Wrong> for Status {
 #[derive(Clone, Debug)]
 pub(crate) struct Office {
     pub(crate) site: Arc<Site>,
-}
-
-/// Recomputes a market from its ledger. Whoever buys meanwhile may be taken for a mistake.
-pub(crate) async fn audit(records: &Records) -> Result<Report, Refusal> {
-    let mut audit = Audit::default();
-    let count = Count::key(&());
-    let found = records.store.get(count.as_str().as_bytes()).await;
-    if let Some(found) = found.map_err(|error| unreadable(&error))? {
-        audit.add(count.as_str(), &found.value);
-    }
-    for mut pages in [records.ledger("").await?, records.under(Audit::prefixes())] {
-        while let Some(page) = pages.next().await? {
-            for (key, found) in page {
-                audit.add(&String::from_utf8_lossy(&key), &found.value);
-            }
-        }
-    }
-    Ok(audit.finish(now()))
 }
 
 fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
@@ -258,7 +239,7 @@ impl Service for Office {
         request: Request<pb::AuditRequest>,
     ) -> Result<Response<pb::AuditReply>, Status> {
         is_from_here(&request)?;
-        let report = audit(&self.site.shop.records).await;
+        let report = audit(&self.site.shop).await;
         let report = report.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
         Ok(Response::new(pb::AuditReply {
             items: report.items,

@@ -125,6 +125,29 @@ impl Records {
         }
     }
 
+    /// Lists up to `most` records under `prefix`, starting after the key that ends in `after`.
+    pub(crate) async fn page<E: Entity>(
+        &self,
+        prefix: &str,
+        after: &str,
+        most: usize,
+    ) -> Result<Listing<E>, Refusal> {
+        let from = format!("{prefix}{after}");
+        let from = (!after.is_empty()).then_some(from.as_bytes());
+        let page = self.store.page(prefix.as_bytes(), from).await;
+        let (page, has_more) = page.map_err(|error| unreadable(&error))?;
+        let has_more = has_more || page.len() > most;
+        let mut records = Vec::new();
+        for (key, found) in page.into_iter().take(most) {
+            let key = String::from_utf8_lossy(&key);
+            let end = key.strip_prefix(prefix).unwrap_or_default().to_owned();
+            records.push((end, decode(&key, &found.value)?));
+        }
+        let next = records.last().filter(|_| has_more);
+        let next = next.map(|(end, _)| end.clone());
+        Ok(Listing { records, next })
+    }
+
     /// The ledger's records of a date, of a part of one, or all.
     pub(crate) async fn ledger(&self, date: &str) -> Result<Pages, Refusal> {
         let mut hours = self.under([HOURS.to_owned()]);
@@ -175,6 +198,14 @@ impl Records {
         notices.retain(|notice| notice.number > after);
         Ok(notices)
     }
+}
+
+/// One page of records, each with the end of its key.
+#[derive(Debug)]
+pub(crate) struct Listing<E> {
+    pub(crate) records: Vec<(String, E)>,
+    /// The `after` of the next page, if there is one.
+    pub(crate) next: Option<String>,
 }
 
 /// Records that are read page by page.

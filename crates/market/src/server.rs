@@ -32,6 +32,7 @@ use crate::doors::arrivals;
 use crate::format;
 use crate::office::Office;
 use crate::records::Records;
+use crate::settings;
 use crate::shop::{FANS_MAX, Shop};
 use crate::web::{self, Payments, Provider, Site, Visitors};
 
@@ -76,7 +77,8 @@ pub struct Web {
     pub listen: String,
     /// Whether the market does without it when the address can't be had.
     pub is_optional: bool,
-    /// In which money things are put on sale.
+    /// The currency for new items. [`Server::open`] stores it; [`Server::open_with_currency`]
+    /// ignores it.
     pub currency: Currency,
     /// Who takes money for the shop. Buyers can also pay sellers directly.
     pub providers: Vec<Provider>,
@@ -118,6 +120,9 @@ pub enum ServeError {
     /// The store can't be opened, or failed.
     #[error("the market's store failed")]
     Store(#[from] StoreError),
+    /// The catalogue or the settings cannot be read.
+    #[error("cannot load the market's records")]
+    Records(#[source] Refusal),
     /// The store has records of a later version.
     #[error(
         "the store has a market of version {0}, which this program doesn't know: use a newer one"
@@ -150,13 +155,28 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens, and opens the store.
+    /// Binds the listeners, opens the store and builds the search index.
     ///
     /// # Errors
     ///
     /// [`ServeError`] says what is missing.
     #[must_use]
     pub fn open(config: Config) -> Boxed<'static, Result<Self, ServeError>> {
+        let currency = config.web.as_ref().map(|web| web.currency);
+        Self::open_with_currency(config, currency)
+    }
+
+    /// As [`Self::open`], but `currency` replaces [`Web::currency`]. `None` keeps the currency that
+    /// is stored with the market.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    #[must_use]
+    pub fn open_with_currency(
+        config: Config,
+        currency: Option<Currency>,
+    ) -> Boxed<'static, Result<Self, ServeError>> {
         Box::pin(async move {
             let socket = listen::bind(&config.listen, config.reach).map_err(ServeError::Listen)?;
             let listener = socket.listener().map_err(ServeError::Listen)?;
@@ -171,7 +191,7 @@ impl Server {
             let bells = Bells::new(courier_news);
             let records = Records::new(store.clone(), &config.store)?;
             let (counter, clerk) = counter::open(records.clone(), &name, bells.clone());
-            let catalogue = Arc::new(Catalogue::new(records.clone()));
+            let catalogue = load_catalogue(&records).await?;
             let (closing, is_closing) = watch::channel(false);
             let (fan_sender, fans) = mpsc::channel(FANS_MAX);
             let courier = Courier {
@@ -183,10 +203,7 @@ impl Server {
                 tls: config.tls.clone(),
                 bells: bells.clone(),
             };
-            let currency = config
-                .web
-                .as_ref()
-                .map_or(Currency::USD, |web| web.currency);
+            let currency = settings::currency(&records, &catalogue, currency).await?;
             let shop = Arc::new(Shop {
                 currency,
                 records,
@@ -258,6 +275,8 @@ impl Server {
             helpers.spawn(async move { shop.tell_wishers(self.fans).await });
             let shop = Arc::clone(&self.shop);
             helpers.spawn(async move { shop.catalogue.keep_up().await });
+            let shop = Arc::clone(&self.shop);
+            helpers.spawn(async move { shop.watch_holds().await });
             if let Some(cluster) = &self.shop.records.cluster {
                 helpers.spawn(follow(cluster.clone(), self.shop.bells.clone()));
             }
@@ -307,6 +326,17 @@ impl Server {
             outcome
         })
     }
+}
+
+async fn load_catalogue(records: &Records) -> Result<Arc<Catalogue>, ServeError> {
+    let catalogue = Catalogue::new(records.clone());
+    match catalogue.follow().await {
+        Ok(()) => {}
+        // The server still starts, so that `market audit` can list the damage.
+        Err(error @ Refusal::Damaged(_)) => warn!(%error, "cannot build the search index"),
+        Err(error) => return Err(ServeError::Records(error)),
+    }
+    Ok(Arc::new(catalogue))
 }
 
 /// Serves the shop on the web, if there is one.
@@ -395,4 +425,51 @@ fn inbox(change: &kv::client::Change) -> Option<(market_core::Party, u64)> {
     let key = core::str::from_utf8(&change.key).ok()?;
     let inbox: Result<Inbox, Refusal> = decode(key, &change.value);
     Some((whose(key)?, inbox.ok()?.last))
+}
+
+#[cfg(test)]
+mod tests {
+    use market_core::goods::{Category, Goods, sell};
+    use market_core::settings::ShopCurrency;
+    use market_core::{Entity as _, Money, Party};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn opening_loads_the_items_and_infers_a_currency_that_was_not_stored() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |seed| {
+            Server::open(Config {
+                listen: "127.0.0.1:0".to_owned(),
+                web: None,
+                reach: Reach::ThisMachine,
+                tls: None,
+                store: Location::Directory(dir.path().to_path_buf()),
+                console: Console::silent(),
+                seed,
+            })
+        };
+        let yen = "JPY".parse().unwrap();
+        let goods = Goods {
+            name: "Crane".to_owned(),
+            category: Category::Others,
+            description: String::new(),
+            quantity: 1,
+            price: Money::new(900, yen),
+        };
+        let server = open(1).await.unwrap();
+        let (counter, store) = (server.shop.counter.clone(), server.store.clone());
+        let as_an_earlier_version = async move {
+            let sold = counter.run(move |draft| sell(draft, &Party::account("ann"), &goods));
+            sold.await.unwrap();
+            let key = ShopCurrency::key(&());
+            assert!(store.delete(key.as_str().as_bytes()).await.unwrap());
+        };
+        server.run(as_an_earlier_version).await.unwrap();
+
+        let server = open(2).await.unwrap();
+        assert_eq!(server.shop.catalogue.currency(), Some(ShopCurrency(yen)));
+        assert_eq!(server.shop.currency, yen);
+        server.run(async {}).await.unwrap();
+    }
 }

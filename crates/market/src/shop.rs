@@ -1,19 +1,22 @@
 //! What all doors of a market server share: rules, records, news.
 
 use core::sync::atomic::{AtomicU64, Ordering};
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use market_core::goods::Shelf;
 use market_core::notice::{Heard, Inbox, Notice};
+use market_core::reserved::{RESERVED, Reserved, is_over, resolve};
 use market_core::wish::{FANS, FanId, tell};
-use market_core::{Currency, Draft, Party, Refusal};
+use market_core::{Currency, Draft, Entity as _, Party, Refusal, decode};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, sleep, timeout};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::bells::{Bell, Bells};
 use crate::catalogue::Catalogue;
 use crate::console::Console;
-use crate::counter::Counter;
+use crate::counter::{Counter, now};
 use crate::records::{Records, unreadable};
 
 /// Changes whose wishers wait to be told here; others are found by looking.
@@ -24,6 +27,9 @@ const SILENCE: Duration = Duration::from_secs(40);
 
 /// How often changes are looked for that a server left behind.
 const LOOK: Duration = Duration::from_secs(20);
+
+/// How often fully reserved items are checked for holds that have ended.
+const HOLD_POLL: Duration = Duration::from_secs(2);
 
 /// A market server's inside.
 #[derive(Debug)]
@@ -120,6 +126,35 @@ impl Shop {
                 () = sleep(LOOK) => left_behind = self.left_behind().await,
             }
         }
+    }
+
+    /// Notifies wishers when the holds on a fully reserved item end. Never returns.
+    pub(crate) async fn watch_holds(&self) {
+        loop {
+            if let Err(refusal) = self.resolve_holds().await {
+                debug!(%refusal, "cannot check for ended holds; retrying");
+            }
+            sleep(HOLD_POLL).await;
+        }
+    }
+
+    async fn resolve_holds(&self) -> Result<(), Refusal> {
+        let mut pages = self.records.under([RESERVED.to_owned()]);
+        while let Some(page) = pages.next().await? {
+            let mut items = HashMap::new();
+            for (key, found) in page {
+                let Reserved { item } = decode(&String::from_utf8_lossy(&key), &found.value)?;
+                items.insert(Shelf::key(&item), item);
+            }
+            let shelves = self.records.many::<Shelf>(items.keys().cloned().collect());
+            for (key, shelf) in shelves.await? {
+                if is_over(&shelf, now()) {
+                    let item = items[&key];
+                    self.tell(self.counter.run(move |draft| resolve(draft, item)).await?);
+                }
+            }
+        }
+        Ok(())
     }
 
     async fn left_behind(&self) -> Vec<FanId> {

@@ -1,7 +1,7 @@
 //! The original's lines: what market, sellers and buyers print.
 
-use market_core::Money;
 use market_core::goods::Category;
+use market_core::{Currency, Money};
 use market_proto::classic::v1 as pb;
 
 /// Between items.
@@ -46,7 +46,9 @@ pub fn category(category: i32) -> &'static str {
 /// An item, in several lines.
 #[must_use]
 pub fn item(item: &pb::Item, view: View) -> String {
-    let price = Money::new(item.price_cents, market_core::Currency::USD);
+    // Earlier servers send no currency.
+    let currency = item.currency.parse().unwrap_or(Currency::USD);
+    let price = Money::new(item.price_cents, currency);
     let seller = plain(&item.seller_address);
     let rating = format!("Rating: {:.1} / 5", item.rating);
     let last = match view {
@@ -98,6 +100,7 @@ mod tests {
             seller_address: "192.13.188.178:50051".to_owned(),
             rating: 4.3,
             ratings: 3,
+            currency: String::new(),
         };
         assert_eq!(
             items(std::slice::from_ref(&iphone), View::Buyer),

@@ -118,6 +118,7 @@ fn routes() -> Router<Arc<Site>> {
         .route("/desk/items/{id}/remove", post(desk::remove))
         .route("/desk/orders", post(desk::handle))
         .route("/desk/coupons", post(desk::issue))
+        .route("/desk/coupons/end", post(desk::end_coupon))
         .route("/desk/terms", post(desk::tell))
         .route("/books", get(books::show))
         .route("/sign-in", get(account::ask_in).post(account::sign_in))

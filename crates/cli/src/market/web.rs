@@ -19,9 +19,9 @@ pub(super) struct WebArgs {
     /// Where the shop on the web listens, or `off` [default: 127.0.0.1:8480, if nobody else is there]
     #[arg(long, value_name = "ADDR")]
     web: Option<String>,
-    /// In which money things are put on sale there, by its three letters
-    #[arg(long, default_value = "USD", value_name = "CODE")]
-    currency: Currency,
+    /// ISO 4217 currency of new items. It is stored with the market [default: the stored one, else USD]
+    #[arg(long, value_name = "CODE")]
+    pub(super) currency: Option<Currency>,
     /// Who takes money for the shop: `demo`, which takes play money, or a file that names a provider
     #[arg(long, value_name = "FILE")]
     pay: Vec<PathBuf>,
@@ -56,7 +56,7 @@ impl WebArgs {
         Ok(Some(Web {
             is_optional: self.web.is_none(),
             listen: self.web.unwrap_or_else(|| LISTEN.to_owned()),
-            currency: self.currency,
+            currency: self.currency.unwrap_or(Currency::USD),
             providers: providers.collect::<Result<_>>()?,
             is_demo: false,
         }))

@@ -5,15 +5,19 @@ use core::fmt::{Debug, Write as _};
 use core::time::Duration;
 
 use expect_test::expect_file;
+use market_core::audit::Audit;
 use market_core::cart::{agree, check_out, set};
 use market_core::coupon::{Coupon, Off, issue};
 use market_core::delivery::{cancel, ship};
 use market_core::goods::{Category, Change, Goods, announce, update, withdraw};
 use market_core::order::{Method, Order, OrderId};
 use market_core::payment::{Event, Message, REFUNDS, on_message, refunded};
+use market_core::snapshot::{Snapshot, View};
 use market_core::wish::{FanId, rate, tell, unwish, wish};
 use market_core::words::{send_to, set_terms};
-use market_core::{Currency, Draft, Halt, Key, Money, Party, Refusal, member};
+use market_core::{
+    Commit, Currency, Desk, Draft, Entity as _, Halt, Key, Money, Party, Refusal, member,
+};
 use stdx::{Fingerprint, Prng};
 
 use crate::database::{Market, party};
@@ -300,4 +304,48 @@ fn drawn_lives_of_a_market_are_sound_and_go_as_they_went() {
         writeln!(page, "seed {seed}: {done} done, {refused} refused, {print}").unwrap();
     }
     expect_file!["../testdata/unchanged_lives.txt"].assert_eq(&page);
+}
+
+/// Two servers take turns changing the market between the pages of an audit's listing.
+#[test]
+fn an_audit_sees_the_moment_of_its_snapshot_while_the_market_goes_on() {
+    let mut torn = 0;
+    for seed in 0..12 {
+        let mut life = Life::new(seed);
+        let mut other = Desk::new("two");
+        for round in 0..2 {
+            (0..150).for_each(|_| life.step());
+            let (expected, begun) = (life.market.assert_sound(), life.market.now);
+            let id = format!("audit-{round}").into();
+            let snapshot = Snapshot { id };
+            let begin = Commit {
+                put: vec![(Snapshot::key(&()), serde_json::to_vec(&snapshot).unwrap())],
+                ..Commit::default()
+            };
+            life.market.database.commit(&begin).unwrap();
+            let (mut view, mut listing) = (View::default(), Audit::default());
+            let ledger = ["market/catalogue", "market/{journal."].map(str::to_owned);
+            for prefix in ledger.into_iter().chain(Audit::prefixes()) {
+                for (key, bytes) in life.market.database.begin_with(&prefix) {
+                    view.add(key, bytes);
+                    listing.add(key, bytes);
+                }
+                if life.prng.chance(1, 3) {
+                    core::mem::swap(&mut life.market.desk, &mut other);
+                    life.step();
+                }
+            }
+            let end = Commit {
+                delete: vec![Snapshot::key(&())],
+                ..Commit::default()
+            };
+            life.market.database.commit(&end).unwrap();
+            for (key, bytes) in life.market.database.begin_with(&snapshot.images()) {
+                view.restore(key, bytes).unwrap();
+            }
+            assert_eq!(view.audit(begun), expected, "seed {seed}");
+            torn += usize::from(!listing.finish(life.market.now).findings.is_empty());
+        }
+    }
+    assert!(torn > 12, "only {torn} plain listings were inconsistent");
 }

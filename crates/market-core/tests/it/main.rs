@@ -11,6 +11,8 @@ mod classic;
 mod database;
 mod desk;
 mod drawn;
+mod forms;
+mod orders;
 mod search;
 mod shop;
 mod simulated;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{ConnectInfo, State};
 use axum::http::HeaderMap;
+use axum::response::IntoResponse as _;
 use kv::accounts::{PeopleError, Session};
 use market_core::goods::withdraw;
 use market_core::sale::Todo;
@@ -14,7 +15,7 @@ use maud::{Markup, html};
 use super::fields::{Asked, Fields, in_address};
 use super::frame::Frame;
 use super::oops::{Oops, sentence};
-use super::visitor::{Member, keep, refresh_token, source};
+use super::visitor::{Member, keep, party_of, refresh_token, source};
 use super::{Page, Peer, Site, see};
 
 /// The shortest password. The longer, the better: nothing else is asked of it.
@@ -87,8 +88,29 @@ pub(super) async fn ask_join(Asked(asked): Asked) -> Page {
     Ok(Frame::default().page("Join", &form(Way::Join, &asked, None)))
 }
 
-/// Goes on, signed in; or says why not.
-fn enter(
+/// Completes what a guest chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
+async fn resume(site: &Site, session: &Session, to: &str) -> Page {
+    let choice = to.strip_prefix("/items/").and_then(|it| it.split_once('?'));
+    let Some((Ok(item), query)) = choice.map(|(item, query)| (item.parse(), query)) else {
+        return Ok(see(to));
+    };
+    let choice = Fields::read(query.as_bytes());
+    let person = site.visitors.people.who(&session.access_token).await?;
+    let party = party_of(&person);
+    let member = Member { party, person };
+    if choice.has("add") {
+        let quantity = choice.number("add", "How many");
+        return site.add_to_cart(&member, item, quantity).await;
+    }
+    if choice.text("wish") == "yes" {
+        site.set_wish(&member, item, true).await?;
+    }
+    Ok(see(&format!("/items/{item}")))
+}
+
+/// Sets the session's cookies and continues, or shows the form again with the error.
+async fn enter(
+    site: &Site,
     way: Way,
     fields: &Fields,
     headers: &HeaderMap,
@@ -96,7 +118,8 @@ fn enter(
 ) -> Page {
     match outcome {
         Ok(session) => {
-            let mut response = see(next(fields));
+            // The visitor is signed in even if the choice fails.
+            let mut response = resume(site, &session, next(fields)).await.into_response();
             keep(&mut response, Some(&session), headers);
             Ok(response)
         }
@@ -120,11 +143,12 @@ pub(super) async fn sign_in(
     let people = &site.visitors.people;
     let source = source(&headers, peer);
     let session = people.sign_in_from(&source, fields.text("name"), fields.raw("password"));
-    enter(Way::SignIn, &fields, &headers, session.await)
+    enter(&site, Way::SignIn, &fields, &headers, session.await).await
 }
 
 pub(super) async fn join(
     State(site): State<Arc<Site>>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
     fields: Fields,
 ) -> Page {
@@ -136,16 +160,17 @@ pub(super) async fn join(
         return Ok(response);
     }
     let people = &site.visitors.people;
+    let source = source(&headers, peer);
     let session = match site.join(name, password, &[]).await {
-        Ok(_) => people.sign_in(name, password).await,
+        Ok(_) => people.sign_in_from(&source, name, password).await,
         // A second click on the button: it is the same person.
         Err(PeopleError::Taken) => {
-            let session = people.sign_in(name, password).await;
+            let session = people.sign_in_from(&source, name, password).await;
             session.map_err(|_| PeopleError::Taken)
         }
         Err(error) => Err(error),
     };
-    enter(Way::Join, &fields, &headers, session)
+    enter(&site, Way::Join, &fields, &headers, session).await
 }
 
 pub(super) async fn sign_out(State(site): State<Arc<Site>>, headers: HeaderMap) -> Page {
@@ -213,9 +238,8 @@ pub(super) async fn leave(
 impl Site {
     /// Takes off what somebody sells, and forgets what they wished for and where they live.
     async fn clear(&self, party: &Party) -> Result<(), Refusal> {
-        let waiting = self.parts(party, Todo::Open).await?.len();
-        if waiting > 0 {
-            let why = format!("{waiting} orders wait for you to send them: that comes first");
+        if !self.parts(party, Todo::Open, "").await?.parts.is_empty() {
+            let why = "you have open orders: ship or cancel them first";
             return Err(Refusal::State(why.into()));
         }
         let counter = &self.shop.counter;
@@ -229,11 +253,15 @@ impl Site {
                 Err(refusal) => return Err(refusal),
             }
         }
-        for (item, _) in self.wished(party).await? {
-            let party = party.clone();
-            counter
-                .run(move |draft| unwish(draft, &party, item))
-                .await?;
+        let mut after = Some(String::new());
+        while let Some(cursor) = after {
+            let (wishes, next) = self.wished(party, &cursor).await?;
+            for (item, _) in wishes {
+                let party = party.clone();
+                let rule = move |draft: &mut Draft<'_>| unwish(draft, &party, item);
+                counter.run(rule).await?;
+            }
+            after = next;
         }
         let party = party.clone();
         counter.run(move |draft| member::leave(draft, &party)).await

@@ -10,8 +10,8 @@ use maud::{Markup, html};
 use super::fields::Asked;
 use super::visitor::{ADMIN, Member};
 use super::{Page, Site};
+use crate::audit::audit;
 use crate::counter::now;
-use crate::office::audit;
 
 /// Movements on a page.
 const SHOWN_MAX: usize = 1_000;
@@ -69,7 +69,7 @@ impl Site {
     }
 
     async fn sums(&self) -> Result<Markup, Refusal> {
-        let report = audit(&self.shop.records).await?;
+        let report = audit(&self.shop).await?;
         Ok(html! {
             p {
                 (report.items) " items, " (report.orders) " orders. " (report.listed) " units listed = "

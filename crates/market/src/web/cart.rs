@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use market_core::cart::{Cart, CartLine, agree, check_out, set};
+use market_core::cart::{Cart, CartLine, Shown, add, agree, check_out, set};
 use market_core::goods::{Item, Shelf};
 use market_core::order::Method;
 use market_core::words::{Home, send_to};
 use market_core::{Currency, Draft, Entity as _, Refusal};
 use maud::{Markup, html};
 
-use super::fields::Fields;
+use super::fields::{Fields, in_address};
 use super::frame::{minutes_until, picture};
 use super::goods::times;
-use super::visitor::{Member, Visitor};
+use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
 use crate::counter::now;
 
@@ -51,26 +51,29 @@ pub(super) async fn show(State(site): State<Arc<Site>>, member: Member) -> Page 
     site.cart_page(&member, None, &Fields::default()).await
 }
 
-/// Puts goods into the cart, or changes how many.
-pub(super) async fn change(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
+/// Adds units from an item's page, or sets the quantity from the cart's page.
+pub(super) async fn change(
+    State(site): State<Arc<Site>>,
+    visitor: Visitor,
+    fields: Fields,
+) -> Page {
     let id = fields.id("item")?;
     let quantity = fields.number("quantity", "How many");
-    let put = async {
-        let (party, quantity) = (member.party.clone(), quantity?);
-        let rule = move |draft: &mut Draft<'_>| set(draft, &party, id, quantity, HOLD);
-        site.shop.counter.run(rule).await
+    let is_added = !fields.has("in-cart") && quantity != Ok(0);
+    let Some(member) = visitor.member() else {
+        let choice = format!("/items/{id}?add={}", in_address(fields.text("quantity")));
+        return Ok(sign_in_first(if is_added { &choice } else { "/cart" }));
     };
-    match put.await {
+    if is_added {
+        return site.add_to_cart(&member, id, quantity).await;
+    }
+    let party = member.party.clone();
+    let rule = move |draft: &mut Draft<'_>| set(draft, &party, id, quantity.clone()?, HOLD);
+    match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/cart")),
-        Err(refusal) if fields.has("in-cart") => {
+        Err(refusal) => {
             let none = Fields::default();
             site.cart_page(&member, Some(&refusal), &none).await
-        }
-        Err(refusal) => {
-            let visitor = Visitor {
-                person: Some(member.person),
-            };
-            site.item_page(&visitor, id, Some(&refusal)).await
         }
     }
 }
@@ -86,6 +89,12 @@ pub(super) async fn accept(State(site): State<Arc<Site>>, member: Member) -> Pag
 /// Orders what is in the cart.
 pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
     let provider = site.payments.named(fields.text("pay"));
+    if provider.is_none() && fields.has("pay") {
+        let why = "this payment method is no longer available: choose another one";
+        let refusal = Refusal::State(why.into());
+        return site.cart_page(&member, Some(&refusal), &fields).await;
+    }
+    let shown: Option<Shown> = fields.get("shown").map(str::parse).transpose()?;
     let method = provider.map_or(Method::Direct, |provider| Method::Later {
         provider: provider.name.clone(),
         patience: PATIENCE,
@@ -96,6 +105,9 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
     let party = member.party.clone();
     let rule = move |draft: &mut Draft<'_>| {
         let order = check_out(draft, &party, &key, coupon.as_deref(), &method)?;
+        if let Some(shown) = &shown {
+            shown.check(&order)?;
+        }
         send_to(draft, &(party.clone(), order.id.clone()), &address)?;
         Ok(order)
     };
@@ -106,9 +118,26 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
 }
 
 impl Site {
+    /// Adds units to the cart and redirects to it, or shows the item with the refusal.
+    pub(super) async fn add_to_cart(
+        &self,
+        member: &Member,
+        id: u64,
+        quantity: Result<i64, Refusal>,
+    ) -> Page {
+        let party = member.party.clone();
+        let rule = move |draft: &mut Draft<'_>| add(draft, &party, id, quantity.clone()?, HOLD);
+        match self.shop.counter.run(rule).await {
+            Ok(()) => Ok(see("/cart")),
+            Err(refusal) => self.item_page(&member.visitor(), id, Some(&refusal)).await,
+        }
+    }
+
     async fn rows(&self, cart: Cart, member: &Member) -> Result<Vec<Row>, Refusal> {
         let keys = cart.lines.iter().map(|line| Shelf::key(&line.item));
         let shelves = self.shop.records.many::<Shelf>(keys.collect()).await?;
+        // Otherwise a price that was just changed could be shown as it was.
+        self.shop.catalogue.follow().await?;
         let mut rows = Vec::with_capacity(cart.lines.len());
         for line in cart.lines {
             let key = Shelf::key(&line.item);
@@ -150,14 +179,11 @@ impl Site {
                         button.strong { "Agree with the new prices" }
                     }
                 } @else {
-                    (self.checkout(typed, &home))
+                    (self.checkout(&rows, typed, &home))
                 }
             }
         };
-        let visitor = Visitor {
-            person: Some(member.person.clone()),
-        };
-        let frame = self.frame(&visitor).await?;
+        let frame = self.frame(&member.visitor()).await?;
         Ok(frame.page_with("Your cart", trouble, &main))
     }
 
@@ -183,12 +209,14 @@ impl Site {
                                 @if price != seen { s { (times(seen, 1, currency).to_string()) } " " }
                                 (times(price, 1, currency).to_string()) " each"
                             }
-                            @if let Some(minutes) = minutes_until(until, now()) {
+                            @if row.left == 0 {
+                                p.out { "This is sold out or reserved by other buyers now." }
+                            } @else if row.left < quantity {
+                                p.out { "Only " (row.left) " left: reduce the quantity to order." }
+                            } @else if let Some(minutes) = minutes_until(until, now()) {
                                 p.quiet { "Kept for you for " (minutes) "." }
-                            } @else if row.left >= quantity {
-                                p.quiet { "No longer kept for you, but still there." }
                             } @else {
-                                p.out { "Only " (row.left) " left." }
+                                p.quiet { "Your reservation has expired, but it is still in stock." }
                             }
                         }
                     }
@@ -211,7 +239,9 @@ impl Site {
         }
     }
 
-    fn checkout(&self, typed: &Fields, home: &Home) -> Markup {
+    fn checkout(&self, rows: &[Row], typed: &Fields, home: &Home) -> Markup {
+        let lines = rows.iter();
+        let shown = Shown::new(lines.map(|row| (row.line.item, row.line.quantity, row.price())));
         let address = match typed.text("address") {
             "" => &*home.address,
             address => address,
@@ -222,9 +252,14 @@ impl Site {
             key => key.to_owned(),
         };
         let providers = self.payments.all();
+        // After a refusal the buyer's choice stays selected, if it is still offered.
+        let chosen = typed.get("pay");
+        let chosen = chosen.filter(|name| name.is_empty() || self.payments.named(name).is_some());
+        let chosen = chosen.unwrap_or_else(|| providers.first().map_or("", |it| &*it.name));
         html! {
             form.checkout method="post" action="/cart/order" {
                 input type="hidden" name="key" value=(key);
+                input type="hidden" name="shown" value=(shown.to_string());
                 h2 { "Order" }
                 label {
                     "Where does it go?"
@@ -237,14 +272,14 @@ impl Site {
                 }
                 fieldset {
                     legend { "How do you pay?" }
-                    @for (at, provider) in providers.iter().enumerate() {
+                    @for provider in providers {
                         label.choice {
-                            input type="radio" name="pay" value=(provider.name) checked[at == 0];
+                            input type="radio" name="pay" value=(provider.name) checked[*provider.name == *chosen];
                             (provider.title)
                         }
                     }
                     label.choice {
-                        input type="radio" name="pay" value="" checked[providers.is_empty()];
+                        input type="radio" name="pay" value="" checked[chosen.is_empty()];
                         "Directly to the seller"
                     }
                 }

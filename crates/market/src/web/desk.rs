@@ -10,36 +10,34 @@ use market_core::coupon::{Coupon, Issued};
 use market_core::delivery::{cancel, ship};
 use market_core::order::{Order, OrderId, PartState};
 use market_core::sale::{Sale, Todo};
-use market_core::words::{Terms, set_terms};
-use market_core::{Draft, Money, Party, Refusal, decode};
+use market_core::words::{Terms, edit_terms, set_terms};
+use market_core::{Draft, Money, Party, Refusal};
 use maud::{Markup, html};
 
-pub(super) use coupons::issue;
+pub(super) use coupons::{end as end_coupon, issue};
 pub(super) use goods::{blank, change, edit, remove, sell};
 
-use super::fields::Fields;
-use super::frame::date;
-use super::visitor::{ADMIN, Member, SELLER};
+use super::fields::{Asked, Fields};
+use super::frame::{date, more};
+use super::visitor::{ADMIN, Member};
 use super::{Page, Site, see};
-use crate::catalogue::Offer;
-use crate::records::unreadable;
+use crate::catalogue::OfferPage;
 
-/// Orders of each kind, and items, that a desk shows.
+/// Orders of each kind, and items, on one page.
 const SALES_MAX: usize = 100;
 const ITEMS_MAX: usize = 1_000;
 
-pub(super) async fn show(State(site): State<Arc<Site>>, member: Member) -> Page {
-    site.desk_page(&member, None).await
+pub(super) async fn show(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    Asked(asked): Asked,
+) -> Page {
+    site.desk_page(&member, &asked, None, None).await
 }
 
 /// Somebody wants to sell.
 pub(super) async fn open(State(site): State<Arc<Site>>, member: Member) -> Page {
-    let mut roles: Vec<&str> = member.person.roles.iter().map(String::as_str).collect();
-    if !roles.contains(&SELLER) {
-        roles.push(SELLER);
-        let people = &site.visitors.people;
-        people.set_roles(&member.person.name, &roles).await?;
-    }
+    site.make_seller(&member.person.name).await?;
     Ok(see("/desk/new"))
 }
 
@@ -47,10 +45,18 @@ pub(super) async fn open(State(site): State<Arc<Site>>, member: Member) -> Page 
 pub(super) async fn tell(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
     site.check_seller(&member).await?;
     let (seller, text) = (member.party.clone(), fields.text("terms").to_owned());
-    let rule = move |draft: &mut Draft<'_>| set_terms(draft, &seller, &text);
+    let shown = fields.get("shown").map(str::to_owned);
+    let rule = move |draft: &mut Draft<'_>| match &shown {
+        Some(shown) => edit_terms(draft, &seller, shown, &text),
+        None => set_terms(draft, &seller, &text),
+    };
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/desk")),
-        Err(refusal) => site.desk_page(&member, Some(&refusal)).await,
+        Err(refusal) => {
+            let (cursors, typed) = (Fields::default(), fields.get("terms"));
+            site.desk_page(&member, &cursors, Some(&refusal), typed)
+                .await
+        }
     }
 }
 
@@ -76,7 +82,7 @@ pub(super) async fn handle(State(site): State<Arc<Site>>, member: Member, fields
             }
             Ok(see("/desk"))
         }
-        Err(refusal) => site.desk_page(&member, Some(&refusal)).await,
+        Err(refusal) => site.desk_refusal(&member, &refusal).await,
     }
 }
 
@@ -86,24 +92,46 @@ pub(super) struct Part {
     order: Order,
 }
 
+/// One page of a seller's orders.
+pub(super) struct Parts {
+    pub(super) parts: Vec<Part>,
+    next: Option<String>,
+}
+
 impl Site {
-    pub(super) async fn parts(&self, seller: &Party, todo: Todo) -> Result<Vec<Part>, Refusal> {
-        let prefix = Sale::prefix(seller, todo);
-        let page = self.shop.records.store.page(prefix.as_bytes(), None).await;
-        let (page, _) = page.map_err(|error| unreadable(&error))?;
+    pub(super) async fn parts(
+        &self,
+        seller: &Party,
+        todo: Todo,
+        after: &str,
+    ) -> Result<Parts, Refusal> {
+        let (records, prefix) = (&self.shop.records, Sale::prefix(seller, todo));
+        let page = records.page::<Sale>(&prefix, after, SALES_MAX).await?;
         let mut parts = Vec::new();
-        for (key, found) in page.into_iter().take(SALES_MAX) {
-            let sale: Sale = decode(&String::from_utf8_lossy(&key), &found.value)?;
+        for (_, sale) in page.records {
             let id = (sale.buyer, sale.order);
             if let Some(order) = self.shop.records.get::<Order>(&id).await? {
                 let buyer = id.0;
                 parts.push(Part { buyer, order });
             }
         }
-        Ok(parts)
+        let next = page.next;
+        Ok(Parts { parts, next })
     }
 
-    async fn desk_page(&self, member: &Member, trouble: Option<&Refusal>) -> Page {
+    async fn desk_refusal(&self, member: &Member, refusal: &Refusal) -> Page {
+        self.desk_page(member, &Fields::default(), Some(refusal), None)
+            .await
+    }
+
+    /// Renders the page. `cursors` has the positions `open`, `done` and `items` of its three lists.
+    async fn desk_page(
+        &self,
+        member: &Member,
+        cursors: &Fields,
+        trouble: Option<&Refusal>,
+        typed_terms: Option<&str>,
+    ) -> Page {
         let seller = &member.party;
         let frame = self.frame(&member.visitor()).await?;
         if self.check_seller(member).await.is_err() {
@@ -115,11 +143,12 @@ impl Site {
             return Ok(frame.page("Sell", &main));
         }
         let (open, done) = tokio::try_join!(
-            self.parts(seller, Todo::Open),
-            self.parts(seller, Todo::Done),
+            self.parts(seller, Todo::Open, cursors.text("open")),
+            self.parts(seller, Todo::Done, cursors.text("done")),
         )?;
-        let find = self.shop.catalogue.of_seller(seller, ITEMS_MAX);
-        let (offers, count) = find.await?;
+        let after = cursors.text("items").parse().unwrap_or(0);
+        let offers = self.shop.catalogue.page_of_seller(seller, after, ITEMS_MAX);
+        let offers = offers.await?;
         let issued = self.shop.records.get::<Issued>(seller).await?;
         let mut coupons = Vec::new();
         for code in issued.unwrap_or_default().codes {
@@ -132,16 +161,18 @@ impl Site {
             h1 { "Your shop" }
             section {
                 h2 { "To send" }
-                @if open.is_empty() { p.quiet { "Nothing waits to be sent." } }
-                @for part in &open { (to_send(part, seller)) }
+                @if open.parts.is_empty() { p.quiet { "Nothing waits to be sent." } }
+                @for part in &open.parts { (to_send(part, seller)) }
+                (more("/desk?open=", open.next, "More orders to send"))
             }
-            (on_sale(&offers, count))
+            (on_sale(&offers))
             (coupons::section(&coupons, self.shop.currency))
-            (words(&terms.unwrap_or_default()))
-            @if !done.is_empty() {
-                details {
+            (words(&terms.unwrap_or_default(), typed_terms))
+            @if !done.parts.is_empty() {
+                details open[cursors.has("done")] {
                     summary { "Sent before" }
-                    ul.lines { @for part in &done { li { (part_lines(part, seller)) } } }
+                    ul.lines { @for part in &done.parts { (sent(part, seller)) } }
+                    (more("/desk?done=", done.next, "Earlier orders"))
                 }
             }
         };
@@ -149,18 +180,36 @@ impl Site {
     }
 }
 
-fn to_send(part: &Part, seller: &Party) -> Markup {
-    let Part { buyer, order } = part;
+/// What the seller is owed for a part, and where it goes.
+fn payment_and_address(order: &Order, seller: &Party) -> Markup {
     let mine = order.lines.iter().filter(|line| line.seller == *seller);
     let total = mine.map(market_core::order::Line::total).sum();
     html! {
+        p { strong { (Money::new(total, order.currency).to_string()) } " "
+            @if order.pay == market_core::order::Pay::Direct { span.few { "The buyer pays you directly." } }
+            @else { "Paid." }
+        }
+        p.text dir="auto" { (order.address) }
+    }
+}
+
+fn sent(part: &Part, seller: &Party) -> Markup {
+    html! {
+        li {
+            (part_lines(part, seller))
+            @if part.order.part(seller) == PartState::Shipped {
+                div { (payment_and_address(&part.order, seller)) }
+            }
+        }
+    }
+}
+
+fn to_send(part: &Part, seller: &Party) -> Markup {
+    let Part { buyer, order } = part;
+    html! {
         article.part {
             (part_lines(part, seller))
-            p { strong { (Money::new(total, order.currency).to_string()) } " "
-                @if order.pay == market_core::order::Pay::Direct { span.few { "The buyer pays you directly." } }
-                @else { "Paid." }
-            }
-            p.text dir="auto" { (order.address) }
+            (payment_and_address(order, seller))
             form method="post" action="/desk/orders" {
                 input type="hidden" name="buyer" value=(buyer.id());
                 input type="hidden" name="order" value=(order.id.as_str());
@@ -184,13 +233,13 @@ fn part_lines(part: &Part, seller: &Party) -> Markup {
     }
 }
 
-fn on_sale(offers: &[Offer], count: usize) -> Markup {
+fn on_sale(page: &OfferPage) -> Markup {
     html! {
         section {
-            h2 { "On sale " span.quiet { (count) } }
+            h2 { "On sale " span.quiet { (page.count) } }
             p { a.button.strong href="/desk/new" { "Sell something" } }
             ul.lines {
-                @for offer in offers {
+                @for offer in &page.offers {
                     @let item = &offer.item;
                     li {
                         a.name dir="auto" href=(format_args!("/desk/items/{}", item.id)) { (item.name) }
@@ -199,18 +248,22 @@ fn on_sale(offers: &[Offer], count: usize) -> Markup {
                     }
                 }
             }
+            (more("/desk?items=", page.next, "More items"))
         }
     }
 }
 
-fn words(terms: &Terms) -> Markup {
+fn words(terms: &Terms, typed: Option<&str>) -> Markup {
     html! {
         section {
             h2 { "What buyers read with their order" }
             form method="post" action="/desk/terms" {
+                input type="hidden" name="shown" value=(terms.text);
                 label {
                     "How to pay you, and how to reach you"
-                    textarea name="terms" rows="4" maxlength="1000" dir="auto" { (terms.text) }
+                    textarea name="terms" rows="4" maxlength="1000" dir="auto" {
+                        (typed.unwrap_or(&terms.text))
+                    }
                 }
                 button { "Keep it" }
             }

@@ -37,6 +37,11 @@ impl Fields {
         !self.text(name).is_empty()
     }
 
+    /// Returns a field's text if the form has the field, even an empty one.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
     /// A whole number.
     pub(super) fn number(&self, name: &str, label: &str) -> Result<i64, Refusal> {
         let text = self.text(name);

@@ -13,6 +13,7 @@ use market_core::{Moment, Refusal};
 use maud::{DOCTYPE, Markup, html};
 
 use super::Site;
+use super::fields::in_address;
 use super::oops::{sentence, status};
 use super::visitor::{ADMIN, SELLER, Visitor, party_of};
 
@@ -184,6 +185,16 @@ pub(super) fn stars(rating: Rating) -> Markup {
                 (format_args!("{average:.1}")) " "
                 span.quiet { "(" (rating.count) ")" }
             }
+        }
+    }
+}
+
+/// Links to the next page of a list, if there is a cursor. `link` is the URL up to the cursor.
+pub(super) fn more(link: &str, cursor: Option<impl ToString>, label: &str) -> Markup {
+    html! {
+        @if let Some(cursor) = cursor {
+            @let cursor = in_address(&cursor.to_string());
+            p.more { a.button rel="next" href=(format_args!("{link}{cursor}")) { (label) } }
         }
     }
 }

@@ -12,15 +12,15 @@ use market_core::{Currency, Money, Party, Refusal};
 use maud::{Markup, html};
 
 use super::fields::{Asked, Fields, in_address};
-use super::frame::{picture, stars};
+use super::frame::{more, picture, stars};
 use super::oops::Oops;
-use super::visitor::Visitor;
+use super::visitor::{ADMIN, Visitor};
 use super::{Page, Site};
 use crate::catalogue::Offer;
 
 /// Items on a page.
 const PAGE: usize = 24;
-/// Items of one seller that are shown.
+/// Items on one page of a seller.
 const SELLER_MAX: usize = 500;
 /// So few that it is worth saying.
 const FEW: i64 = 5;
@@ -213,6 +213,7 @@ impl Site {
         };
         let item = &offer.item;
         let is_mine = party.as_ref() == Some(&item.seller);
+        let is_admin = visitor.person.as_ref().is_some_and(|it| it.has_role(ADMIN));
         let main = html! {
             article.item {
                 (picture(item))
@@ -225,10 +226,16 @@ impl Site {
                     } @else {
                         @if is_mine {
                             p { (offer.left) " left" }
-                            p { a.button href=(format_args!("/desk/items/{id}")) { "Change it" } }
                         } @else {
-                            (buy(id, offer.left))
+                            @if item.seller.address().is_some() {
+                                p.quiet { "This seller takes orders only through the gRPC service." }
+                            } @else {
+                                (buy(id, offer.left))
+                            }
                             (wish_button(id, is_wished))
+                        }
+                        @if is_mine || is_admin {
+                            p { a.button href=(format_args!("/desk/items/{id}")) { "Change it" } }
                         }
                     }
                     p.quiet {
@@ -290,12 +297,15 @@ pub(super) async fn seller(
 ) -> Result<Response, Oops> {
     let seller = Party::of_id(asked.text("name")).ok_or_else(Oops::not_found)?;
     let catalogue = &site.shop.catalogue;
-    let (offers, _) = catalogue.of_seller(&seller, SELLER_MAX).await?;
+    let after = asked.text("after").parse().unwrap_or(0);
+    let page = catalogue.page_of_seller(&seller, after, SELLER_MAX).await?;
+    let link = format!("/sellers?name={}&after=", in_address(seller.id()));
     let frame = site.frame(&visitor).await?;
     let main = html! {
         h1 dir="auto" { (seller.name()) }
-        @if offers.is_empty() { p.empty { "Nothing on sale here." } }
-        (cards(&offers))
+        @if page.offers.is_empty() { p.empty { "Nothing on sale here." } }
+        (cards(&page.offers))
+        (more(&link, page.next, "More"))
     };
     Ok(frame.page(seller.name(), &main))
 }

@@ -9,17 +9,16 @@ use axum::response::IntoResponse as _;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use market_core::notice::{Inbox, News, Notice};
 use market_core::wish::{Wish, unwish, wish};
-use market_core::{Draft, Money, Party, Refusal, decode};
+use market_core::{Draft, Money, Party, Refusal};
 use maud::{Markup, html};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::fields::{Asked, Fields};
-use super::frame::{date, stars};
-use super::visitor::Member;
+use super::frame::{date, more, stars};
+use super::visitor::{Member, Visitor, sign_in_first};
 use super::{Page, Site, see};
-use crate::records::unreadable;
 use crate::shop::Shop;
 
 /// Notices on a page.
@@ -87,15 +86,19 @@ impl Shop {
 }
 
 /// The newest notices. Whoever sees them has heard them.
-pub(super) async fn list(State(site): State<Arc<Site>>, member: Member) -> Page {
+pub(super) async fn list(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    Asked(asked): Asked,
+) -> Page {
     let shop = &site.shop;
     let last = shop.records.get::<Inbox>(&member.party).await?;
     let last = last.unwrap_or_default().last;
-    let notices = shop
-        .records
-        .notices(&member.party, last.saturating_sub(SHOWN_MAX));
+    let newest = asked.text("from").parse().unwrap_or(last).min(last);
+    let older = newest.saturating_sub(SHOWN_MAX);
+    let notices = shop.records.notices(&member.party, older).await?;
     let mut lines = Vec::new();
-    for notice in notices.await?.iter().rev() {
+    for notice in notices.iter().rev().filter(|it| it.number <= newest) {
         lines.push((notice.at, shop.told(notice).await?));
     }
     shop.has_heard(&member.party, last).await?;
@@ -109,6 +112,7 @@ pub(super) async fn list(State(site): State<Arc<Site>>, member: Member) -> Page 
                 li { div { a dir="auto" href=(told.page) { (told.text) } p.quiet { (date(*at)) } } }
             }
         }
+        (more("/news?from=", (older > 0).then_some(older), "Earlier news"))
     };
     let frame = site.frame(&member.visitor()).await?;
     Ok(frame.page("News", &main))
@@ -176,30 +180,43 @@ async fn follow(
 }
 
 impl Site {
-    /// Items that somebody wishes for.
-    pub(super) async fn wished(&self, party: &Party) -> Result<Vec<(u64, Wish)>, Refusal> {
+    /// Returns a page of a member's wishes, and the cursor of the next one.
+    pub(super) async fn wished(
+        &self,
+        party: &Party,
+        after: &str,
+    ) -> Result<(Vec<(u64, Wish)>, Option<String>), Refusal> {
         let prefix = Wish::prefix(party);
-        let page = self.shop.records.store.page(prefix.as_bytes(), None).await;
-        let (page, _) = page.map_err(|error| unreadable(&error))?;
-        let wishes = page.into_iter().map(|(key, found)| {
-            let key = String::from_utf8_lossy(&key);
-            let id = key.strip_prefix(&prefix).and_then(|id| id.parse().ok());
-            let id = id.ok_or_else(|| Refusal::Damaged((&*key).into()))?;
-            Ok((id, decode(&key, &found.value)?))
+        let page = self.shop.records.page(&prefix, after, WISHES_MAX).await?;
+        let wishes = page.records.into_iter().map(|(item, wish)| {
+            let damaged = |_| Refusal::Damaged(format!("{prefix}{item}").into());
+            Ok((item.parse().map_err(damaged)?, wish))
         });
-        wishes.collect()
+        Ok((wishes.collect::<Result<_, Refusal>>()?, page.next))
+    }
+
+    pub(super) async fn set_wish(
+        &self,
+        member: &Member,
+        item: u64,
+        is_wished: bool,
+    ) -> Result<(), Refusal> {
+        let party = member.party.clone();
+        let change = if is_wished { wish } else { unwish };
+        let rule = move |draft: &mut Draft<'_>| change(draft, &party, item);
+        self.shop.counter.run(rule).await
     }
 }
 
-/// What somebody wishes for.
-pub(super) async fn wishes(State(site): State<Arc<Site>>, member: Member) -> Page {
+/// The wish list.
+pub(super) async fn wishes(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    Asked(asked): Asked,
+) -> Page {
+    let (wishes, next) = site.wished(&member.party, asked.text("after")).await?;
     let mut rows = Vec::new();
-    for (id, wish) in site
-        .wished(&member.party)
-        .await?
-        .into_iter()
-        .take(WISHES_MAX)
-    {
+    for (id, wish) in wishes {
         if let Some(offer) = site.shop.catalogue.offer(id).await? {
             rows.push((wish, offer));
         }
@@ -212,6 +229,7 @@ pub(super) async fn wishes(State(site): State<Arc<Site>>, member: Member) -> Pag
         ul.lines {
             @for (wish, offer) in &rows { (row(wish.price, offer)) }
         }
+        (more("/wishes?after=", next, "More"))
     };
     let frame = site.frame(&member.visitor()).await?;
     Ok(frame.page("Your wishes", &main))
@@ -238,17 +256,17 @@ fn row(was: Money, offer: &crate::catalogue::Offer) -> Markup {
 }
 
 /// Notes a wish, or takes it back.
-pub(super) async fn change(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
-    let id = fields.id("item")?;
-    let (party, is_wished) = (member.party.clone(), fields.text("wish") == "yes");
-    let rule = move |draft: &mut Draft<'_>| {
-        if is_wished {
-            wish(draft, &party, id)
-        } else {
-            unwish(draft, &party, id)
-        }
+pub(super) async fn change(
+    State(site): State<Arc<Site>>,
+    visitor: Visitor,
+    fields: Fields,
+) -> Page {
+    let (id, is_wished) = (fields.id("item")?, fields.text("wish") == "yes");
+    let Some(member) = visitor.member() else {
+        let choice = if is_wished { "?wish=yes" } else { "" };
+        return Ok(sign_in_first(&format!("/items/{id}{choice}")));
     };
-    site.shop.counter.run(rule).await?;
+    site.set_wish(&member, id, is_wished).await?;
     Ok(see(&match fields.text("from") {
         "wishes" => "/wishes".to_owned(),
         _ => format!("/items/{id}"),

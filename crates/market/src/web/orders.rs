@@ -6,6 +6,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use market_core::delivery::cancel;
 use market_core::order::{Latest, Line, Order, OrderId, PartState, Pay};
+use market_core::payment::Declined;
 use market_core::wish::{Rated, rate};
 use market_core::words::Terms;
 use market_core::{Draft, Entity as _, Money, Party, Refusal};
@@ -41,7 +42,7 @@ pub(super) async fn list(
                         p { (state(order)) }
                         p.quiet { (order.id.as_str()) ", " (date(order.at)) }
                     }
-                    p.price { (order.total().to_string()) }
+                    p.price { (amount(order)) }
                 }
             }
         }
@@ -63,16 +64,34 @@ fn summary(order: &Order) -> String {
     names.join(" \u{b7} ")
 }
 
-/// How far an order is, in a few words.
+/// The order's total, struck through where cancellations have changed it.
+fn amount(order: &Order) -> Markup {
+    let (total, remaining) = (order.total(), order.remaining());
+    html! {
+        @if order.is_cancelled() {
+            s { (total.to_string()) }
+        } @else {
+            @if remaining != total { s { (total.to_string()) } " " }
+            (remaining.to_string())
+        }
+    }
+}
+
+/// The order's status, in a few words.
 fn state(order: &Order) -> &'static str {
     let parts = order.sellers();
-    let all = |state| parts.iter().all(|(_, part)| *part == state);
-    match order.pay {
-        Pay::Off => "Off",
-        Pay::Due { .. } => "Not paid yet",
-        Pay::Direct | Pay::Paid if all(PartState::Cancelled) => "Cancelled",
-        Pay::Direct | Pay::Paid if all(PartState::Shipped) => "Sent",
-        Pay::Direct | Pay::Paid => "Being prepared",
+    let has = |state| parts.iter().any(|(_, part)| *part == state);
+    if order.is_cancelled() {
+        return "Cancelled";
+    }
+    if !order.is_settled() {
+        return "Not paid yet";
+    }
+    match (has(PartState::Open), has(PartState::Cancelled)) {
+        (true, false) => "Being prepared",
+        (true, true) => "Being prepared, partly cancelled",
+        (false, false) => "Sent",
+        (false, true) => "Sent, partly cancelled",
     }
 }
 
@@ -171,6 +190,8 @@ impl Site {
             let found = rated.iter().find(|(rated, _)| *rated == key);
             found.map(|(_, rated)| rated.stars)
         };
+        let is_due = matches!(order.pay, Pay::Due { .. });
+        let was_declined = is_due && records.get::<Declined>(&key).await?.is_some();
         let mut terms = Vec::new();
         for (seller, _) in order.sellers() {
             terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
@@ -178,6 +199,7 @@ impl Site {
         let main = html! {
             h1 { "Order " (id.as_str()) }
             p.quiet { (date(order.at)) }
+            @if was_declined { p.trouble { "The payment was declined. You can try again." } }
             (self.payment(&order))
             @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
                 section.part {
@@ -188,7 +210,7 @@ impl Site {
                             (row(&order, line, stars_of(line)))
                         }
                     }
-                    @if !terms.is_empty() {
+                    @if !terms.is_empty() && part != PartState::Cancelled {
                         details open[order.pay == Pay::Direct] {
                             summary { "What the seller says to you" }
                             p.text dir="auto" { (terms) }
@@ -211,12 +233,15 @@ impl Site {
     }
 
     fn payment(&self, order: &Order) -> Markup {
-        let total = order.total();
+        if order.is_cancelled() {
+            return html! { p.notice { "This order is cancelled. There is nothing to pay." } };
+        }
+        let total = order.remaining();
         html! {
             @match &order.pay {
                 Pay::Direct => p.notice { "It is yours. Pay " strong { (total.to_string()) } " directly to the seller." },
                 Pay::Paid => p.notice { "It is yours, and paid." },
-                Pay::Off => p.notice { "This order is off." },
+                Pay::Off => {},
                 Pay::Due { provider, until } => div.notice {
                     @if let Some(minutes) = minutes_until(*until, now()) {
                         p { "Everything is kept for you for " (minutes) "." }
@@ -245,6 +270,7 @@ fn part_state(order: &Order, part: PartState) -> &'static str {
     match (part, order.is_settled()) {
         (PartState::Shipped, _) => "Sent: it is on its way.",
         (PartState::Cancelled, _) => "Cancelled.",
+        (PartState::Open, _) if order.is_cancelled() => "Cancelled.",
         (PartState::Open, true) => "The seller is preparing it.",
         (PartState::Open, false) => "It waits for the payment.",
     }
@@ -279,7 +305,7 @@ fn sums(order: &Order) -> Markup {
     let taken = order.payments.iter();
     html! {
         @if let Some(coupon) = &order.coupon { p.quiet { "With coupon " (coupon) } }
-        p.total { "Together " strong { (order.total().to_string()) } }
+        p.total { "Together " strong { (amount(order)) } }
         @for payment in taken {
             p.quiet {
                 (payment.amount.to_string()) " paid " (date(payment.at))

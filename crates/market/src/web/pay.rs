@@ -24,12 +24,14 @@ use super::oops::Oops;
 use super::visitor::Member;
 use super::{Page, Site, see};
 use crate::counter::now;
-use crate::records::unreadable;
 
 /// The header that has the signature of a message.
 const SIGNATURE: &str = "kontiki-signature";
 /// How old a signed question may be, in milliseconds.
 const AGE_MAX: u64 = 5 * 60 * 1_000;
+
+/// Refunds in one reply to a provider; the rest follow once these are done.
+const REFUNDS_MAX: usize = 1_000;
 
 /// Somebody who takes money for the shop.
 #[derive(Clone)]
@@ -202,16 +204,21 @@ impl Site {
 
     /// Money that a provider has to give back, with the keys of the tasks.
     async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
-        let page = self.shop.records.store.page(REFUNDS.as_bytes(), None).await;
-        let (page, _) = page.map_err(|error| unreadable(&error))?;
+        let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
         let mut refunds = Vec::new();
-        for (key, found) in page {
-            let key = String::from_utf8_lossy(&key);
-            let refund: Refund = decode(&key, &found.value)?;
-            if *refund.provider == *provider {
-                refunds.push((Key::from(&*key), refund));
+        // Another provider's backlog must not hide this one's refunds.
+        while refunds.len() < REFUNDS_MAX
+            && let Some(page) = pages.next().await?
+        {
+            for (key, found) in page {
+                let key = String::from_utf8_lossy(&key);
+                let refund: Refund = decode(&key, &found.value)?;
+                if *refund.provider == *provider {
+                    refunds.push((Key::from(&*key), refund));
+                }
             }
         }
+        refunds.truncate(REFUNDS_MAX);
         Ok(refunds)
     }
 

@@ -4,6 +4,7 @@
 //! way to the page that was asked for. A request that changes something must come from the shop's own pages.
 
 use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,7 @@ const TOGETHER: Duration = Duration::from_secs(30);
 pub(crate) struct Visitors {
     pub(crate) people: People,
     renewed: Mutex<HashMap<String, (Instant, Session)>>,
+    role_change: Mutex<()>,
 }
 
 /// Who asks for a page.
@@ -69,6 +71,12 @@ pub(crate) fn party_of(person: &Person) -> Party {
 }
 
 impl Visitor {
+    pub(super) fn member(self) -> Option<Member> {
+        let person = self.person?;
+        let party = party_of(&person);
+        Some(Member { party, person })
+    }
+
     pub(super) fn party(&self) -> Option<Party> {
         self.person.as_ref().map(party_of)
     }
@@ -105,6 +113,7 @@ impl Visitors {
         Ok(Self {
             people: People::open(store, KIND)?,
             renewed: Mutex::default(),
+            role_change: Mutex::default(),
         })
     }
 
@@ -158,9 +167,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Member {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
         let visitor = parts.extensions.get::<Visitor>();
-        if let Some(person) = visitor.and_then(|visitor| visitor.person.clone()) {
-            let party = party_of(&person);
-            return Ok(Self { party, person });
+        if let Some(member) = visitor.cloned().and_then(Visitor::member) {
+            return Ok(member);
         }
         let back = if parts.method == Method::GET {
             parts.uri.path_and_query().map_or("/", |it| it.as_str())
@@ -168,13 +176,32 @@ impl<S: Send + Sync> FromRequestParts<S> for Member {
             let referer = parts.headers.get(header::REFERER);
             let referer = referer.and_then(|it| it.to_str().ok()).unwrap_or_default();
             let path = referer.splitn(4, '/').nth(3).unwrap_or_default();
-            return Err(see(&format!("/sign-in?to=%2F{}", in_address(path))));
+            return Err(sign_in_first(&format!("/{path}")));
         };
-        Err(see(&format!("/sign-in?to={}", in_address(back))))
+        Err(sign_in_first(back))
     }
 }
 
+/// Redirects to the sign-in page, which continues at `back`.
+pub(super) fn sign_in_first(back: &str) -> Response {
+    see(&format!("/sign-in?to={}", in_address(back)))
+}
+
 impl Site {
+    /// Gives an account the seller role, unless it has it.
+    pub(crate) async fn make_seller(&self, name: &str) -> Result<(), PeopleError> {
+        // Concurrent changes of one account conflict, and an import makes hundreds at once.
+        let _turn = self.visitors.role_change.lock().await;
+        let people = &self.visitors.people;
+        let person = people.find(name).await?.ok_or(PeopleError::Unknown)?;
+        if !person.has_role(SELLER) {
+            let mut roles: Vec<&str> = person.roles.iter().map(String::as_str).collect();
+            roles.push(SELLER);
+            people.set_roles(name, &roles).await?;
+        }
+        Ok(())
+    }
+
     /// Makes sure that somebody may sell.
     pub(super) async fn check_seller(&self, member: &Member) -> Result<(), Refusal> {
         let is_seller = |person: &Person| person.has_role(SELLER);
@@ -252,16 +279,22 @@ pub(super) fn refresh_token(headers: &HeaderMap) -> Option<String> {
     Tokens::of(headers).refresh
 }
 
-/// Where a request comes from: behind a proxy on this machine, what the proxy says.
+/// Returns the client address by which password attempts are throttled.
+///
+/// Only a proxy on this machine is trusted, and only for the `X-Forwarded-For` entry that it added:
+/// the last entry of the last header line. nginx extends the client's line, and `HAProxy` adds a
+/// line of its own; everything before that comes from the client.
 pub(super) fn source(headers: &HeaderMap, peer: Peer) -> String {
     let ip = peer.address.ip().to_canonical();
-    let forwarded = headers.get("x-forwarded-for");
-    let forwarded = forwarded.and_then(|it| it.to_str().ok());
-    let last = forwarded.and_then(|it| it.rsplit(',').next());
-    match last {
-        Some(last) if ip.is_loopback() => last.trim().to_owned(),
-        _ => ip.to_string(),
-    }
+    let line = headers.get_all("x-forwarded-for").iter().next_back();
+    let forwarded = line.filter(|_| ip.is_loopback()).and_then(|line| {
+        let entry = line.as_bytes().rsplit(|byte| *byte == b',').next()?;
+        let entry = core::str::from_utf8(entry).ok()?.trim();
+        // Some proxies add the port, which differs for each connection.
+        let with_port = entry.parse::<SocketAddr>().map(|address| address.ip());
+        with_port.or_else(|_| entry.parse::<IpAddr>()).ok()
+    });
+    forwarded.unwrap_or(ip).to_canonical().to_string()
 }
 
 /// Whether a request comes from the shop's own pages, or from no browser at all.
@@ -344,6 +377,32 @@ mod tests {
             (false, &[("origin", "null"), ("host", "shop:80")]),
         ] {
             assert_eq!(is_own(&headers(lines)), is_good, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_entry_of_a_local_proxy_names_the_client() {
+        let (proxy, client) = ("127.0.0.1:1", "192.0.2.7");
+        for (peer, lines, expected) in [
+            (proxy, &["192.0.2.7"][..], client),
+            (proxy, &["198.51.100.1, 192.0.2.7"], client),
+            (proxy, &["198.51.100.1", "192.0.2.7"], client),
+            (proxy, &["caf\u{e9}, 192.0.2.7:4711"], client),
+            (proxy, &["[2001:db8::1]:4711"], "2001:db8::1"),
+            (proxy, &["192.0.2.7, unknown"], "127.0.0.1"),
+            (proxy, &[], "127.0.0.1"),
+            ("192.0.2.7:1", &["198.51.100.1"], client),
+        ] {
+            let mut headers = HeaderMap::new();
+            for line in lines {
+                let line = HeaderValue::from_bytes(line.as_bytes()).unwrap();
+                headers.append("x-forwarded-for", line);
+            }
+            let peer = Peer {
+                address: peer.parse().unwrap(),
+                is_encrypted: false,
+            };
+            assert_eq!(source(&headers, peer), expected, "{lines:?}");
         }
     }
 

@@ -75,6 +75,18 @@ impl Browser {
         self.send("POST", path, headers, &body).await
     }
 
+    /// Connects, and returns the start of a request: its first line and the common headers.
+    pub(crate) async fn connect(&self, method: &str, path: &str) -> (TcpStream, String) {
+        let cookies = self.cookies.iter();
+        let cookies: Vec<String> = cookies.map(|(name, it)| format!("{name}={it}")).collect();
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\ncookie: {}\r\n",
+            self.address,
+            cookies.join("; "),
+        );
+        (TcpStream::connect(&self.address).await.unwrap(), head)
+    }
+
     pub(crate) async fn send(
         &mut self,
         method: &str,
@@ -82,16 +94,9 @@ impl Browser {
         headers: &str,
         body: &str,
     ) -> Answer {
-        let cookies = self.cookies.iter();
-        let cookies: Vec<String> = cookies.map(|(name, it)| format!("{name}={it}")).collect();
-        let request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\ncookie: {}\r\n\
-             content-length: {}\r\n{headers}\r\n{body}",
-            self.address,
-            cookies.join("; "),
-            body.len(),
-        );
-        let mut stream = TcpStream::connect(&self.address).await.unwrap();
+        let (mut stream, head) = self.connect(method, path).await;
+        let length = body.len();
+        let request = format!("{head}content-length: {length}\r\n{headers}\r\n{body}");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await.unwrap();

@@ -165,6 +165,7 @@ async fn display_seller_items_shows_all_of_one_seller() {
                 seller_address: "127.0.0.1:6001".to_owned(),
                 rating: 0.0,
                 ratings: 0,
+                currency: "USD".to_owned(),
             };
             assert_eq!(*item, expected);
         }

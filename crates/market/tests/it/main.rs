@@ -4,8 +4,10 @@
     reason = "tests: helpers are not recognised as such"
 )]
 
+mod audit;
 mod browser;
 mod classic;
 mod notifications;
+mod pages;
 mod web;
 mod world;

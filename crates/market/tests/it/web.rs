@@ -11,13 +11,13 @@ use crate::browser::{Answer, Browser};
 use crate::world::{Running, bank};
 
 /// Somebody with a shop of their own.
-async fn seller(market: &Running, name: &str) -> Browser {
+pub(crate) async fn seller(market: &Running, name: &str) -> Browser {
     let mut seller = Browser::join(&market.web, name).await;
     assert_eq!(seller.post("/desk", &[]).await.to, "/desk/new");
     seller
 }
 
-async fn sell(seller: &mut Browser, name: &str, price: &str, quantity: &str) -> Answer {
+pub(crate) async fn sell(seller: &mut Browser, name: &str, price: &str, quantity: &str) -> Answer {
     let fields = [
         ("name", name),
         ("category", "Others"),
@@ -28,12 +28,12 @@ async fn sell(seller: &mut Browser, name: &str, price: &str, quantity: &str) -> 
     seller.post("/desk/new", &fields).await
 }
 
-async fn put(buyer: &mut Browser, item: &str, quantity: &str) -> Answer {
+pub(crate) async fn put(buyer: &mut Browser, item: &str, quantity: &str) -> Answer {
     let fields = [("item", item), ("quantity", quantity)];
     buyer.post("/cart", &fields).await
 }
 
-async fn order(buyer: &mut Browser, key: &str, pay: &str, coupon: &str) -> Answer {
+pub(crate) async fn order(buyer: &mut Browser, key: &str, pay: &str, coupon: &str) -> Answer {
     let fields = [
         ("key", key),
         ("pay", pay),
@@ -307,7 +307,7 @@ async fn payments_come_once_twice_or_not_at_all() {
     let mut anna = Browser::join(&market.web, "Anna").await;
     for (way, state) in [
         ("twice", "It is yours, and paid."),
-        ("decline", "This order is off."),
+        ("decline", "The payment was declined."),
         ("never", "Everything is kept for you"),
     ] {
         put(&mut anna, "1", "1").await;

@@ -39,6 +39,11 @@ pub(crate) struct Running {
 
 impl Running {
     pub(crate) async fn start(dir: &Path) -> Self {
+        Self::start_with(dir, None).await
+    }
+
+    /// As with or without `--currency`.
+    pub(crate) async fn start_with(dir: &Path, currency: Option<Currency>) -> Self {
         let config = Config {
             listen: "127.0.0.1:0".to_owned(),
             web: Some(Web {
@@ -54,7 +59,7 @@ impl Running {
             console: Console::silent(),
             seed: u64::from(std::process::id()) << 20 | u64::from(dir.exists()),
         };
-        let server = Server::open(config).await.unwrap();
+        let server = Server::open_with_currency(config, currency).await.unwrap();
         let address = server.local_addr().to_string();
         let web = server.web_addr().unwrap().to_string();
         let (stop, stopped) = oneshot::channel::<()>();

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::browser::{Browser, Page};
+use super::goods::item;
 use super::pace::{Dice, Report, Times};
 
 /// What somebody does next, as the original calls it.
@@ -34,7 +35,7 @@ const TASKS: [(Task, u64); 6] = [
     (Task::ViewCart, 3),
     (Task::Checkout, 1),
 ];
-/// Products that they look at: the first of the market.
+/// Number of products that they browse and buy.
 const PRODUCTS: u64 = 9;
 /// Milliseconds between two tasks.
 const PAUSE: RangeInclusive<u64> = 1_000..=10_000;
@@ -43,6 +44,7 @@ const TOGETHER: usize = 16;
 
 struct Shopper {
     browser: Browser,
+    products: Vec<u64>,
     dice: Dice,
     failed: u64,
 }
@@ -54,21 +56,45 @@ fn task(dice: &mut Dice) -> Task {
     dice.pick(&all.collect::<Vec<_>>())
 }
 
-impl Shopper {
-    async fn join(web: String, number: u64) -> Result<Self> {
-        let mut browser = Browser::open(&web).await?;
-        // Another run has other people.
-        let run = std::process::id();
-        let fields = format!("name=shopper+{run}-{number}&password=long+enough");
-        let joined = browser.post("/sign-up", &fields).await?;
-        ensure!(
-            joined.status == 200,
-            "nobody can join: status {}",
-            joined.status
+async fn sign_up(web: &str, name: &str) -> Result<Browser> {
+    let mut browser = Browser::open(web).await?;
+    // Each run has its own accounts.
+    let run = std::process::id();
+    let fields = format!("name={name}+{run}&password=long+enough");
+    let status = browser.post("/sign-up", &fields).await?.status;
+    ensure!(status == 200, "cannot sign up: status {status}");
+    browser.took.clear();
+    Ok(browser)
+}
+
+/// Lists the products in the web shop, which does not sell the items of `bench fill`.
+async fn list_products(web: &str) -> Result<Vec<u64>> {
+    let mut seller = sign_up(web, "seller").await?;
+    seller.post("/desk", "").await?;
+    let mut products = Vec::new();
+    for number in 0..PRODUCTS {
+        let item = item(number);
+        // The generated texts are letters, digits and spaces.
+        let fields = format!(
+            "name={}&description={}&category=Others&price={}&quantity={}",
+            item.product_name,
+            item.description,
+            item.price_cents / 100,
+            item.quantity
         );
-        browser.took.clear();
+        let page = seller.post("/desk/new", &fields.replace(' ', "+")).await?;
+        let id = page.between("href=\"/desk/items/", "\"");
+        let id = id.with_context(|| format!("cannot list an item: status {}", page.status))?;
+        products.push(id.parse()?);
+    }
+    Ok(products)
+}
+
+impl Shopper {
+    async fn join(web: String, number: u64, products: Vec<u64>) -> Result<Self> {
         Ok(Self {
-            browser,
+            browser: sign_up(&web, &format!("shopper+{number}")).await?,
+            products,
             dice: Dice(number),
             failed: 0,
         })
@@ -85,7 +111,7 @@ impl Shopper {
     }
 
     async fn add_to_cart(&mut self) -> Result<Page> {
-        let product = self.dice.below(PRODUCTS) + 1;
+        let product = self.dice.pick(&self.products);
         self.look(&format!("/items/{product}")).await?;
         let quantity = self.dice.below(10) + 1;
         let fields = format!("item={product}&quantity={quantity}");
@@ -98,7 +124,7 @@ impl Shopper {
             Task::Index => self.look("/").await,
             Task::SetCurrency => self.look("/?by=new").await,
             Task::BrowseProduct => {
-                let product = self.dice.below(PRODUCTS) + 1;
+                let product = self.dice.pick(&self.products);
                 self.look(&format!("/items/{product}")).await
             }
             Task::AddToCart => self.add_to_cart().await,
@@ -107,7 +133,9 @@ impl Shopper {
                 let cart = self.add_to_cart().await?;
                 let key = cart.between("name=\"key\" value=\"", "\"");
                 let key = key.context("the cart can't be ordered")?;
-                let fields = format!("key={key}&address=1+Quay&pay=&coupon=");
+                let shown = cart.between("name=\"shown\" value=\"", "\"");
+                let shown = shown.context("the cart can't be ordered")?;
+                let fields = format!("key={key}&shown={shown}&address=1+Quay&pay=&coupon=");
                 let order = self.browser.post("/cart/order", &fields).await?;
                 Ok(self.check(order))
             }
@@ -133,6 +161,7 @@ impl Shopper {
 }
 
 pub(super) async fn run(web: &str, count: u64, length: Duration) -> Result<Report> {
+    let products = list_products(web).await?;
     let mut joining = JoinSet::new();
     let mut shoppers = Vec::new();
     for number in 0..count {
@@ -141,7 +170,7 @@ pub(super) async fn run(web: &str, count: u64, length: Duration) -> Result<Repor
         {
             shoppers.push(joined??);
         }
-        joining.spawn(Shopper::join(web.to_owned(), number));
+        joining.spawn(Shopper::join(web.to_owned(), number, products.clone()));
     }
     while let Some(joined) = joining.join_next().await {
         shoppers.push(joined??);

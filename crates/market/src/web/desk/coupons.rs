@@ -23,11 +23,20 @@ pub(super) fn section(coupons: &[(Box<str>, Coupon)], currency: Currency) -> Mar
             h2 { "Coupons" }
             ul.lines {
                 @for (code, coupon) in coupons {
+                    @let has_ended = coupon.until.is_some_and(|until| until <= now());
                     li {
                         div {
                             strong { (code) } " takes " (off(coupon.off)) " off"
                             @if coupon.least > 0 { " orders of " (Money::new(coupon.least, currency).to_string()) " or more" }
-                            @if let Some(until) = coupon.until { ", until " (date(until)) }
+                            @if let Some(until) = coupon.until {
+                                @if has_ended { ", ended " } @else { ", until " }
+                                (date(until))
+                            }
+                        }
+                        @if !has_ended {
+                            form method="post" action="/desk/coupons/end" {
+                                button name="code" value=(code) { "End it now" }
+                            }
                         }
                         p.quiet { "Used " (coupon.used) " of " (coupon.uses_max) " times" }
                     }
@@ -105,6 +114,19 @@ pub(in crate::web) async fn issue(
     };
     match made.await {
         Ok(()) => Ok(see("/desk")),
-        Err(refusal) => site.desk_page(&member, Some(&refusal)).await,
+        Err(refusal) => site.desk_refusal(&member, &refusal).await,
+    }
+}
+
+pub(in crate::web) async fn end(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    fields: Fields,
+) -> Page {
+    let (seller, code) = (member.party.clone(), fields.text("code").to_owned());
+    let rule = move |draft: &mut Draft<'_>| coupon::end(draft, &seller, &code);
+    match site.shop.counter.run(rule).await {
+        Ok(()) => Ok(see("/desk")),
+        Err(refusal) => site.desk_refusal(&member, &refusal).await,
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
+use market_core::edit::{Baseline, Outcome, fields_of, save};
 use market_core::goods::{self, Category, Change, Goods};
 use market_core::{Currency, Draft, Refusal};
 use maud::{Markup, html};
 
-use crate::catalogue::Offer;
 use crate::web::fields::Fields;
 use crate::web::oops::Oops;
 use crate::web::visitor::Member;
@@ -21,6 +21,8 @@ struct Typed {
     description: String,
     quantity: String,
     price: String,
+    /// The [`Baseline`] of an edit form; empty for a new item.
+    shown: String,
 }
 
 impl Typed {
@@ -32,17 +34,18 @@ impl Typed {
             description: text("description"),
             quantity: text("quantity"),
             price: text("price"),
+            shown: text("shown"),
         }
     }
 
-    fn of_offer(offer: &Offer, stock: i64) -> Self {
-        let item = &offer.item;
+    fn of_goods(goods: Goods, shown: Baseline) -> Self {
         Self {
-            name: item.name.to_string(),
-            category: item.category.name().to_owned(),
-            description: item.description.to_string(),
-            quantity: stock.to_string(),
-            price: item.price.decimal(),
+            name: goods.name,
+            category: goods.category.name().to_owned(),
+            description: goods.description,
+            quantity: goods.quantity.to_string(),
+            price: goods.price.decimal(),
+            shown: shown.to_string(),
         }
     }
 }
@@ -61,6 +64,7 @@ fn read(fields: &Fields, currency: Currency) -> Result<Goods, Refusal> {
 fn form(action: &str, typed: &Typed, currency: Currency, button: &str, least: i64) -> Markup {
     html! {
         form.goods method="post" action=(action) {
+            @if !typed.shown.is_empty() { input type="hidden" name="shown" value=(typed.shown); }
             label { "Name" input name="name" value=(typed.name) required maxlength="200" dir="auto"; }
             label {
                 "Kind"
@@ -111,7 +115,11 @@ impl Site {
         }
         let shelf = self.shop.records.get::<goods::Shelf>(&id).await?;
         let stock = shelf.map_or(0, |shelf| shelf.stock);
-        let typed = typed.unwrap_or_else(|| Typed::of_offer(&offer, stock));
+        let typed = typed.unwrap_or_else(|| {
+            let goods = fields_of(item, stock);
+            let shown = Baseline::of(&goods);
+            Typed::of_goods(goods, shown)
+        });
         let action = format!("/desk/items/{id}");
         let main = html! {
             h1 { "Change it" }
@@ -199,6 +207,12 @@ pub(in crate::web) async fn change(
         let item = site.shop.catalogue.item(id).await?;
         let currency = item.map_or(site.shop.currency, |item| item.price.currency);
         let goods = read(&fields, currency)?;
+        if fields.has("shown") {
+            let shown: Baseline = fields.text("shown").parse()?;
+            let rule = move |draft: &mut Draft<'_>| save(draft, &seller, id, shown, &goods);
+            return site.shop.counter.run(rule).await;
+        }
+        // A script that posts no baseline sets every field.
         let change = Change {
             name: Some(goods.name),
             category: Some(goods.category),
@@ -207,12 +221,20 @@ pub(in crate::web) async fn change(
             quantity: Some(goods.quantity),
         };
         let rule = move |draft: &mut Draft<'_>| goods::update(draft, &seller, id, &change);
-        site.shop.counter.run(rule).await
+        site.shop.counter.run(rule).await.map(Outcome::Saved)
     };
     match changed.await {
-        Ok(fan) => {
+        Ok(Outcome::Saved(fan)) => {
             site.shop.tell(fan);
             Ok(see(&format!("/items/{id}")))
+        }
+        Ok(Outcome::Conflict {
+            reason,
+            merged,
+            baseline,
+        }) => {
+            let typed = Some(Typed::of_goods(merged, baseline));
+            site.edit_page(&member, id, typed, Some(&reason)).await
         }
         Err(refusal) => {
             let typed = Some(Typed::of(&fields));
