@@ -246,11 +246,9 @@ impl Site {
             "" => &*home.address,
             address => address,
         };
-        let key = match typed.text("key") {
-            // Whoever is asked something in between still orders the same.
-            "" => self.shop.new_key(),
-            key => key.to_owned(),
-        };
+        // A refused key may belong to an earlier order. A new one cannot order twice, because an
+        // order empties the cart.
+        let key = self.shop.new_key();
         let providers = self.payments.all();
         // After a refusal the buyer's choice stays selected, if it is still offered.
         let chosen = typed.get("pay");
