@@ -1,11 +1,9 @@
 //! `kontiki market`: a marketplace, its sellers and its buyers.
 
 mod bench;
-mod cells;
 mod ends;
 mod goods;
 mod place;
-mod table;
 mod talk;
 mod web;
 mod words;

@@ -31,6 +31,7 @@ mod draft;
 pub mod edit;
 pub mod format;
 pub mod goods;
+pub mod import;
 pub mod journal;
 mod key;
 pub mod limits;

@@ -63,8 +63,8 @@ struct Known {
 #[derive(Debug, Default)]
 struct Stall {
     items: BTreeSet<u64>,
-    /// By what they are called; of several the newest.
-    names: HashMap<Box<str>, u64>,
+    /// The same items by name; several can share one.
+    names: BTreeSet<(Box<str>, u64)>,
 }
 
 /// All items that are on sale.
@@ -184,12 +184,17 @@ impl Catalogue {
         }
     }
 
-    /// The item of this name that a seller has.
-    pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Option<u64>, Refusal> {
+    /// Returns the ids of a seller's items with this name, oldest first.
+    pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Vec<u64>, Refusal> {
         self.follow().await?;
         let known = self.known.read();
-        let stall = known.stalls.get(seller);
-        Ok(stall.and_then(|stall| stall.names.get(name).copied()))
+        let stall = known.stalls.get(seller).into_iter();
+        let found = stall.flat_map(|stall| {
+            stall
+                .names
+                .range((name.into(), 0)..=(name.into(), u64::MAX))
+        });
+        Ok(found.map(|(_, id)| *id).collect())
     }
 
     /// An item as it is now, and how many can be had.
@@ -313,7 +318,7 @@ impl Known {
             }
             let stall = self.stalls.entry(item.seller.clone()).or_default();
             stall.items.insert(item.id);
-            stall.names.insert(item.name.clone(), item.id);
+            stall.names.insert((item.name.clone(), item.id));
             self.items.insert(item.id, Arc::new(item));
         }
     }
@@ -324,9 +329,7 @@ impl Known {
             return;
         };
         stall.items.remove(&item.id);
-        if stall.names.get(&item.name) == Some(&item.id) {
-            stall.names.remove(&item.name);
-        }
+        stall.names.remove(&(item.name.clone(), item.id));
         if stall.items.is_empty() {
             self.stalls.remove(&item.seller);
         }

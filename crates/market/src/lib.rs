@@ -28,6 +28,7 @@ mod courier;
 pub mod demo;
 mod doors;
 mod format;
+pub mod import;
 mod office;
 mod records;
 mod server;

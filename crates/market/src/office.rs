@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use kv::accounts::PeopleError;
 use listen::grpc::Peer;
-use market_core::goods::{self, Catalogue as Count, Category, Change, Goods, Item, Shelf};
+use market_core::edit::fields_of;
+use market_core::goods::{self, Catalogue as Count, Category, Goods, Item, Shelf};
+use market_core::import::{self, Column, Fault};
 use market_core::journal::Entry;
-use market_core::{Draft, Entity as _, Money, Refusal};
+use market_core::{Draft, Entity as _, Party, Refusal};
 use market_proto::v1 as pb;
 use pb::office_server::Office as Service;
 use tokio::sync::mpsc;
@@ -31,26 +33,54 @@ const TOGETHER: usize = 1_000;
 /// The header that names the field of goods that is wrong, where it is one.
 pub const COLUMN: &str = "kontiki-column";
 
-/// Why goods aren't taken, and which field is to blame; none if it isn't known.
-struct Wrong(&'static str, Refusal);
+/// Converts a refused row to a status that names the column at fault.
+fn refused(Fault { column, refusal }: Fault) -> Status {
+    let mut status = match refusal {
+        Refusal::Unavailable(_) | Refusal::Lost => Status::unavailable(refusal.to_string()),
+        Refusal::Unknown(_) => Status::not_found(refusal.to_string()),
+        refusal => Status::failed_precondition(refusal.to_string()),
+    };
+    let column = column.map(|column| column.to_string()).unwrap_or_default();
+    let column = MetadataValue::try_from(column).expect("column names are ASCII");
+    status.metadata_mut().insert(COLUMN, column);
+    status
+}
 
-impl From<Refusal> for Wrong {
-    fn from(refusal: Refusal) -> Self {
-        Self("", refusal)
+/// What an import does if the seller has several items of the row's name.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Ambiguity {
+    Refuse,
+    UpdateNewest,
+}
+
+fn as_message(seller: &Party, goods: Goods) -> pb::Goods {
+    pb::Goods {
+        seller: seller.name().to_owned(),
+        name: goods.name,
+        category: goods.category.name().to_owned(),
+        description: goods.description,
+        quantity: goods.quantity,
+        price: goods.price.decimal(),
+        currency: goods.price.currency.into(),
     }
 }
 
-impl From<Wrong> for Status {
-    fn from(Wrong(column, refusal): Wrong) -> Self {
-        let mut status = match refusal {
-            Refusal::Unavailable(_) | Refusal::Lost => Self::unavailable(refusal.to_string()),
-            Refusal::Unknown(_) => Self::not_found(refusal.to_string()),
-            refusal => Self::failed_precondition(refusal.to_string()),
-        };
-        let column = MetadataValue::from_static(column);
-        status.metadata_mut().insert(COLUMN, column);
-        status
-    }
+fn as_entry(asked: pb::ImportRequest) -> Result<import::Entry, Fault> {
+    let category = asked.category.map(|name| {
+        Category::named(&name).ok_or_else(|| {
+            let names = Category::ALL.map(Category::name).join(", ");
+            Fault::invalid(Column::Category, format!("{name:?} is not one of {names}"))
+        })
+    });
+    Ok(import::Entry {
+        name: asked.name,
+        category: category.transpose()?,
+        description: asked.description,
+        price: asked.price,
+        currency: asked.currency,
+        quantity: asked.quantity,
+        default_quantity: asked.default_quantity,
+    })
 }
 
 #[derive(Clone, Debug)]
@@ -69,56 +99,59 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 impl Office {
-    /// Puts goods on sale in a seller's name, or changes those that they have of this name.
-    async fn put_goods(&self, asked: pb::Goods) -> Result<(u64, bool), Wrong> {
-        let shop = &self.site.shop;
-        let people = &self.site.visitors.people;
-        let person = people.find(&asked.seller).await;
-        let person = person.map_err(|error| Refusal::State(error.to_string().into()))?;
-        let person = person.ok_or_else(|| {
-            Refusal::Unknown(format!("{:?} in the shop: sellers join first", asked.seller).into())
-        })?;
-        if !person.has_role(SELLER) {
-            let mut roles: Vec<&str> = person.roles.iter().map(String::as_str).collect();
-            roles.push(SELLER);
-            let done = people.set_roles(&person.name, &roles).await;
-            done.map_err(|error| Refusal::State(error.to_string().into()))?;
+    /// Finds an account, and gives it the seller role unless this is a dry run.
+    async fn seller(&self, name: &str, is_dry_run: bool) -> Result<Party, Refusal> {
+        let failed = |error: PeopleError| Refusal::State(error.to_string().into());
+        let person = self.site.visitors.people.find(name).await.map_err(failed)?;
+        let unknown =
+            || Refusal::Unknown(format!("{name:?} in the shop: sellers join first").into());
+        let person = person.ok_or_else(unknown)?;
+        if !person.has_role(SELLER) && !is_dry_run {
+            self.site.make_seller(name).await.map_err(failed)?;
         }
-        let seller = party_of(&person);
-        let category = Category::named(&asked.category).ok_or_else(|| {
-            let kinds = Category::ALL.map(Category::name).join(", ");
-            let why = format!("{:?} is no category: {kinds}", asked.category);
-            Wrong("category", Refusal::invalid(why))
-        })?;
-        let price = Money::parse(&asked.price, shop.currency);
-        let price = price.map_err(|refusal| Wrong("price", refusal))?;
-        if price.minor < 1 {
-            let why = format!("{:?} is no price: it is more than 0", asked.price);
-            return Err(Wrong("price", Refusal::invalid(why)));
+        Ok(party_of(&person))
+    }
+
+    /// Lists an item for a seller, or updates the seller's item of that name.
+    async fn import_row(
+        &self,
+        asked: pb::ImportRequest,
+        ambiguity: Ambiguity,
+    ) -> Result<pb::ImportReply, Fault> {
+        let (shop, is_dry_run) = (&self.site.shop, asked.dry_run);
+        let seller = self.seller(&asked.seller, is_dry_run).await?;
+        let entry = as_entry(asked)?;
+        let ids = shop.catalogue.named(&seller, &entry.stored_name()).await?;
+        if ids.len() > 1 && ambiguity == Ambiguity::Refuse {
+            let why = format!("items {ids:?} all have this name: rename them first");
+            return Err(Fault::invalid(Column::Name, why));
         }
-        let mut goods = Goods {
-            name: asked.name,
-            category,
-            description: asked.description,
-            quantity: asked.quantity.max(1),
-            price,
+        let mut existing = None;
+        if let Some(&id) = ids.last() {
+            let item = shop.catalogue.item(id).await?;
+            let item = item.ok_or_else(|| Refusal::no_item(id))?;
+            let shelf = shop.records.get::<Shelf>(&id).await?.unwrap_or_default();
+            existing = Some(fields_of(&item, shelf.stock));
         }
-        .checked()?;
-        goods.quantity = asked.quantity;
-        let Some(id) = shop.catalogue.named(&seller, &goods.name).await? else {
-            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &seller, &goods);
-            return Ok((shop.counter.run(rule).await?, true));
+        let (goods, change) = import::resolve(&entry, existing, shop.currency)?;
+        let message = as_message(&seller, goods.clone());
+        let item_id = match ids.last().copied() {
+            id if is_dry_run => id.unwrap_or(0),
+            None => {
+                let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &seller, &goods);
+                shop.counter.run(rule).await?
+            }
+            Some(id) => {
+                let rule = move |draft: &mut Draft<'_>| goods::update(draft, &seller, id, &change);
+                shop.tell(shop.counter.run(rule).await?);
+                id
+            }
         };
-        let change = Change {
-            name: None,
-            category: Some(goods.category),
-            description: Some(goods.description),
-            price: Some(goods.price.minor),
-            quantity: Some(goods.quantity),
-        };
-        let rule = move |draft: &mut Draft<'_>| goods::update(draft, &seller, id, &change);
-        shop.tell(shop.counter.run(rule).await?);
-        Ok((id, false))
+        Ok(pb::ImportReply {
+            item_id,
+            is_new: ids.is_empty(),
+            goods: Some(message),
+        })
     }
 }
 
@@ -136,14 +169,8 @@ async fn items(
         let shelves: HashMap<_, _> = shelves.into_iter().collect();
         for (_, item) in items.into_iter().filter(|(_, item)| !item.gone) {
             let shelf = shelves.get(&Shelf::key(&item.id));
-            let goods = pb::Goods {
-                seller: item.seller.name().to_owned(),
-                name: item.name.into(),
-                category: item.category.name().to_owned(),
-                description: item.description.into(),
-                quantity: shelf.map_or(0, |shelf| shelf.stock),
-                price: item.price.decimal(),
-            };
+            let stock = shelf.map_or(0, |shelf| shelf.stock);
+            let goods = as_message(&item.seller, fields_of(&item, stock));
             if sender.send(Ok(goods)).await.is_err() {
                 return Ok(());
             }
@@ -182,8 +209,33 @@ impl Service for Office {
     ) -> Result<Response<pb::PutReply>, Status> {
         is_from_here(&request)?;
         let goods = request.into_inner().goods.unwrap_or_default();
-        let (item_id, is_new) = self.put_goods(goods).await?;
+        let asked = pb::ImportRequest {
+            seller: goods.seller,
+            name: goods.name,
+            category: Some(goods.category),
+            description: Some(goods.description),
+            price: Some(goods.price),
+            currency: Some(goods.currency).filter(|code| !code.is_empty()),
+            quantity: Some(goods.quantity),
+            default_quantity: 0,
+            dry_run: false,
+        };
+        let done = self.import_row(asked, Ambiguity::UpdateNewest).await;
+        let pb::ImportReply {
+            item_id, is_new, ..
+        } = done.map_err(refused)?;
         Ok(Response::new(pb::PutReply { item_id, is_new }))
+    }
+
+    async fn import(
+        &self,
+        request: Request<pb::ImportRequest>,
+    ) -> Result<Response<pb::ImportReply>, Status> {
+        is_from_here(&request)?;
+        let done = self
+            .import_row(request.into_inner(), Ambiguity::Refuse)
+            .await;
+        done.map(Response::new).map_err(refused)
     }
 
     type ItemsStream = Pin<Box<dyn Stream<Item = Result<pb::Goods, Status>> + Send>>;

@@ -164,6 +164,7 @@ const LAYERS: &[Layer] = &[
         // Records are JSON, to be read by people too. Hashes make an order's number of its request.
         // Accents make no difference to a search.
         uses: &[
+            "html-escape",
             "serde",
             "serde_json",
             "sha2",
@@ -533,7 +534,7 @@ const LAYERS: &[Layer] = &[
             "tracing",
             "url",
         ],
-        tests_use: &["tempfile"],
+        tests_use: &["tar", "tempfile", "zstd"],
     },
     // Beside them: every decoder of bytes from outside, for the fuzzer.
     Layer {

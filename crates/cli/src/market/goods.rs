@@ -1,36 +1,38 @@
-//! `kontiki market import` and `export`: a catalogue as a file.
+//! `kontiki market import` and `export`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use market::client::COLUMN;
+use market::import::Report;
 use market::show::plain;
-use market_proto::v1::{Goods, ItemsRequest, PutRequest};
-use tokio::task::JoinSet;
-use tonic::Code;
+use market_core::Moment;
+use market_core::import::{Mapping, Options, export, plan};
+use tonic::{Code, Status};
 
 use super::place::PlaceArgs;
-use super::table::{self, Row};
 use crate::error::Hint;
-
-/// Items that are put on sale at the same time.
-const TOGETHER: usize = 256;
-
-/// Categories that aren't known, of which it is worth telling.
-const UNKNOWN_MAX: usize = 10;
 
 #[derive(Args, Debug)]
 pub(super) struct ImportArgs {
     #[command(flatten)]
     office: PlaceArgs,
-    /// In whose name: somebody who joined the shop
+    /// The seller's account name in the web shop
     #[arg(long, value_name = "NAME")]
     seller: String,
-    /// A table in CSV or JSON, with name, price and quantity, and maybe category and description; `-` for standard input
+    /// Print what each row would become, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Use the column with this heading, such as `price=Preis`; an empty heading ignores the column. Repeatable
+    #[arg(long, value_name = "COLUMN=HEADING")]
+    column: Vec<Mapping>,
+    /// The stock of new items whose row has none [default: 0, sold out]
+    #[arg(long, value_name = "N")]
+    quantity: Option<u32>,
+    /// A CSV or JSON table with a name column, and a price or quantity column; `-` for standard input
     file: PathBuf,
 }
 
@@ -38,7 +40,7 @@ pub(super) struct ImportArgs {
 pub(super) struct ExportArgs {
     #[command(flatten)]
     office: PlaceArgs,
-    /// Write a line of JSON for each item instead of CSV
+    /// Write one line of JSON per item instead of CSV
     #[arg(long)]
     json: bool,
 }
@@ -53,107 +55,80 @@ pub(super) async fn import(args: ImportArgs) -> Result<ExitCode> {
     }
     let (text, guessed) = mapreduce_data::decode(&bytes);
     if let Some(page) = guessed {
-        eprintln!("note: {name} is taken for {page}: if letters are wrong, save it as UTF-8");
+        eprintln!("note: {name} is read as {page}: if characters are wrong, save it as UTF-8");
     }
-    let rows = table::read(&text).with_context(|| name.clone())?;
-    let (rows, mut refused) = goods_of(rows);
+    let options = Options {
+        seller: args.seller,
+        mappings: args.column,
+        default_quantity: args.quantity.map(i64::from),
+        now: Moment::default().after(UNIX_EPOCH.elapsed()?),
+    };
+    let plan = plan(&text, &options).with_context(|| name.clone())?;
+    for note in &plan.notes {
+        eprintln!("note: {}", plain(note));
+    }
+    let columns: Vec<String> = plan.columns.iter().map(Mapping::to_string).collect();
+    let skipped = match plan.skipped {
+        0 => String::new(),
+        count => format!(", {count} skipped"),
+    };
     let office = args.office.office()?;
-    let (mut new, mut changed) = (0, 0);
-    let mut calls = JoinSet::new();
-    let mut rows = rows.into_iter();
-    loop {
-        while calls.len() < TOGETHER
-            && let Some((row, mut goods)) = rows.next()
-        {
-            goods.seller.clone_from(&args.seller);
-            let mut office = office.clone();
-            calls.spawn(async move {
-                let asked = PutRequest { goods: Some(goods) };
-                (row, office.put(asked).await)
-            });
-        }
-        let Some(done) = calls.join_next().await else {
-            break;
-        };
-        match done? {
-            (_, Ok(reply)) if reply.get_ref().is_new => new += 1,
-            (_, Ok(_)) => changed += 1,
-            (_, Err(status)) if status.code() == Code::Unavailable && new + changed == 0 => {
-                return Err(args.office.explained(status.into()));
-            }
-            // Nobody can sell anything in this name.
-            (_, Err(status)) if status.code() == Code::NotFound => {
-                let hint = "--seller is the name with which somebody joined the shop on the web";
-                return Err(Hint::new(plain(status.message()), hint).into());
-            }
-            (row, Err(status)) => {
-                let column = status.metadata().get(COLUMN);
-                let column = column.and_then(|it| it.to_str().ok()).unwrap_or_default();
-                let trouble = row.trouble(column, status.message());
-                refused.push((row.place(), trouble));
-            }
-        }
+    let report = market::import::run(&office, &options.seller, plan, args.dry_run).await;
+    let report = report.map_err(|status| explained(status, &args.office))?;
+    let mut output = std::io::stdout().lock();
+    if args.dry_run {
+        writeln!(output, "columns: {}", plain(&columns.join(", ")))?;
+        preview(&mut output, &report)?;
+        write!(output, "dry run: ")?;
     }
-    println!("{new} new, {changed} changed, {} refused", refused.len());
-    refused.sort_unstable();
-    for (_, trouble) in &refused {
-        eprintln!("{name}, {}", plain(trouble));
+    let new = report.imported.iter().filter(|(_, it)| it.is_new).count();
+    let (changed, refused) = (report.imported.len() - new, report.refused.len());
+    writeln!(
+        output,
+        "{new} new, {changed} changed, {refused} refused{skipped}"
+    )?;
+    for (_, reason) in &report.refused {
+        eprintln!("{name}, {}", plain(reason));
     }
-    Ok(if refused.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    })
+    Ok(ExitCode::from(u8::from(refused > 0)))
 }
 
-/// What is refused, with its place in the table.
-type Refused = Vec<(usize, String)>;
+fn preview(output: &mut impl std::io::Write, report: &Report) -> Result<()> {
+    for (row, reply) in &report.imported {
+        let goods = reply.goods.as_ref().context("the reply has no item")?;
+        let action = if reply.is_new { "new" } else { "change" };
+        writeln!(
+            output,
+            "{}: {action} {:?}, {}, {} {}, {} in stock",
+            row.name(),
+            goods.name,
+            goods.category,
+            goods.price,
+            goods.currency,
+            goods.quantity
+        )?;
+    }
+    Ok(())
+}
 
-/// The goods of a table; and what can't be goods.
-fn goods_of(rows: Vec<Row>) -> (Vec<(Row, Goods)>, Refused) {
-    let (mut found, mut refused) = (Vec::new(), Refused::new());
-    let (mut names, mut unknown) = (BTreeMap::new(), BTreeSet::new());
-    for row in rows {
-        let goods = match row.goods() {
-            Ok((goods, category)) => {
-                unknown.extend(category);
-                goods
-            }
-            Err(trouble) => {
-                refused.push((row.place(), trouble));
-                continue;
-            }
-        };
-        if let Some(first) = names.get(&goods.name) {
-            let why = format!("{:?} stands in {first} already", goods.name);
-            refused.push((row.place(), row.trouble("name", &why)));
-            continue;
+fn explained(status: Status, office: &PlaceArgs) -> anyhow::Error {
+    match status.code() {
+        Code::NotFound => {
+            let hint = "--seller is the name of an account in the web shop";
+            Hint::new(plain(status.message()), hint).into()
         }
-        names.insert(goods.name.clone(), row.name());
-        found.push((row, goods));
+        Code::Unimplemented => {
+            let hint = "restart the market with this version of kontiki";
+            Hint::new("the market's server is too old for this import", hint).into()
+        }
+        _ => office.explained(status.into()),
     }
-    if !unknown.is_empty() {
-        let names: Vec<String> = unknown.into_iter().take(UNKNOWN_MAX).collect();
-        let names = plain(&names.join(", "));
-        eprintln!("note: put under Others, as there is no such category: {names}");
-    }
-    (found, refused)
 }
 
 pub(super) async fn export(args: ExportArgs) -> Result<ExitCode> {
-    let items = args.office.office()?.items(ItemsRequest {}).await;
-    let mut items = args.office.reached(items)?.into_inner();
-    let mut output = std::io::stdout().lock();
-    if !args.json {
-        writeln!(output, "{}", table::headings())?;
-    }
-    while let Some(goods) = items.message().await? {
-        let line = if args.json {
-            table::json_line(&goods)
-        } else {
-            table::csv_line(&goods)
-        };
-        writeln!(output, "{line}")?;
-    }
+    let items = market::import::export(&args.office.office()?).await;
+    let items = items.map_err(|status| args.office.explained(status.into()))?;
+    let text = export::write(&items, args.json);
+    std::io::stdout().lock().write_all(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

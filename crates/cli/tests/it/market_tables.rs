@@ -34,7 +34,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     );
     let lines: Vec<&str> = trouble.lines().collect();
     let expected = [
-        "note: put under Others, as there is no such category: Lighting",
+        "note: unknown category, so new items go under Others: Lighting",
         "goods.csv, line 4, column \"Stock\": \"many\" is no quantity: write a whole number, such as 12",
         "goods.csv, line 5, column \"Price\": \"cheap\" is no price: write it like 12.50",
         "goods.csv, line 6, column \"Price\": \"0\" is no price: it is more than 0",
@@ -48,10 +48,24 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     );
     assert!(exported.contains("Shelf,Others,20.00,0,"), "{exported}");
 
+    let prices = "Nome;Pre\u{e7}o\nBrass lamp;7,50\nStool;3\n";
+    fs::write(dir.path().join("prices.csv"), prices).unwrap();
+    let flags = "--dry-run --quantity 4 --column name=Nome --column price=Pre\u{e7}o prices.csv";
+    let flags: Vec<&str> = flags.split(' ').collect();
+    let (code, said, trouble) = run(&[&import[..3], &flags].concat());
+    let preview = "columns: name=Nome, price=Pre\u{e7}o\n\
+                   line 2: change \"Brass lamp\", Others, 7.50 USD, 3 in stock\n\
+                   line 3: new \"Stool\", Others, 3.00 USD, 4 in stock\n\
+                   dry run: 1 new, 1 changed, 0 refused\n";
+    assert_eq!((code, &*said, &*trouble), (Some(0), preview, ""));
+    assert_eq!(run(&["export"]).1, exported);
+
     // What was exported can be put back, whole.
     fs::write(dir.path().join("all.csv"), &exported).unwrap();
     let again = run(&["import", "--seller", "Harbour Books", "all.csv"]);
     assert_eq!(again.0, Some(0), "{}", again.2);
+    assert_eq!(again.1, "0 new, 8 changed, 0 refused, 21 skipped\n");
+    assert_eq!(run(&["export"]).1, exported);
     let (code, _, trouble) = run(&["import", "--seller", "nobody", "goods.csv"]);
     assert_eq!(code, Some(2));
     assert!(trouble.contains("\"nobody\" in the shop"), "{trouble}");

@@ -12,6 +12,7 @@ mod database;
 mod desk;
 mod drawn;
 mod forms;
+mod import;
 mod orders;
 mod search;
 mod shop;

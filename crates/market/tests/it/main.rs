@@ -7,7 +7,9 @@
 mod audit;
 mod browser;
 mod classic;
+mod import;
 mod notifications;
 mod pages;
+mod released;
 mod web;
 mod world;

@@ -344,7 +344,7 @@ async fn payments_come_once_twice_or_not_at_all() {
 }
 
 /// The header that a provider signs a text with.
-fn signed(text: &str) -> String {
+pub(crate) fn signed(text: &str) -> String {
     let mac = Hmac::<Sha256>::new_from_slice(bank().secret.as_bytes());
     let mut mac = mac.unwrap();
     mac.update(text.as_bytes());

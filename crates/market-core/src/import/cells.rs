@@ -1,0 +1,180 @@
+//! Parses cell values as people, spreadsheets and other shops write them.
+
+use html_escape::decode_html_entities;
+
+use crate::goods::Category;
+
+/// Parses a stock count. Spreadsheets add a zero fraction or thousands separators.
+pub(super) fn quantity(text: &str) -> Result<i64, String> {
+    let is_blank = |c: char| c.is_whitespace() || c == '\'';
+    let figures = text.chars().filter(|c| !is_blank(*c));
+    let figures: String = figures.map(narrow).collect();
+    if figures.is_empty() {
+        return Err("there is no quantity: write how many there are, 0 for none".to_owned());
+    }
+    let refuse = || format!("{text:?} is no quantity: write a whole number, such as 12");
+    if figures.starts_with(|c: char| c.is_ascii_digit()) && figures.contains(['e', 'E']) {
+        return Err(format!(
+            "a spreadsheet has shortened {text:?}: choose Number as the format of its cells"
+        ));
+    }
+    let mut groups = figures.split(['.', ',']);
+    let first = groups.next().unwrap_or_default();
+    let rest: Vec<&str> = groups.collect();
+    let whole = match rest[..] {
+        // "1.000" is 1 to one program and 1000 to the next.
+        ["000"] => {
+            let thousand = format!("{first}000");
+            return Err(format!(
+                "{text:?} can be {first} or {thousand}: write it without a point"
+            ));
+        }
+        [] => first.to_owned(),
+        [zeros] if zeros.len() < 3 && zeros.bytes().all(|it| it == b'0') => first.to_owned(),
+        _ if rest.iter().all(|group| group.len() == 3) => first.to_owned() + &rest.concat(),
+        _ => return Err(refuse()),
+    };
+    let is_number = !whole.is_empty() && whole.bytes().all(|it| it.is_ascii_digit());
+    let number = whole.parse().ok().filter(|_| is_number);
+    number.ok_or_else(refuse)
+}
+
+/// Converts a full-width character, as Japanese keyboards type digits, to ASCII.
+fn narrow(c: char) -> char {
+    match c {
+        '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0).unwrap_or(c),
+        c => c,
+    }
+}
+
+/// Adds the leading zero that `WooCommerce` omits in `.75`.
+pub(super) fn price(text: &str) -> String {
+    let zero = if text.starts_with(['.', ',']) {
+        "0"
+    } else {
+        ""
+    };
+    format!("{zero}{text}")
+}
+
+/// Finds the category of a name, or of a path such as `Clothing > Hats` by its root.
+pub(super) fn category(text: &str) -> Option<Category> {
+    let root = text.split(['>', ',']).next().unwrap_or_default().trim();
+    match &*root.to_lowercase() {
+        "clothing" | "apparel" | "apparel & accessories" => Some(Category::Fashion),
+        root => Category::named(root),
+    }
+}
+
+/// Elements that start or end a line.
+const BLOCKS: [&str; 9] = ["p", "br", "div", "li", "ul", "ol", "tr", "h", "hr"];
+
+/// Converts a description that may be HTML to plain text.
+pub(super) fn plain_text(text: &str) -> String {
+    let lower = text.to_ascii_lowercase();
+    if !["</", "<br", "<p>", "<img ", "<!--"]
+        .iter()
+        .any(|it| lower.contains(it))
+    {
+        return without_entities(text);
+    }
+    let (mut plain, mut at) = (String::with_capacity(text.len()), 0);
+    while let Some(start) = text[at..].find('<').map(|offset| at + offset) {
+        plain.push_str(&text[at..start]);
+        let (length, replacement) = markup(&lower[start..]).unwrap_or((1, "<"));
+        plain.push_str(replacement);
+        at = start + length;
+    }
+    plain.push_str(&text[at..]);
+    let plain = without_entities(&plain);
+    let lines = plain.lines().map(str::trim).filter(|line| !line.is_empty());
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Returns the length and the replacement of the tag, comment, style sheet or script at the start
+/// of lower-case HTML; `None` if its `<` is text, as in `< 5 kg`.
+fn markup(html: &str) -> Option<(usize, &'static str)> {
+    let through = |end: &str| html.find(end).map(|at| at + end.len());
+    if html.starts_with("<!--") {
+        return Some((through("-->")?, ""));
+    }
+    let name = html[1..].trim_start_matches(['/', '!']);
+    let name = name.split(|c: char| !c.is_ascii_alphabetic()).next()?;
+    let replacement = match name {
+        "" => return None,
+        "style" | "script" if !html.starts_with("</") => {
+            return Some((through(&format!("</{name}>")).unwrap_or(html.len()), ""));
+        }
+        "td" | "th" if html.starts_with("</") => " ",
+        name if BLOCKS.contains(&name) => "\n",
+        _ => "",
+    };
+    Some((through(">")?, replacement))
+}
+
+/// Decodes HTML character references.
+pub(super) fn without_entities(text: &str) -> String {
+    decode_html_entities(&text.replace("&nbsp;", " ")).into_owned()
+}
+
+/// Restores the line breaks that `WooCommerce` exports as `\n`; it exports a literal `\n` as `\\n`.
+pub(super) fn with_line_breaks(text: &str) -> String {
+    let pieces = text.split("\\\\n").map(|piece| piece.replace("\\n", "\n"));
+    pieces.collect::<Vec<_>>().join("\\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantities_are_read_as_spreadsheets_write_them() {
+        for (text, number) in [
+            ("12", 12),
+            ("0", 0),
+            (" 2,00", 2),
+            ("2.0", 2),
+            ("1,250", 1_250),
+            ("1 250", 1_250),
+            ("1'000", 1_000),
+            ("1.250.000", 1_250_000),
+            ("\u{ff11}\u{ff12}", 12),
+        ] {
+            assert_eq!(quantity(text), Ok(number), "{text}");
+        }
+        for (text, reason) in [
+            ("", "there is no quantity"),
+            ("many", "\"many\" is no quantity"),
+            ("-1", "\"-1\" is no"),
+            ("1.5", "\"1.5\" is no"),
+            ("1.2E+05", "a spreadsheet has shortened \"1.2E+05\""),
+            ("1.000", "can be 1 or 1000"),
+            ("99999999999999999999", "is no quantity"),
+        ] {
+            let error = quantity(text).unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn marks_of_html_are_left_out() {
+        for (text, plain) in [
+            ("a < b > c", "a < b > c"),
+            (
+                "<p>Made of <b>oak</b>.</p><ul><li>Two &amp; three</li></ul>",
+                "Made of oak.\nTwo & three",
+            ),
+            ("One<br/>two<br>three", "One\ntwo\nthree"),
+            ("<h2 class=\"x\">Big</h2>small", "Big\nsmall"),
+            (
+                "<P>Under < 5 kg, > 2 kg</P><!-- a > b -->",
+                "Under < 5 kg, > 2 kg",
+            ),
+            ("<script>if (a < b) {}</script>R&D &amp;lt;", "R&D &lt;"),
+            ("<tr><td>Size</td><td>M</td></tr>", "Size M"),
+            ("<b>open</b> <a href", "open <a href"),
+        ] {
+            assert_eq!(plain_text(text), plain);
+        }
+    }
+}

@@ -1,0 +1,377 @@
+//! Turns rows into entries: resolves variants, skips what is not on sale, and collects notes.
+
+use std::collections::BTreeMap;
+
+use super::columns::Column;
+use super::table::{Row, read};
+use super::{Entry, Options, Plan, TableError, cells};
+use crate::goods::{Category, normal_name};
+
+/// Names of the summary rows below a table.
+const SUMS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
+
+/// Values of the status column for products that are not on sale.
+const NOT_ON_SALE: [&str; 7] = [
+    "draft", "archived", "unlisted", "inactive", "disabled", "private", "pending",
+];
+
+/// Examples that one note lists.
+const EXAMPLES_MAX: usize = 10;
+
+const OPTIONS: [Column; 3] = [Column::Option1, Column::Option2, Column::Option3];
+
+const NOTE_CATEGORY: &str = "unknown category, so new items go under Others";
+const NOTE_NEGATIVE: &str = "negative stock is imported as 0";
+const NOTE_NO_STOCK: &str = "no stock count, so new items are sold out unless --quantity gives one";
+const NOTE_SALE: &str = "the sale price is used (--column sale-price= ignores it)";
+const SKIP_DRAFT: &str = "skipped as draft, archived or unpublished";
+const SKIP_SELLER: &str = "skipped as another seller's (--column seller= imports them)";
+const SKIP_KIND: &str = "skipped as grouped or external products";
+const SKIP_PARENT: &str = "skipped as variable products, whose variations become the items";
+
+/// Reads a table.
+///
+/// # Errors
+///
+/// When the text is not a table of items. Errors in single rows are part of the plan.
+pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
+    let rows = read(text, &options.mappings)?;
+    let products = products(&rows);
+    let mut notes = Notes::default();
+    let outcomes = rows.iter().map(|row| {
+        let product = product_key(row).and_then(|key| products.get(&key).copied());
+        let product = product.unwrap_or(row);
+        Reader {
+            row,
+            product,
+            options,
+        }
+        .read(&mut notes)
+    });
+    let outcomes: Vec<_> = outcomes.collect();
+    let mut plan = Plan::default();
+    plan.columns
+        .extend(rows.first().into_iter().flat_map(Row::mappings));
+    let mut first_rows = BTreeMap::new();
+    for (row, outcome) in rows.into_iter().zip(outcomes) {
+        match outcome {
+            Ok(Outcome::Picture) => {}
+            Ok(Outcome::Skipped(why)) => {
+                plan.skipped += 1;
+                notes.add(why, row.name());
+            }
+            Ok(Outcome::Entry(entry)) => {
+                let name = entry.stored_name();
+                if let Some(first) = first_rows.get(&name) {
+                    let why = format!("{name:?} stands in {first} already");
+                    plan.refused
+                        .push((row.place(), row.error(Some(Column::Name), &why)));
+                } else {
+                    first_rows.insert(name, row.name());
+                    plan.entries.push((row, entry));
+                }
+            }
+            Err((column, why)) => plan.refused.push((row.place(), row.error(column, &why))),
+        }
+    }
+    plan.notes = column_notes(&plan, options);
+    plan.notes.extend(notes.into_lines());
+    Ok(plan)
+}
+
+fn column_notes(plan: &Plan, options: &Options) -> Vec<String> {
+    let is_mapped = |column| options.mappings.iter().any(|it| it.column == column);
+    let doubtful = plan
+        .columns
+        .iter()
+        .filter(|it| it.is_doubtful() && !is_mapped(it.column));
+    let mut notes: Vec<String> = doubtful
+        .map(|it| {
+            let (heading, column) = (&it.heading, it.column);
+            format!("column {heading:?} is used as the {column} (--column {column}=HEADING chooses another)")
+        })
+        .collect();
+    let has = |column| plan.columns.iter().any(|it| it.column == column);
+    // WooCommerce translates all headings but ID.
+    if has(Column::Id) && is_mapped(Column::Name) && !has(Column::Published) {
+        let note = "no published column, so drafts go on sale (--column published=HEADING)";
+        notes.push(note.to_owned());
+    }
+    if !has(Column::Price) && !is_mapped(Column::Price) && !plan.columns.is_empty() {
+        notes.push(
+            "no price column, so prices stay (--column price=HEADING chooses one)".to_owned(),
+        );
+    }
+    notes
+}
+
+/// The rows that describe a product with variants, by the key that [`product_key`] returns.
+fn products(rows: &[Row]) -> BTreeMap<String, &Row> {
+    let mut products = BTreeMap::new();
+    for row in rows.iter().filter(|row| row.get(Column::Name).is_some()) {
+        let mut keys = vec![row.get(Column::Handle).map(str::to_owned)];
+        if has_type(row, "variable") {
+            keys.push(row.get(Column::Sku).map(str::to_owned));
+            keys.push(row.get(Column::Id).map(|id| format!("id:{id}")));
+        }
+        for key in keys.into_iter().flatten() {
+            products.entry(key).or_insert(row);
+        }
+    }
+    products
+}
+
+/// How a variant's row refers to its product. Shopify names a product in its first row only.
+fn product_key(row: &Row) -> Option<String> {
+    let handle = row
+        .get(Column::Handle)
+        .filter(|_| row.get(Column::Name).is_none());
+    handle
+        .or_else(|| row.get(Column::Parent))
+        .map(str::to_owned)
+}
+
+/// Recognizes `WooCommerce`'s export, in whose Type column the values stay English.
+fn is_woocommerce(row: &Row) -> bool {
+    row.has(Column::Id) && row.has(Column::Published) && !row.has(Column::Handle)
+}
+
+fn has_type(row: &Row, name: &str) -> bool {
+    let types = row.get(Column::Type).unwrap_or_default();
+    is_woocommerce(row) && types.split(',').any(|it| it.trim() == name)
+}
+
+fn is_one_of(text: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Notes with examples of the rows or values that each applies to.
+#[derive(Default)]
+struct Notes(BTreeMap<&'static str, (Vec<String>, usize)>);
+
+impl Notes {
+    fn add(&mut self, note: &'static str, example: String) {
+        let (examples, more) = self.0.entry(note).or_default();
+        if examples.contains(&example) {
+            return;
+        }
+        if examples.len() < EXAMPLES_MAX {
+            examples.push(example);
+        } else {
+            *more += 1;
+        }
+    }
+
+    fn into_lines(self) -> impl Iterator<Item = String> {
+        self.0
+            .into_iter()
+            .map(|(note, (examples, more))| match more {
+                0 => format!("{note}: {}", examples.join(", ")),
+                more => format!("{note}: {} and {more} more rows", examples.join(", ")),
+            })
+    }
+}
+
+enum Outcome {
+    Entry(Entry),
+    Skipped(&'static str),
+    /// A Shopify row that only adds a picture to its product.
+    Picture,
+}
+
+/// Why a row is refused, and the column at fault.
+type RowError = (Option<Column>, String);
+
+struct Reader<'a> {
+    row: &'a Row,
+    /// The row of the product that `row` is a variant of; otherwise `row` itself.
+    product: &'a Row,
+    options: &'a Options,
+}
+
+impl Reader<'_> {
+    fn read(&self, notes: &mut Notes) -> Result<Outcome, RowError> {
+        let row = self.row;
+        if let Some((cells, headings)) = row.overflow {
+            let why = format!(
+                "{cells} cells for {headings} headings: put quotes around a value that contains \
+                 the delimiter"
+            );
+            return Err((None, why));
+        }
+        let own = [
+            Column::Name,
+            Column::Price,
+            Column::Quantity,
+            Column::Option1,
+        ];
+        if row.get(Column::Handle).is_some() && own.iter().all(|it| row.get(*it).is_none()) {
+            return Ok(Outcome::Picture);
+        }
+        if let Some(why) = self.reason_to_skip() {
+            return Ok(Outcome::Skipped(why));
+        }
+        let entry = Entry {
+            name: self.name()?,
+            description: self.description()?,
+            price: self.price(notes)?,
+            quantity: self.quantity(notes)?,
+            category: self.category(notes),
+            currency: self.inherited(Column::Currency).map(str::to_owned),
+            default_quantity: self.options.default_quantity.unwrap_or(0),
+        };
+        Ok(Outcome::Entry(entry))
+    }
+
+    fn inherited(&self, column: Column) -> Option<&str> {
+        self.row.get(column).or_else(|| self.product.get(column))
+    }
+
+    fn is_shop_export(&self) -> bool {
+        self.row.has(Column::Handle) || is_woocommerce(self.row)
+    }
+
+    fn reason_to_skip(&self) -> Option<&'static str> {
+        let seller = self.row.get(Column::Seller);
+        if seller.is_some_and(|seller| !is_same_name(seller, &self.options.seller)) {
+            return Some(SKIP_SELLER);
+        }
+        let is_hidden = |row: &Row| {
+            // In other tables the column may hold a year of publication.
+            let is_unpublished = |text| match self.is_shop_export() {
+                true => !is_one_of(text, &["1", "true", "yes"]),
+                false => is_one_of(text, &["0", "-1", "false", "no"]),
+            };
+            row.get(Column::Published).is_some_and(is_unpublished)
+                || row
+                    .get(Column::Status)
+                    .is_some_and(|it| is_one_of(it, &NOT_ON_SALE))
+        };
+        if is_hidden(self.row) || is_hidden(self.product) {
+            Some(SKIP_DRAFT)
+        } else if has_type(self.row, "grouped") || has_type(self.row, "external") {
+            Some(SKIP_KIND)
+        } else {
+            has_type(self.row, "variable").then_some(SKIP_PARENT)
+        }
+    }
+
+    /// A text cell; refuses characters that were lost in decoding.
+    fn text(&self, column: Column) -> Result<Option<&str>, RowError> {
+        let text = self.inherited(column);
+        if let Some(text) = text.filter(|text| text.contains('\u{fffd}')) {
+            let why = format!("{text:?} has an unreadable character: save the table as UTF-8");
+            return Err((Some(column), why));
+        }
+        Ok(text)
+    }
+
+    /// The name; for a variant, followed by its options: `Shirt - M, Blue`.
+    fn name(&self) -> Result<String, RowError> {
+        let refuse = |why: String| (Some(Column::Name), why);
+        let name = self.text(Column::Name)?;
+        let name = name.ok_or_else(|| refuse("there is no name".to_owned()))?;
+        let details = [Column::Category, Column::Type, Column::Description];
+        if is_one_of(name, &SUMS) && details.iter().all(|it| self.row.get(*it).is_none()) {
+            return Err(refuse(format!(
+                "{name:?} looks like a summary row, not like an item"
+            )));
+        }
+        if self.row.is_verbatim {
+            return Ok(name.to_owned());
+        }
+        // WooCommerce puts the options into a variation's name itself, unless there are many.
+        let is_variant = self.row.has(Column::Handle)
+            || (has_type(self.row, "variation") && self.product.get(Column::Name) == Some(name));
+        let options = OPTIONS.iter().filter_map(|it| self.row.get(*it));
+        let options: Vec<&str> = options.filter(|it| *it != "Default Title").collect();
+        if !is_variant || options.is_empty() {
+            return Ok(cells::without_entities(name));
+        }
+        Ok(cells::without_entities(&format!(
+            "{name} - {}",
+            options.join(", ")
+        )))
+    }
+
+    fn description(&self) -> Result<Option<String>, RowError> {
+        let text = match self.text(Column::Description)? {
+            None => self.text(Column::ShortDescription)?,
+            text => text,
+        };
+        Ok(text.map(|text| {
+            if self.row.is_verbatim {
+                text.to_owned()
+            } else if is_woocommerce(self.row) {
+                cells::plain_text(&cells::with_line_breaks(text))
+            } else {
+                cells::plain_text(text)
+            }
+        }))
+    }
+
+    fn category(&self, notes: &mut Notes) -> Option<Category> {
+        let kind = self
+            .inherited(Column::Type)
+            .filter(|_| !is_woocommerce(self.row));
+        let names = [self.inherited(Column::Category), kind];
+        let known = names.into_iter().flatten().find_map(cells::category);
+        if let (None, Some(name)) = (known, names.into_iter().flatten().next()) {
+            notes.add(NOTE_CATEGORY, name.to_owned());
+        }
+        known
+    }
+
+    fn price(&self, notes: &mut Notes) -> Result<Option<String>, RowError> {
+        let row = self.row;
+        let now = self.options.now.to_string();
+        // ISO dates compare as text. The time of day is in a zone that the file does not name.
+        let day = |column| row.get(column).and_then(|date| date.get(..10));
+        let is_on_sale = day(Column::SaleStart).is_none_or(|start| start <= &now[..10])
+            && day(Column::SaleEnd).is_none_or(|end| &now[..10] <= end);
+        if let Some(price) = row.get(Column::SalePrice).filter(|_| is_on_sale) {
+            notes.add(NOTE_SALE, row.name());
+            return Ok(Some(cells::price(price)));
+        }
+        if row.has(Column::Price) && row.get(Column::Price).is_none() {
+            let why = "there is no price: write it like 12.50";
+            return Err((Some(Column::Price), why.to_owned()));
+        }
+        Ok(row.get(Column::Price).map(cells::price))
+    }
+
+    fn quantity(&self, notes: &mut Notes) -> Result<Option<i64>, RowError> {
+        let row = self.row;
+        let parse = |text| cells::quantity(text).map_err(|why| (Some(Column::Quantity), why));
+        // WooCommerce writes "parent" where all variations share one count.
+        let text = row.get(Column::Quantity);
+        if let Some(text) = text.filter(|text| !(is_woocommerce(row) && *text == "parent")) {
+            if text
+                .strip_prefix('-')
+                .is_some_and(|it| cells::quantity(it).is_ok())
+            {
+                notes.add(NOTE_NEGATIVE, row.name());
+                return Ok(Some(0));
+            }
+            return parse(text).map(Some);
+        }
+        if row
+            .get(Column::InStock)
+            .is_some_and(|it| is_one_of(it, &["0", "false", "no"]))
+        {
+            return Ok(Some(0));
+        }
+        if self.options.default_quantity.is_none() {
+            // Shops leave the cell empty if they do not count stock. Elsewhere it is a mistake.
+            if row.has(Column::Quantity) && !self.is_shop_export() {
+                return parse("").map(Some);
+            }
+            notes.add(NOTE_NO_STOCK, row.name());
+        }
+        Ok(None)
+    }
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    normal_name(one).to_lowercase() == normal_name(other).to_lowercase()
+}

@@ -1,0 +1,265 @@
+//! Parses CSV with any common delimiter, and JSON, into rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::TableError;
+use super::columns::{Column, Mapping, check, locate};
+use super::export::{HEADINGS, unescape_formula};
+
+const DELIMITERS: [char; 4] = [',', ';', '\t', '|'];
+
+/// Lines that are searched for the headings: a title or a date may precede them.
+const TITLE_LINES_MAX: usize = 20;
+
+/// A row of a table.
+#[derive(Debug)]
+pub struct Row {
+    place: usize,
+    /// The heading and the trimmed text of each column that the table has.
+    cells: BTreeMap<Column, (String, String)>,
+    is_json: bool,
+    /// Set for the market's own export, whose texts are not HTML.
+    pub(super) is_verbatim: bool,
+    /// The numbers of cells and of headings, if there are more cells.
+    pub(super) overflow: Option<(usize, usize)>,
+}
+
+impl Row {
+    /// The row's line, or its position in a JSON list.
+    #[must_use]
+    pub const fn place(&self) -> usize {
+        self.place
+    }
+
+    /// Names the row: `line 3` or `item 3`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        let kind = if self.is_json { "item" } else { "line" };
+        format!("{kind} {}", self.place)
+    }
+
+    /// Formats an error with the row, and with the column's heading if the table has it.
+    #[must_use]
+    pub fn error(&self, column: Option<Column>, reason: &str) -> String {
+        let row = self.name();
+        let kind = if self.is_json { "field" } else { "column" };
+        match column.and_then(|column| self.cells.get(&column)) {
+            Some((heading, _)) => format!("{row}, {kind} {heading:?}: {reason}"),
+            None => format!("{row}: {reason}"),
+        }
+    }
+
+    pub(super) fn has(&self, column: Column) -> bool {
+        self.cells.contains_key(&column)
+    }
+
+    /// A cell's text; `None` if it is empty or the table lacks the column.
+    pub(super) fn get(&self, column: Column) -> Option<&str> {
+        let text = self.cells.get(&column).map(|(_, text)| text.as_str());
+        text.filter(|text| !text.is_empty())
+    }
+
+    /// The columns that were found.
+    pub(super) fn mappings(&self) -> impl Iterator<Item = Mapping> {
+        self.cells.iter().map(|(column, (heading, _))| Mapping {
+            column: *column,
+            heading: heading.clone(),
+        })
+    }
+}
+
+/// The headings of a table, and where its columns are.
+struct Layout {
+    headings: Vec<String>,
+    columns: BTreeMap<Column, usize>,
+    is_json: bool,
+}
+
+impl Layout {
+    fn new(headings: Vec<String>, mappings: &[Mapping], is_json: bool) -> Self {
+        Self {
+            columns: locate(&headings, mappings),
+            headings,
+            is_json,
+        }
+    }
+
+    fn row(&self, place: usize, cells: &[String]) -> Row {
+        let cells = self.columns.iter().map(|(column, at)| {
+            let text = cells.get(*at).map_or("", |text| text.trim());
+            let text = if self.is_json {
+                text
+            } else {
+                unescape_formula(text)
+            };
+            (
+                *column,
+                (self.headings[*at].trim().to_owned(), text.to_owned()),
+            )
+        });
+        let has = |name: &&str| self.headings.iter().any(|heading| heading == name);
+        Row {
+            place,
+            cells: cells.collect(),
+            is_json: self.is_json,
+            is_verbatim: HEADINGS.iter().all(has),
+            overflow: None,
+        }
+    }
+}
+
+/// Parses a table in either format.
+pub(super) fn read(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
+    if text.trim_start().starts_with(['[', '{']) {
+        return read_json(text, mappings);
+    }
+    // Excel for Mac ends lines with a lone CR.
+    read_csv(&text.replace("\r\n", "\n").replace('\r', "\n"), mappings)
+}
+
+/// Splits CSV text that starts at line `first` into records, each with its starting line. Quoted
+/// cells may contain delimiters and line breaks.
+fn records(
+    text: &str,
+    first: usize,
+    delimiter: char,
+) -> Result<Vec<(usize, Vec<String>)>, TableError> {
+    let (mut records, mut record, mut cell) = (Vec::new(), Vec::new(), String::new());
+    let (mut line, mut begin, mut quoted) = (first, first, None);
+    let mut letters = text.chars().peekable();
+    while let Some(c) = letters.next() {
+        line += usize::from(c == '\n');
+        match c {
+            '"' if quoted.is_some() => {
+                if letters.next_if_eq(&'"').is_some() {
+                    cell.push('"');
+                } else {
+                    quoted = None;
+                }
+            }
+            c if quoted.is_some() => cell.push(c),
+            '"' if cell.trim().is_empty() => {
+                cell.clear();
+                quoted = Some(line);
+            }
+            '\n' => {
+                record.push(std::mem::take(&mut cell));
+                records.push((begin, std::mem::take(&mut record)));
+                begin = line;
+            }
+            c if c == delimiter => record.push(std::mem::take(&mut cell)),
+            c => cell.push(c),
+        }
+    }
+    if let Some(line) = quoted {
+        return Err(TableError(format!(
+            "line {line}: a quote is opened and never closed"
+        )));
+    }
+    if !cell.is_empty() || !record.is_empty() {
+        record.push(cell);
+        records.push((begin, record));
+    }
+    records.retain(|(_, record)| record.iter().any(|cell| !cell.trim().is_empty()));
+    Ok(records)
+}
+
+/// Finds the line with the headings, and the delimiter.
+fn find_headings(text: &str, mappings: &[Mapping]) -> Result<(usize, char), TableError> {
+    let mut best = None;
+    for (at, line) in text.lines().take(TITLE_LINES_MAX).enumerate() {
+        for delimiter in DELIMITERS {
+            // A line that does not parse with this delimiter is not a candidate.
+            let Some((_, headings)) = records(line, 1, delimiter).ok().and_then(|mut it| it.pop())
+            else {
+                continue;
+            };
+            let found = locate(&headings, mappings);
+            let main = [Column::Name, Column::Price, Column::Quantity];
+            let main = main.iter().filter(|it| found.contains_key(it)).count();
+            // Without any known heading, the error shows the first line that has several cells.
+            let score = (main, found.len(), headings.len() > 1);
+            if best.is_none_or(|(best, _)| score > best) {
+                best = Some((score, (at, delimiter)));
+            }
+        }
+    }
+    best.map(|(_, found)| found).ok_or_else(empty)
+}
+
+fn empty() -> TableError {
+    TableError("the file is empty".to_owned())
+}
+
+fn read_csv(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
+    let (at, delimiter) = find_headings(text, mappings)?;
+    let start = text.split_inclusive('\n').take(at).map(str::len).sum();
+    let mut records = records(&text[start..], at + 1, delimiter)?.into_iter();
+    let (_, headings) = records.next().ok_or_else(empty)?;
+    check(&headings, mappings)?;
+    let width = headings.len();
+    let layout = Layout::new(headings, mappings, false);
+    // Some programs end every row with a delimiter. A surplus in some rows only means that their
+    // cells have shifted, even if the last one is empty.
+    let shortest = records
+        .as_slice()
+        .iter()
+        .map(|(_, cells)| cells.len())
+        .min();
+    let allowed = shortest.unwrap_or(0).max(width);
+    let rows = records.map(|(place, cells)| {
+        let has_surplus_text = cells.iter().skip(width).any(|it| !it.trim().is_empty());
+        let overflows = has_surplus_text || cells.len() > allowed;
+        Row {
+            overflow: overflows.then_some((cells.len(), width)),
+            ..layout.row(place, &cells)
+        }
+    });
+    Ok(rows.collect())
+}
+
+/// Reads a list of objects, one object per line, or an object that wraps one list.
+fn read_json(text: &str, mappings: &[Mapping]) -> Result<Vec<Row>, TableError> {
+    let mut items = Vec::new();
+    for value in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
+        match value.map_err(|error| TableError(format!("invalid JSON: {error}")))? {
+            Value::Array(values) => items.extend(values),
+            value => items.push(value),
+        }
+    }
+    if let [Value::Object(fields)] = &items[..] {
+        let keys: Vec<String> = fields.keys().cloned().collect();
+        let lists = fields.values().filter_map(Value::as_array);
+        let lists: Vec<_> = lists.filter(|it| it.iter().all(Value::is_object)).collect();
+        match lists[..] {
+            _ if check(&keys, mappings).is_ok() => {}
+            [] => {}
+            [list] => items = list.clone(),
+            _ => {
+                return Err(TableError(format!(
+                    "expected one list of items, found {keys:?}"
+                )));
+            }
+        }
+    }
+    let (mut rows, mut all_keys) = (Vec::new(), BTreeSet::new());
+    for (item, place) in items.into_iter().zip(1..) {
+        let Value::Object(fields) = item else {
+            return Err(TableError(format!("item {place} is not an object")));
+        };
+        let fields = fields.into_iter().map(|(key, value)| match value {
+            Value::String(text) => (key, text),
+            Value::Null => (key, String::new()),
+            value => (key, value.to_string()),
+        });
+        let (keys, cells): (Vec<String>, Vec<String>) = fields.unzip();
+        all_keys.extend(keys.iter().cloned());
+        rows.push(Layout::new(keys, mappings, true).row(place, &cells));
+    }
+    if !rows.is_empty() {
+        check(&Vec::from_iter(all_keys), mappings)?;
+    }
+    Ok(rows)
+}

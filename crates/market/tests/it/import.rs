@@ -1,0 +1,86 @@
+//! Imports into a running market.
+
+use core::fmt::Write as _;
+
+use market::import::{Report, export, run};
+use market_core::Moment;
+use market_core::import::export::write;
+use market_core::import::{Options, plan};
+
+use crate::browser::Browser;
+use crate::pages::count_pages;
+use crate::web::{sell, seller};
+use crate::world::Running;
+
+async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
+    let options = Options {
+        seller: "ann".to_owned(),
+        mappings: Vec::new(),
+        default_quantity: None,
+        now: Moment::default(),
+    };
+    let office = market::client::office(&market.address).unwrap();
+    let plan = plan(text, &options).unwrap();
+    run(&office, "ann", plan, is_dry_run).await.unwrap()
+}
+
+pub(crate) async fn exported(market: &Running, as_json: bool) -> String {
+    let office = market::client::office(&market.address).unwrap();
+    write(&export(&office).await.unwrap(), as_json)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_import_opens_the_shop_and_every_item_is_on_some_page() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let mut ann = Browser::join(&market.web, "ann").await;
+    let mut text = "name,price,quantity\n".to_owned();
+    for number in 0..1_001 {
+        writeln!(text, "Bead {number},1.50,10").unwrap();
+    }
+    let report = import(&market, &text, false).await;
+    assert_eq!((report.imported.len(), report.refused), (1_001, Vec::new()));
+    assert_eq!(
+        count_pages(&mut ann, "/desk", "More items", "Bead").await,
+        [1_000, 1]
+    );
+    let pages = count_pages(&mut ann, "/sellers?name=u%3Aann", "More", "Bead").await;
+    assert_eq!(pages, [500, 500, 1]);
+    for item in 1..=201 {
+        ann.post("/wishes", &[("item", &item.to_string()), ("wish", "yes")])
+            .await;
+    }
+    assert_eq!(
+        count_pages(&mut ann, "/wishes", "More", "Bead").await,
+        [200, 1]
+    );
+    market.assert_sound().await;
+    market.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_price_list_changes_only_prices_and_a_dry_run_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let market = Running::start(dir.path()).await;
+    let mut ann = seller(&market, "ann").await;
+    for name in ["Lamp", "Twin", "Twin"] {
+        sell(&mut ann, name, "25", "4").await;
+    }
+    let before = exported(&market, false).await;
+    let text = "name,price,currency\nLamp,27,\nTwin,1,\nCrane,1500,JPY\nRug,5,USD";
+    let after = before.replacen("25.00", "27.00", 1) + "Rug,Others,5.00,0,,ann\n";
+    for (is_dry_run, expected) in [(true, before), (false, after)] {
+        let report = import(&market, text, is_dry_run).await;
+        let is_new: Vec<bool> = report.imported.iter().map(|(_, it)| it.is_new).collect();
+        assert_eq!(is_new, [false, true]);
+        let refused: Vec<&str> = report.refused.iter().map(|(_, why)| &**why).collect();
+        let reasons = [
+            "line 3, column \"name\": items [2, 3] all have this name: rename them first",
+            "line 4, column \"currency\": the price is in JPY, but the shop sells in USD",
+        ];
+        assert_eq!(refused, reasons);
+        assert_eq!(exported(&market, false).await, expected);
+    }
+    market.assert_sound().await;
+    market.stop().await;
+}
