@@ -34,25 +34,25 @@ pub(crate) struct MarketArgs {
 
 #[derive(Debug, Subcommand)]
 enum MarketCommand {
-    /// Run a market's server; prints `ready` when it serves, then what it is asked.
+    /// Run a market server; prints `ready`, then one line per classic request.
     Serve(ServeArgs),
-    /// Run a market with a shop that is filled already, to click through.
+    /// Run a market with sample sellers, items and play money.
     Demo(DemoArgs),
-    /// Make somebody who joined the shop an administrator.
+    /// Make a web shop account an administrator.
     Admin(AdminArgs),
-    /// Give somebody who has forgotten theirs another password.
+    /// Reset the password of a web shop account.
     Passwd(PasswdArgs),
-    /// Put a table of goods on sale, or change those of the same name.
+    /// Import items from CSV or JSON, updating the seller's items of the same name.
     Import(goods::ImportArgs),
-    /// Write everything that is on sale as a table.
+    /// Export all items on sale as CSV or JSON.
     Export(goods::ExportArgs),
-    /// Sell: with a command once, without one until the end of the input.
+    /// Run a classic seller: one command, or interactively without one.
     Seller(ends::SellerArgs),
-    /// Buy: with a command once, without one until the end of the input.
+    /// Run a classic buyer: one command, or interactively without one.
     Buyer(ends::BuyerArgs),
     /// Print the ledger: every movement of goods and money.
     Log(LogArgs),
-    /// Recompute everything from the ledger; exit code 1 if something doesn't fit.
+    /// Check a snapshot of the market against its ledger; exit code 1 on a discrepancy.
     Audit(PlaceArgs),
     // Its page is where its arguments are: longer, with examples.
     Bench(bench::BenchArgs),
@@ -60,10 +60,10 @@ enum MarketCommand {
 
 #[derive(Args, Debug)]
 struct ServeArgs {
-    /// Where the gRPC services listen
+    /// Listen address of the gRPC services
     #[arg(long, default_value = "127.0.0.1:50051", value_name = "ADDR")]
     listen: String,
-    /// Keep the market in a database in this directory
+    /// Store the market in an embedded database in this directory
     #[arg(
         long,
         default_value = "./kontiki-market",
@@ -71,7 +71,7 @@ struct ServeArgs {
         value_name = "DIR"
     )]
     data_dir: std::path::PathBuf,
-    /// Keep the market in a cluster, by gRPC doors of its nodes; several servers may share it
+    /// Store the market in a cluster, given its nodes' gRPC addresses; several servers can share it
     #[arg(long, conflicts_with = "data_dir", value_name = "ADDR,..")]
     store: Option<Location>,
     #[command(flatten)]
@@ -83,23 +83,23 @@ struct ServeArgs {
 /// Who may come in.
 #[derive(Args, Debug)]
 struct DoorArgs {
-    /// Encrypt at both doors, with ca.crt, tls.crt and tls.key of this directory, which `kontiki cert node` makes
+    /// Use TLS on both listeners, with ca.crt, tls.crt and tls.key from this directory (see `kontiki cert node`)
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<std::path::PathBuf>,
-    /// With --tls-dir: serve programs on this machine, too, that don't encrypt
+    /// With --tls-dir: also accept plaintext connections from this host
     #[arg(long, requires = "tls_dir")]
     tls_optional: bool,
-    /// Listen where other machines can reach it, and call back whatever address clients name
+    /// Accept remote clients without TLS, and call back any address that they name
     #[arg(long)]
     insecure_listen: bool,
 }
 
 #[derive(Args, Debug)]
 struct DemoArgs {
-    /// Where the gRPC services listen
+    /// Listen address of the gRPC services
     #[arg(long, default_value = "127.0.0.1:50051", value_name = "ADDR")]
     listen: String,
-    /// Keep the market in a database in this directory
+    /// Store the market in an embedded database in this directory
     #[arg(long, default_value = "./kontiki-market-demo", value_name = "DIR")]
     data_dir: std::path::PathBuf,
     #[command(flatten)]
@@ -112,7 +112,7 @@ struct DemoArgs {
 struct AdminArgs {
     #[command(flatten)]
     office: PlaceArgs,
-    /// The name that they joined with
+    /// The account's name
     name: String,
 }
 
@@ -120,9 +120,9 @@ struct AdminArgs {
 struct PasswdArgs {
     #[command(flatten)]
     office: PlaceArgs,
-    /// The name that they joined with
+    /// The account's name
     name: String,
-    /// A file whose first line is the new password; else it is in `KONTIKI_NEW_PASSWORD`, or asked for
+    /// Read the new password from this file's first line; otherwise from `KONTIKI_NEW_PASSWORD` or a prompt
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<std::path::PathBuf>,
 }
@@ -131,7 +131,7 @@ struct PasswdArgs {
 struct LogArgs {
     #[command(flatten)]
     office: PlaceArgs,
-    /// Only dates that begin so, such as 2026-12-19T21
+    /// Only entries whose timestamp has this prefix, such as 2026-12-19T21
     #[arg(default_value = "", value_name = "DATE")]
     date: String,
     /// Only movements of this item
@@ -218,12 +218,12 @@ async fn admin(args: AdminArgs) -> Result<ExitCode> {
     if let Err(status) = &appointed
         && status.code() != Code::Unavailable
     {
-        let hint = "who has joined the shop on the web can be made an administrator";
-        let message = format!("{name} is no administrator now: {}", status.message());
+        let hint = "the name must be that of a web shop account";
+        let message = format!("cannot make {name} an administrator: {}", status.message());
         return Err(Hint::new(message, hint).into());
     }
     args.office.reached(appointed)?;
-    println!("{name} is an administrator, and finds the books in the shop");
+    println!("{name} is now an administrator");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -236,7 +236,7 @@ async fn passwd(args: PasswdArgs) -> Result<ExitCode> {
     };
     let done = args.office.office()?.set_password(asked).await;
     args.office.reached(done)?;
-    println!("{name} has another password, and signs in again everywhere");
+    println!("reset the password of {name} and ended their sessions");
     Ok(ExitCode::SUCCESS)
 }
 

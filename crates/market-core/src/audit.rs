@@ -1,8 +1,8 @@
-//! The auditor: recomputes everything from the ledgers, and says what doesn't fit.
+//! Recomputes the market from its ledger and reports discrepancies.
 //!
-//! It is given all records of the market in any order, and trusts none: stock is what the movements sum up
-//! to, money is what providers took and gave back, ratings are the sum of what each buyer gave, numbers of
-//! notices have no gap. What it reports is in words.
+//! The audit takes all records in any order and cross-checks them: stock equals the sum of its
+//! movements, payments match what providers took and refunded, ratings equal the sum of buyers'
+//! stars, and notification numbers have no gaps. Findings are plain text.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Carts: what somebody is about to buy, held for them for a while.
+//! Carts, which reserve their items for a limited time.
 
 use core::fmt;
 use core::str::FromStr;
@@ -160,7 +160,7 @@ pub fn set(
             Ok(()) => {}
             Err(Kept::TooFew(left)) => return Err(Refusal::TooFew { item, name, left }.into()),
             Err(Kept::TooMany) => {
-                let why = format!("too many have {name} in their carts: try again soon");
+                let why = format!("{name} is in too many carts: try again soon");
                 return Err(Refusal::Limit(why.into()).into());
             }
         }

@@ -1,6 +1,6 @@
-//! Coupons whose limits hold.
+//! Coupons and their usage limits.
 //!
-//! While a payment is awaited its coupon counts as used, until the moment that frees the goods as well.
+//! An unpaid order counts as one use until its reservation expires.
 
 use serde::{Deserialize, Serialize};
 
@@ -229,7 +229,7 @@ pub(crate) fn claim(
     }
     match until {
         Some(_) if coupon.pending.len() == HOLDS_MAX => {
-            let why = format!("coupon {}: too many are paying with it now", user.0);
+            let why = format!("coupon {}: too many unpaid orders use it", user.0);
             return Err(Refusal::Limit(why.into()).into());
         }
         Some(until) => coupon.pending.push(Pending {

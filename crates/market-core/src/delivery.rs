@@ -1,4 +1,4 @@
-//! What becomes of an order: sellers send their parts of it, or it is taken back.
+//! Shipping and cancelling orders, per seller.
 
 use crate::coupon;
 use crate::draft::{Draft, Entity as _, Halt};
@@ -69,7 +69,7 @@ pub fn cancel(
         return Err(Refusal::Unknown(format!("order {}", id.1).into()).into());
     }
     if mine.iter().any(|(_, state)| *state == PartState::Shipped) {
-        return Err(Refusal::State("it is on its way already".into()).into());
+        return Err(Refusal::State("it has already been shipped".into()).into());
     }
     let open = mine
         .into_iter()

@@ -1,17 +1,17 @@
-//! Where requests become transactions: many at once, each exactly once.
+//! Batches requests into transactions, executing each request exactly once.
 //!
-//! One transaction a purchase would fail whenever two want the same item. A [`Desk`] takes what has
-//! arrived, decides one request after the other in memory, and has all they changed written in one
-//! transaction, on the condition that no other server changed what they read. If one did, it is
-//! loaded, and all are decided anew.
+//! With one transaction per purchase, buyers of the same item would conflict. A [`Desk`] instead
+//! runs the queued requests in order against cached records and commits all their changes in one
+//! optimistic transaction, which compares the version of every record that was read. On a conflict
+//! it reloads those records and runs the batch again.
 //!
-//! The desk does no input or output. A shell asks [`Desk::next`] what to do, does it, and reports.
+//! The desk does no I/O. A shell calls [`Desk::next`], performs the action and reports the result.
 //!
-//! # When nobody knows whether a transaction was executed
+//! # Unknown outcomes
 //!
-//! Each one also counts the desk's own marker, a record that nobody else writes. So the desk reads the
-//! marker; if it wasn't counted, it counts it by itself, after which the lost transaction can't take
-//! effect any more. Only then are its requests decided again.
+//! Each transaction also increments the desk's marker, a record that only this desk writes. After
+//! an unknown outcome the desk reads the marker. If it was not incremented, the desk increments it,
+//! which fences the lost transaction. Only then does it run the batch again.
 
 use core::cmp::Ordering;
 use core::fmt;

@@ -1,9 +1,9 @@
-//! Records as the rules see them: read what is held, write into a draft.
+//! The read cache and write buffer that rules work on.
 //!
-//! A rule is a function of a [`Draft`]. What it reads comes from a [`Book`] in memory; a record that
-//! isn't there ends the attempt with [`Halt::Missing`], and the rule runs again when it was loaded. What
-//! it writes counts for the rules that are decided after it, and reaches the database with theirs.
-//! So many purchases of one item are one write.
+//! A rule is a function of a [`Draft`]. It reads from an in-memory [`Book`]; a cache miss ends the
+//! attempt with [`Halt::Missing`], and the rule runs again once the record is loaded. Its writes
+//! are visible to later rules in the batch and are committed with theirs, so many purchases of one
+//! item become one write.
 
 use core::any::Any;
 use core::fmt;

@@ -1,6 +1,6 @@
-//! Where records of older formats stand now.
+//! Maps keys of format 1 to the current format.
 //!
-//! The first format had no hash tags in its keys: `market/order/u:Anna/..`. What the records hold has not changed.
+//! Format 1 had no hash tags in its keys: `market/order/u:Anna/..`. The values are unchanged.
 
 use crate::journal;
 use crate::key::{Key, parts};

@@ -1,4 +1,4 @@
-//! What is sold: items, how many there are, and the rules for sellers.
+//! Items, their stock, and the rules for sellers.
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
@@ -288,8 +288,7 @@ impl Goods {
         }
         for (text, of) in [(&self.name, "name"), (&self.description, "description")] {
             if let Some(sign) = text.chars().find(|c| is_control(*c)) {
-                let why =
-                    format!("the {of} has a sign that can't be seen ({sign:?}): leave it out");
+                let why = format!("the {of} contains a control character ({sign:?}): remove it");
                 return Err(Refusal::invalid(why));
             }
         }
@@ -307,22 +306,24 @@ pub(crate) fn normal_name(name: &str) -> String {
 
 fn check_price(price: Money) -> Result<(), Refusal> {
     if price.minor < 1 {
-        return Err(Refusal::invalid("a price is more than 0"));
+        return Err(Refusal::invalid("a price must be more than 0"));
     }
     if price.minor > PRICE_MAX {
         let most = Money::new(PRICE_MAX, price.currency);
-        return Err(Refusal::invalid(format!("a price is at most {most}")));
+        return Err(Refusal::invalid(format!("a price must be at most {most}")));
     }
     Ok(())
 }
 
 pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
     if quantity < least {
-        return Err(Refusal::invalid(format!("a quantity is at least {least}")));
+        return Err(Refusal::invalid(format!(
+            "a quantity must be at least {least}"
+        )));
     }
     if quantity > QUANTITY_MAX {
         return Err(Refusal::invalid(format!(
-            "a quantity is at most {QUANTITY_MAX}"
+            "a quantity must be at most {QUANTITY_MAX}"
         )));
     }
     Ok(())

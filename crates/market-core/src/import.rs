@@ -162,7 +162,7 @@ fn price(
     let price = Money::parse(text, currency);
     let price = price.map_err(|why| Fault::invalid(Column::Price, why.to_string()))?;
     if price.minor < 1 {
-        let why = format!("{text:?} is no price: it is more than 0");
+        let why = format!("{text:?} is not a price: it must be more than 0");
         return Err(Fault::invalid(Column::Price, why));
     }
     Ok(price.minor)

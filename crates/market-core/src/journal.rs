@@ -1,7 +1,7 @@
-//! The ledger: every movement of goods and money, only ever added to.
+//! The append-only ledger of all movements of goods and money.
 //!
-//! Stock is the sum of an item's movements, and the auditor sums them up. An entry is a line of JSON in
-//! the record of the transaction that it belongs to, and [`Entry`] shows it as a sentence.
+//! An item's stock is the sum of its movements, which the audit verifies. Each transaction writes
+//! one record with a JSON line per entry. [`Entry`] formats an entry as a sentence.
 
 use core::fmt;
 

@@ -1,14 +1,14 @@
-//! Where records stand in the database.
+//! The layout of the market's database keys.
 //!
-//! The database keeps records by the hash slots of their keys, and a list of those that begin alike looks at all of a
-//! slot, or at all slots. So the hash tag of a key says how its record will be looked for:
+//! A prefix listing scans one hash slot if the prefix has a hash tag, and all slots otherwise. Each
+//! key's tag therefore follows how its records are listed:
 //!
-//! | key | |
+//! | key | placement |
 //! | --- | --- |
-//! | `market/{order.17}/u:Anna/..` | what somebody has of one kind is in one slot, with a 64th of all of that kind |
-//! | `market/{refund}/..` | few at a time: all of them in one slot |
-//! | `market/{journal.2026-12-20T04}/..` | the ledger, by hours |
-//! | `market/catalogue` | there is only one |
+//! | `market/{order.17}/u:Anna/..` | 64 slots per kind; one party's records share a slot |
+//! | `market/{refund}/..` | one slot for a kind with few records |
+//! | `market/{journal.2026-12-20T04}/..` | one slot per hour of the ledger |
+//! | `market/catalogue` | a singleton |
 
 /// Slots over which a kind is spread.
 const PLACES: u32 = 64;

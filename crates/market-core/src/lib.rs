@@ -1,25 +1,26 @@
 //! The marketplace's rules, as pure functions over records.
 //!
 //! ```text
-//! request -> rule(draft) -> records in memory -> one transaction for many requests -> answers
+//! request -> rule(draft) -> cached records -> one transaction per batch -> replies
 //! ```
 //!
-//! * [`goods`], [`order`], [`delivery`], [`cart`], [`coupon`], [`payment`], [`wish`], [`member`] and [`seller`] are the rules: each
-//!   reads and writes through a [`Draft`] and either changes all it should or refuses.
-//! * [`Desk`] collects requests, decides them one after the other, and has them written together.
-//! * [`words`] is what buyers and sellers tell each other.
-//! * [`journal`] is the ledger that stock and money are sums of, and [`audit`](audit::Audit) sums it up.
-//! * [`notice`] numbers what people are told, and [`sale`] lists what sellers have to send.
-//! * [`search`] finds items by words, in memory.
+//! * [`goods`], [`edit`], [`order`], [`delivery`], [`cart`], [`coupon`], [`payment`], [`wish`],
+//!   [`reserved`], [`member`], [`seller`] and [`classic`] are the rules. Each reads and writes
+//!   through a [`Draft`], and either applies all its changes or refuses.
+//! * [`Desk`] batches requests, runs their rules in order, and commits them together.
+//! * [`words`] holds delivery addresses and sellers' terms, and [`settings`] the currency.
+//! * [`journal`] is the ledger. [`audit`](audit::Audit) recomputes the market from it, using a
+//!   [`snapshot`].
+//! * [`notice`] numbers notifications, and [`sale`] indexes orders by seller.
+//! * [`search`] is the in-memory full-text index, and [`import`] reads and writes tables of items.
 //!
-//! Nothing here does input or output, or reads a clock: the same code runs in the market's servers and in
-//! a simulated world with several of them.
+//! The crate does no I/O and reads no clock, so the servers and the simulation run the same code.
 //!
 //! # Trade-offs
 //!
-//! All requests of a server are decided by one thread, and written by one transaction at a time. That is
-//! what makes a hot item as quick as any other. Two servers that sell the same items make each other
-//! decide again, so a second one adds safety rather than speed.
+//! One thread runs all of a server's requests, with one transaction in flight. A hot item is
+//! therefore as fast as any other. Two servers that sell the same items conflict and retry, so a
+//! second server adds availability rather than throughput.
 
 pub mod audit;
 pub mod cart;

@@ -1,4 +1,4 @@
-//! Every bound of the market, by name. What exceeds one is refused with an error that names it.
+//! The market's named limits. A request that exceeds one is refused with an error that states it.
 
 /// Characters of a product's name.
 pub const NAME_CHARS_MAX: usize = 200;

@@ -1,5 +1,5 @@
-//! People with an account who come and go. A name can be taken again when its account is gone; what belonged to
-//! whoever had it before doesn't come with it.
+//! Account creation and deletion. A deleted account's name can be reused, and the new account
+//! inherits none of its data.
 
 use core::time::Duration;
 
@@ -46,7 +46,7 @@ pub fn join(draft: &mut Draft<'_>, name: &str) -> Result<u64, Halt> {
 /// Only [`Halt::Missing`], and when a record is damaged.
 pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
     if party.address().is_some() {
-        return Err(Refusal::invalid("who is known by an address has no account").into());
+        return Err(Refusal::invalid("a classic client has no account").into());
     }
     draft.need([Cart::key(party), Home::key(party), Terms::key(party)])?;
     let cart = draft.get::<Cart>(party)?.unwrap_or_default();

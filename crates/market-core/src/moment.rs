@@ -1,4 +1,4 @@
-//! Dates: milliseconds since 1970, as the shell's clock shows them.
+//! Wall-clock time: milliseconds since the Unix epoch, supplied by the shell.
 
 use core::fmt;
 use core::time::Duration;

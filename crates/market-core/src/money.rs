@@ -1,4 +1,4 @@
-//! Money: a whole number of the smallest units of a currency.
+//! Money as an integer count of a currency's smallest unit.
 
 use core::fmt;
 use core::str::FromStr;
@@ -99,7 +99,7 @@ impl FromStr for Currency {
         match <[u8; 3]>::try_from(code.as_bytes()) {
             Ok(code) if code.iter().all(u8::is_ascii_uppercase) => Ok(Self(code)),
             _ => Err(Refusal::invalid(format!(
-                "{text:?} is no currency: write its three letters, such as USD"
+                "{text:?} is not a currency: use its three-letter code, such as USD"
             ))),
         }
     }
@@ -154,7 +154,7 @@ impl Money {
     ///
     /// When it is no amount, or has more digits than the currency.
     pub fn parse(text: &str, currency: Currency) -> Result<Self, Refusal> {
-        let refuse = |why: &str| Refusal::invalid(format!("{text:?} is no price: {why}"));
+        let refuse = |why: &str| Refusal::invalid(format!("{text:?} is not a price: {why}"));
         let like = "write it like 12.50";
         // Digits of full width, and blanks of all kinds.
         let plain: String = text.nfkc().collect();
@@ -175,7 +175,7 @@ impl Money {
             _ => behind,
         };
         if !currency.may_be_called(before.trim(), behind.trim()) {
-            let why = format!("{like}; money is {currency} here");
+            let why = format!("{like}; prices are in {currency}");
             return Err(refuse(&why));
         }
         let known = |c: char| is_digit(c) || matches!(c, '.' | ',' | ' ' | '\'' | '\u{2019}');
@@ -188,7 +188,7 @@ impl Money {
             && part.len() == 3
             && whole.bytes().all(|it| it.is_ascii_digit())
         {
-            let why = format!("it can be {whole} and a bit, or {whole}{part}: {like}");
+            let why = format!("it could mean about {whole} or {whole}{part}: {like}");
             return Err(refuse(&why));
         }
         // The last point or comma parts off the cents, unless exactly three digits follow and the
@@ -199,9 +199,7 @@ impl Money {
         });
         let (whole, part) = cut.map_or((bare, ""), |at| (&bare[..at], &bare[at + 1..]));
         if part.len() > digits {
-            return Err(refuse(&format!(
-                "{currency} has {digits} digits behind the point"
-            )));
+            return Err(refuse(&format!("{currency} has {digits} decimal places")));
         }
         let point = cut.map(|at| bare.as_bytes()[at]);
         if !is_grouped(whole) || point.is_some_and(|point| whole.as_bytes().contains(&point)) {
@@ -327,13 +325,13 @@ mod tests {
             Money::parse(text, Currency::USD).unwrap_err();
         }
         for (text, currency, why) in [
-            ("12.345", Currency::USD, "it can be 12 and a bit, or 12345"),
-            ("12 EUR", Currency::USD, "money is USD here"),
-            ("\u{20ac}12", Currency::USD, "money is USD here"),
-            ("$12", eur, "money is EUR here"),
+            ("12.345", Currency::USD, "it could mean about 12 or 12345"),
+            ("12 EUR", Currency::USD, "prices are in USD"),
+            ("\u{20ac}12", Currency::USD, "prices are in USD"),
+            ("$12", eur, "prices are in EUR"),
             ("1.2E+05", Currency::USD, "choose Number as the format"),
-            ("1.2345", Currency::USD, "USD has 2 digits behind the point"),
-            ("12.50", jpy, "JPY has 0 digits behind the point"),
+            ("1.2345", Currency::USD, "USD has 2 decimal places"),
+            ("12.50", jpy, "JPY has 0 decimal places"),
         ] {
             let error = Money::parse(text, currency).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");

@@ -1,4 +1,4 @@
-//! What people are told: numbered for each of them, kept, and read from any number on.
+//! Notifications: stored with a sequence number per recipient, and readable from any number on.
 
 use serde::{Deserialize, Serialize};
 

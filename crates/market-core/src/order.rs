@@ -1,8 +1,7 @@
-//! Orders: one for a request key, from one transaction, split by seller.
+//! Orders: one per idempotency key, created in one transaction, split by seller.
 //!
-//! An order takes its goods at once, or none of them. Its id follows from the buyer and the request's key:
-//! a request that comes again finds the order that it made. While a payment is awaited the goods are held
-//! for it, until a moment after which anybody can have them.
+//! An order takes all of its goods or none. Its id is a hash of the buyer and the key, so a retried
+//! request finds the order that it created. An unpaid order reserves its goods until a deadline.
 
 use core::fmt;
 use core::time::Duration;
@@ -305,7 +304,7 @@ pub struct Purchase {
 pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
     let Purchase { buyer, request, .. } = purchase;
     if request.is_empty() || request.len() > WORD_BYTES_MAX {
-        let why = format!("a request's key has 1 to {WORD_BYTES_MAX} bytes");
+        let why = format!("an idempotency key must have 1 to {WORD_BYTES_MAX} bytes");
         return Err(Refusal::invalid(why).into());
     }
     let wanted = merged(&purchase.wanted)?;
@@ -314,7 +313,7 @@ pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
         let found = order.lines.iter().map(|line| (line.item, line.quantity));
         let asked = wanted.iter().map(|(item, it)| (*item, it.quantity));
         if *order.request != **request || !found.eq(asked) {
-            let why = "this request key was used for another order";
+            let why = "this idempotency key was used for a different order";
             return Err(Refusal::Exists(why.into()).into());
         }
         return Ok(Order::clone(&order));
@@ -397,7 +396,7 @@ fn settle(
 /// Lines of the same item are one: they draw on one stock.
 fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
     if wanted.is_empty() {
-        return Err(Refusal::invalid("nothing is asked for"));
+        return Err(Refusal::invalid("the order has no items"));
     }
     if wanted.len() > LINES_MAX {
         return Err(Refusal::Limit(
@@ -572,7 +571,7 @@ fn not_kept(line: &Line, kept: Kept) -> Refusal {
     match kept {
         Kept::TooFew(left) => too_few(line, left),
         Kept::TooMany => Refusal::Limit(
-            format!("too many are paying for {} now: try again soon", line.name).into(),
+            format!("too many unpaid orders for {}: try again soon", line.name).into(),
         ),
     }
 }

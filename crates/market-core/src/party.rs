@@ -1,4 +1,4 @@
-//! Who sells and who buys.
+//! The identity of sellers and buyers.
 
 use core::fmt;
 use core::net::{IpAddr, Ipv6Addr};
@@ -28,7 +28,7 @@ impl Party {
         let address = address.trim();
         let refuse = || {
             Refusal::invalid(format!(
-                "{address:?} is no address: write host:port, where you listen"
+                "{address:?} is not an address: use the host:port that you listen on"
             ))
         };
         let (host, port) = address.rsplit_once(':').ok_or_else(refuse)?;
@@ -44,7 +44,7 @@ impl Party {
         }
         let ip: Option<IpAddr> = numeric.unwrap_or(host).parse().ok();
         if port == 0 || ip.is_some_and(|ip| ip.is_unspecified()) {
-            let why = format!("nobody can be reached at {address}: name a host and a port");
+            let why = format!("{address} is not reachable: give a specific host and port");
             return Err(Refusal::invalid(why));
         }
         Ok(Self(format!("{ADDRESS}{address}").into()))

@@ -1,15 +1,13 @@
-//! Payments: what providers say, whenever and however often they say it.
+//! Handles the webhooks of payment providers, in any order and any number of times.
 //!
-//! A provider's message may come before the order, after the goods were given to others, twice or never.
-//!
-//! | when | what happens |
+//! | webhook | result |
 //! | --- | --- |
-//! | early | it is kept for the order |
+//! | before the order exists | stored until it does |
 //! | in time | the goods leave the stock |
-//! | late | as in time, if there are goods left; else the money goes back |
+//! | late | as in time if the goods are still available, otherwise refunded |
 //! | declined | the order stays open, and the buyer can pay again |
-//! | twice | once |
-//! | never | the goods are free again at the order's date, by themselves |
+//! | duplicate | ignored |
+//! | never | the reservation expires at the order's deadline |
 
 use serde::{Deserialize, Serialize};
 
@@ -167,7 +165,7 @@ pub fn on_message(
             return Ok(());
         }
         if early.messages.len() == EARLY_MAX {
-            return Err(Refusal::Limit("too many messages about no order".into()).into());
+            return Err(Refusal::Limit("too many webhooks for an unknown order".into()).into());
         }
         early.messages.push(message.clone());
         draft.put(id, early);

@@ -1,4 +1,4 @@
-//! Why something is not done.
+//! The errors that rules return.
 
 use thiserror::Error;
 
@@ -56,10 +56,10 @@ pub enum Refusal {
     #[error("{0}")]
     Limit(Box<str>),
     /// It can't be done now; nothing was changed.
-    #[error("the market's database does not answer: {0}; nothing was changed, try again")]
+    #[error("the market's database is unavailable: {0}; nothing was changed, try again")]
     Unavailable(Box<str>),
     /// The market stopped before it could tell.
-    #[error("the market stopped; whether it was done isn't known")]
+    #[error("the market stopped; the outcome is unknown")]
     Lost,
     /// What is stored can't be read.
     #[error("the record {0} is damaged")]

@@ -1,4 +1,4 @@
-//! What sellers with a desk have to send, and what they sent: their parts of orders, by date.
+//! An index of each seller's open and completed orders, by date.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,14 +1,14 @@
-//! Finding items by words, as people type them.
+//! In-memory full-text search over items.
 //!
-//! An index in memory: each word of a name or a description leads to its items. A word of a query finds the
-//! words that begin with it; one that finds none is taken for a typing error. Items with all words of a query are
-//! found, or those with the most of them where none has all. What an item counts depends on the query and the item
-//! alone, so a cursor stays where it was, however many items come and go.
+//! An inverted index maps each word of a name or description to its items. A query word matches the
+//! words that it is a prefix of; if there are none, it is treated as a typo. The result is the
+//! items with all query words, or those with the most if none has all. An item's score depends only
+//! on the query and the item, so cursors stay valid while items are added and removed.
 //!
 //! # Trade-offs
 //!
-//! Every server has an index of its own, and makes it when it starts. A search engine on the disk would start sooner
-//! with millions of items; here nothing on a disk can be behind the database, or damaged.
+//! Each server builds its own index at startup. An on-disk index would start faster with millions
+//! of items, but could be stale or corrupt.
 
 mod names;
 mod spelling;

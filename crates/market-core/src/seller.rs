@@ -1,4 +1,4 @@
-//! The original's sellers: known by their address, and by a word that only they know.
+//! Classic sellers, identified by their address and authenticated by a secret UUID.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

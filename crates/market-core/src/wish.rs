@@ -1,8 +1,9 @@
-//! Wishes, ratings, and telling those who wish.
+//! Wish lists, ratings, and the fan-out of notifications to wishers.
 //!
-//! An item may have more wishers than one transaction can tell. So a change of the item leaves a task,
-//! [`Fan`], in the same transaction, and the task tells one page of wishers after the other. Each step
-//! moves the task on in the transaction that has its notices: none is told twice, none left out.
+//! An item can have more wishers than one transaction can notify. A change to the item therefore
+//! writes a [`Fan`] task in the same transaction, and the task notifies one page of wishers at a
+//! time. Each step advances the task in the transaction that writes its notifications, so every
+//! wisher is notified exactly once.
 
 use serde::{Deserialize, Serialize};
 
@@ -308,12 +309,12 @@ pub fn rate(
     let found = draft.get::<Item>(&item)?;
     let mut rated = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
     if rated.seller == *buyer && buyer.address().is_none() {
-        return Err(Refusal::Forbidden("nobody rates their own goods".into()).into());
+        return Err(Refusal::Forbidden("you cannot rate your own items".into()).into());
     }
     if let Some(order) = bought {
         let order = draft.get::<Order>(&(buyer.clone(), order.clone()))?;
         if !order.is_some_and(|order| order.has_delivered(item)) {
-            let why = format!("{} can be rated by who bought it", rated.name);
+            let why = format!("{} can be rated only by its buyers", rated.name);
             return Err(Refusal::Forbidden(why.into()).into());
         }
     } else if rated.gone {

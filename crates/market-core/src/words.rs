@@ -1,4 +1,4 @@
-//! What people tell each other: where an order goes, how a seller is paid.
+//! Free text between buyers and sellers: delivery addresses and payment terms.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ fn letter(text: &str) -> Result<Box<str>, Refusal> {
         return Err(Refusal::invalid(why));
     }
     if text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t')) {
-        return Err(Refusal::invalid("a text has characters that can't be seen"));
+        return Err(Refusal::invalid("the text contains control characters"));
     }
     Ok(text.into())
 }

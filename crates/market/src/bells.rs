@@ -1,4 +1,4 @@
-//! Telling those who wait for news that there is some.
+//! Wakes the tasks that wait for a party's notifications.
 
 use std::collections::HashMap;
 use std::sync::Arc;

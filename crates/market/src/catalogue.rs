@@ -1,7 +1,7 @@
-//! All items in memory, as the database has them when somebody asks.
+//! An in-memory cache of all items, refreshed before each read.
 //!
-//! The database counts every change of an item, and keeps which items the last ones were about. So a
-//! search first reads one record, and what changed since, by whichever server; then it looks in memory.
+//! The database counts item changes and keeps a ring of the most recently changed ids. A search
+//! reads the counter, loads what any server has changed since, and then runs in memory.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;

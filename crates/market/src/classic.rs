@@ -1,4 +1,4 @@
-//! The original's service, on the market's rules.
+//! The classic gRPC service, implemented on the market's rules.
 
 use core::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The ends of the original: what sellers and buyers do.
+//! Connections to a market, and the callback listener of classic sellers and buyers.
 
 use core::future::Future;
 use core::net::SocketAddr;

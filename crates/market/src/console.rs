@@ -1,4 +1,4 @@
-//! Lines for whoever watches the market, printed by a thread of their own.
+//! The request log on standard output, written by a dedicated thread.
 
 use std::io::Write as _;
 use std::sync::mpsc::{SyncSender, sync_channel};

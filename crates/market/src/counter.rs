@@ -1,4 +1,4 @@
-//! The counter: where all requests of a server become transactions of the database.
+//! The request queue, and the task that commits its batches to the database.
 
 use core::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -73,7 +73,7 @@ impl Counter {
         });
         self.0.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Refusal::Limit(
-                format!("{WAITING_MAX} requests wait already: try again soon").into(),
+                format!("{WAITING_MAX} requests are already queued: try again soon").into(),
             ),
             mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("it is closed".into()),
         })?;
@@ -126,7 +126,7 @@ impl Clerk {
                     }
                     Ok(Written::Nothing(read_back)) => return Ok(self.desk.on_conflict(read_back)),
                     Err(StoreError::Unknown { what }) => {
-                        warn!(%what, "asking what became of a transaction");
+                        warn!(%what, "resolving a transaction with unknown outcome");
                         return Ok(self.desk.on_unknown());
                     }
                     Err(error) => error,
@@ -145,7 +145,7 @@ impl Clerk {
         if is_over {
             return Err(error);
         }
-        warn!(%error, "still asking what became of a transaction");
+        warn!(%error, "still resolving a transaction with unknown outcome");
         sleep(PAUSE).await;
         Ok(Some(action))
     }

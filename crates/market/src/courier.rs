@@ -1,8 +1,8 @@
-//! The courier: calls people back at their addresses with what they are to know.
+//! Delivers notifications by calling classic clients back.
 //!
-//! Each address has a task of its own while there is something for it, so one that hangs or is gone delays
-//! nobody. What was answered is noted in the database; what wasn't comes again, also after a restart. Of
-//! several servers one has the courier, and another takes over when it is gone.
+//! Each address with pending notifications has its own task, so a slow or dead client delays no
+//! other. Acknowledgements are stored in the database; anything unacknowledged is sent again, also
+//! after a restart. With several servers, a lease decides which one delivers.
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -117,7 +117,7 @@ impl Courier {
                                 }
                             }
                             Err(error) => {
-                                warn!(%error, "cannot find who waits for notifications");
+                                warn!(%error, "cannot list pending notifications");
                                 is_mine = false;
                             }
                         }
@@ -185,12 +185,12 @@ impl Courier {
         {
             Ok(done) => {
                 if done.succeeded && !has {
-                    info!("calling people back from here");
+                    info!("acquired the lease for delivering callbacks");
                 }
                 done.succeeded
             }
             Err(error) => {
-                debug!(%error, "nobody knows who calls people back");
+                debug!(%error, "cannot acquire or renew the callback lease");
                 false
             }
         }

@@ -1,4 +1,4 @@
-//! A shop to click through: sellers, goods, stars. What it has is made up.
+//! Fictional sellers, items and ratings for `kontiki market demo`.
 
 use std::sync::Arc;
 

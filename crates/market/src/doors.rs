@@ -1,4 +1,4 @@
-//! Connections, encrypted or not: those that come to a server, and those that are made.
+//! Incoming and outgoing connections, with or without TLS.
 
 pub(crate) use listen::grpc::Connector as Encrypted;
 use listen::{Arrivals, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Tls};

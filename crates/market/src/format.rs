@@ -1,4 +1,4 @@
-//! The version of a market's records, and how those of an older one are put where they belong today.
+//! The version of the market's records, and the migration from format 1.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,7 @@ pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
             None => Txn::new().if_absent(FORMAT),
             Some(found) if found.value == VERSION => return Ok(()),
             Some(found) if found.value == FIRST => {
-                info!("the market's records are put in another order, once");
+                info!("migrating the market's records from format 1 to 2");
                 if !move_all(store).await? {
                     // Another server does the same, or did.
                     continue;

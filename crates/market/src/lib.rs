@@ -1,21 +1,22 @@
-//! The marketplace's processes: servers on a [`kv::store::Store`], and the original's sellers and buyers.
+//! The marketplace's server on a [`kv::store::Store`], and its gRPC clients.
 //!
 //! ```text
 //! HTTP -> web ------+
 //!                   v
-//! gRPC -> Classic --> Counter --> one transaction for many requests --> store
-//!            |                                                            |
-//!            +----> Catalogue (items in memory) <--- what changed --------+
-//!                   Courier, streams <--- notices ------------------------+
+//! gRPC -> Classic --> Counter --> one transaction per batch ------> store
+//!            |                                                        |
+//!            +----> Catalogue (items in memory) <--- changes ---------+
+//!                   Courier, streams <--- notifications --------------+
 //! ```
 //!
-//! All rules are in `market_core`. A [`Server`] keeps nothing that matters: it can be killed at any moment,
-//! and several can serve the same cluster.
+//! All rules are in `market_core`. A [`Server`] is stateless: it can be killed at any time, and
+//! several can share one cluster.
 //!
 //! # Trade-offs
 //!
-//! The original's clients are called back at an address that they name. So a market that only this machine
-//! can reach calls only this machine, and one that others can reach calls whatever address it is told.
+//! Classic clients are called back at an address that they choose. A market that listens only on
+//! loopback therefore calls only loopback addresses; one that accepts remote clients calls any
+//! address that it is given.
 
 mod audit;
 mod bells;

@@ -1,4 +1,4 @@
-//! The back office: the ledger and the auditor, for callers on this machine.
+//! The admin gRPC service: ledger, audit, import and accounts, for clients on this host.
 
 use core::pin::Pin;
 use std::collections::HashMap;
@@ -94,7 +94,7 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
     if address.is_some_and(|address| address.ip().to_canonical().is_loopback()) {
         return Ok(());
     }
-    let why = "the back office answers callers on the market's own machine only";
+    let why = "the admin service accepts only clients on the market's own host";
     Err(Status::permission_denied(why))
 }
 

@@ -1,4 +1,4 @@
-//! A market server: opens the store, listens, serves.
+//! Starts a market server: opens the store, binds the listeners and runs the background tasks.
 
 use core::future::Future;
 use core::net::SocketAddr;
@@ -93,7 +93,7 @@ impl Web {
         match socket.and_then(listen::Socket::listener) {
             Ok(listener) => Ok(Some(listener)),
             Err(error) if self.is_optional => {
-                warn!("there is no shop on the web: {error}; --web names another address");
+                warn!("the web shop is disabled: {error}; choose another address with --web");
                 Ok(None)
             }
             Err(error) => Err(ServeError::ListenWeb(error)),
@@ -106,13 +106,13 @@ impl Web {
 #[non_exhaustive]
 pub enum ServeError {
     /// It can't listen.
-    #[error("no port for the market")]
+    #[error("cannot bind the gRPC listener")]
     Listen(#[source] listen::Error),
     /// The shop on the web can't listen.
-    #[error("no port for the shop on the web")]
+    #[error("cannot bind the web shop's listener")]
     ListenWeb(#[source] listen::Error),
     /// The shop on the web failed.
-    #[error("the shop on the web failed")]
+    #[error("the web shop failed")]
     ServeWeb(#[source] std::io::Error),
     /// The market's people can't be had.
     #[error("the market's accounts can't be used")]
@@ -284,7 +284,7 @@ impl Server {
             if self.is_demo
                 && let Err(error) = demo::fill(&self.site).await
             {
-                warn!(%error, "the shop could not be filled");
+                warn!(%error, "cannot create the demo data");
             }
             let closing = &self.closing;
             let shutdown = async {
@@ -306,7 +306,7 @@ impl Server {
             let outcome = tokio::select! {
                 served = served => served,
                 () = stuck => {
-                    debug!("some clients did not let go");
+                    debug!("some clients did not disconnect in time");
                     Ok(())
                 }
                 ended = &mut clerk => match ended {
@@ -319,7 +319,7 @@ impl Server {
             // The clerk ends when nobody can ask it any more.
             drop((shop, self.site, self.shop));
             if !clerk.is_finished() && tokio::time::timeout(GOODBYE, &mut clerk).await.is_err() {
-                debug!("some requests were still under way");
+                debug!("some requests were still in flight");
                 clerk.abort();
             }
             self.store.close().await?;
@@ -412,7 +412,7 @@ async fn follow(cluster: Client, bells: Bells) {
                     }
                 }
                 Err(error) => {
-                    debug!(%error, "watching for news again");
+                    debug!(%error, "restarting the notification watch");
                     break;
                 }
             }

@@ -1,4 +1,4 @@
-//! What all doors of a market server share: rules, records, news.
+//! The state that a server's gRPC and HTTP frontends share.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::collections::HashMap;
@@ -166,7 +166,7 @@ impl Shop {
                 keys.filter_map(FanId::of_key).collect()
             }
             Err(error) => {
-                warn!(error = %unreadable(&error), "cannot look for changes to tell of");
+                warn!(error = %unreadable(&error), "cannot list pending wish list notifications");
                 Vec::new()
             }
         }
@@ -179,7 +179,7 @@ impl Shop {
                 Ok(false) => return,
                 Err(refusal) => {
                     // It is found again by looking.
-                    warn!(%refusal, item = fan.item, "cannot tell who wished for it");
+                    warn!(%refusal, item = fan.item, "cannot notify wishers");
                     return;
                 }
             }

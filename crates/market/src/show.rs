@@ -1,4 +1,4 @@
-//! The original's lines: what market, sellers and buyers print.
+//! The output format of the classic market, seller and buyer programs.
 
 use market_core::goods::Category;
 use market_core::{Currency, Money};

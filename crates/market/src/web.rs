@@ -1,7 +1,7 @@
-//! The shop on the web: pages that are made here, small, and need no script.
+//! The web shop: small server-rendered pages that work without JavaScript.
 //!
-//! Every change is a form that is answered with the address of a page, so that going back or loading again changes
-//! nothing. `live.js` adds news while a page is open.
+//! Every change is a POST that is answered with a redirect, so reloading or going back repeats
+//! nothing. `live.js` adds notifications to an open page.
 
 mod account;
 mod books;

@@ -1,4 +1,4 @@
-//! `kontiki market bench`: what a market can take.
+//! `kontiki market bench`: load generators for a market.
 
 mod browser;
 mod buy;
@@ -17,15 +17,15 @@ use clap::{Args, Subcommand};
 use super::place::PlaceArgs;
 use pace::{Pace, Report};
 
-/// Put load on a market, and say how long it kept people waiting.
+/// Put load on a market and report throughput and latency.
 ///
-/// It sells and buys made-up things: use a market that is for nothing else. With --rate, each request begins when it is
-/// due, whatever became of the others, and its time counts from then on.
+/// It creates items, accounts and orders, so use a throwaway market. With --rate the load is
+/// open-loop: latency counts from each request's scheduled start.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:\n  \
     kontiki market serve --data-dir ./try &\n  \
-    kontiki market bench buy --seconds 10              # as many purchases as it can\n  \
-    kontiki market bench buy --rate 2000               # and how late they are at a rate\n  \
+    kontiki market bench buy --seconds 10              # maximum throughput\n  \
+    kontiki market bench buy --rate 2000               # latency at a fixed rate\n  \
     kontiki market bench fill 100000 && kontiki market bench search --rate 200")]
 pub(super) struct BenchArgs {
     #[command(subcommand)]
@@ -37,32 +37,32 @@ pub(super) struct BenchArgs {
 
 #[derive(Debug, Subcommand)]
 enum Load {
-    /// Buy a few items that everybody wants.
+    /// Buy a few hot items from many clients.
     Buy {
         #[command(flatten)]
         place: PlaceArgs,
         #[command(flatten)]
         pace: PaceArgs,
-        /// How many items there are
+        /// Number of items
         #[arg(long, default_value_t = 100, value_name = "N")]
         items: u64,
     },
-    /// Put made-up things on sale.
+    /// List generated items.
     Fill {
         #[command(flatten)]
         place: PlaceArgs,
         /// How many
         count: u64,
     },
-    /// Search among them, as a browser does.
+    /// Search the generated items over HTTP.
     Search {
-        /// Where the shop on the web is; plain HTTP only
+        /// The web shop's address; plain HTTP only
         #[arg(long, default_value = super::web::LISTEN, value_name = "ADDR")]
         web: String,
         #[command(flatten)]
         pace: PaceArgs,
     },
-    /// Listen for news in many streams, and see how long it takes until all have heard of a change.
+    /// Open many notification streams and measure how long an update takes to reach them.
     Streams {
         #[command(flatten)]
         place: PlaceArgs,
@@ -70,15 +70,15 @@ enum Load {
         #[arg(default_value_t = 10_000)]
         count: u64,
     },
-    /// Let people look around, fill carts and order, as Online Boutique's load generator does.
+    /// Simulate shoppers who browse, fill carts and order, like Online Boutique's load generator.
     Shoppers {
-        /// Where the shop on the web is; plain HTTP only
+        /// The web shop's address; plain HTTP only
         #[arg(long, default_value = super::web::LISTEN, value_name = "ADDR")]
         web: String,
-        /// How many people
+        /// Number of shoppers
         #[arg(default_value_t = 500)]
         count: u64,
-        /// For how long
+        /// Duration of the run
         #[arg(long, default_value_t = 30.0, value_name = "SECONDS")]
         seconds: f64,
     },
@@ -86,10 +86,10 @@ enum Load {
 
 #[derive(Args, Debug)]
 struct PaceArgs {
-    /// For how long
+    /// Duration of the run
     #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
     seconds: f64,
-    /// So many a second; without it, as many as it can
+    /// Requests per second; unlimited by default
     #[arg(long, value_name = "N")]
     rate: Option<f64>,
 }

@@ -1,4 +1,4 @@
-//! `kontiki market seller` and `kontiki market buyer`: the original's two programs.
+//! `kontiki market seller` and `kontiki market buyer`: the classic client programs.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write as _};
@@ -29,10 +29,10 @@ const PAUSE: Duration = Duration::from_millis(400);
 pub(super) struct EndArgs {
     #[command(flatten)]
     pub(super) place: PlaceArgs,
-    /// Listen where other machines can reach it
+    /// Accept callbacks from other hosts without TLS
     #[arg(long)]
     pub(super) insecure_listen: bool,
-    /// Your address as the market reaches it, if it is another than where you listen
+    /// The address at which the market reaches you, if it differs from --listen
     #[arg(long, value_name = "ADDR")]
     address: Option<String>,
 }
@@ -53,10 +53,10 @@ impl EndArgs {
 pub(crate) struct SellerArgs {
     #[command(flatten)]
     end: EndArgs,
-    /// Your address: the market calls you there
+    /// Your listen address, which identifies you and receives callbacks
     #[arg(long, default_value = "127.0.0.1:50061", value_name = "ADDR")]
     listen: String,
-    /// The word that proves who you are; by default one is made and kept in a file here
+    /// Your secret; by default one is generated and stored in the working directory
     #[arg(long, env = "KONTIKI_SELLER_UUID", hide_env_values = true)]
     uuid: Option<String>,
     #[command(subcommand)]
@@ -67,7 +67,7 @@ pub(crate) struct SellerArgs {
 pub(crate) struct BuyerArgs {
     #[command(flatten)]
     end: EndArgs,
-    /// Your address: the market calls you there
+    /// Your listen address, which identifies you and receives callbacks
     #[arg(long, default_value = "127.0.0.1:50071", value_name = "ADDR")]
     listen: String,
     #[command(subcommand)]
@@ -98,43 +98,43 @@ impl From<Category> for i32 {
 enum SellerCommand {
     /// Register your address.
     Register,
-    /// Put something on sale; prints its number.
+    /// List an item; prints its id.
     Sell {
-        /// Its name
+        /// The item's name
         #[arg(long)]
         name: String,
-        /// What kind of thing it is
+        /// The category
         #[arg(long, value_enum, ignore_case = true, default_value = "others")]
         category: Category,
-        /// How many there are
+        /// The stock
         #[arg(long, allow_negative_numbers = true)]
         quantity: i64,
-        /// More about it
+        /// The description
         #[arg(long, default_value = "")]
         description: String,
-        /// The price of one, such as 12.50
+        /// The unit price, such as 12.50
         #[arg(long, allow_hyphen_values = true)]
         price: String,
     },
     /// Set the price and the quantity of an item; 0 is sold out.
     Update {
-        /// Its number
+        /// The item's id
         item: u64,
-        /// The price of one
+        /// The unit price
         #[arg(long, allow_hyphen_values = true)]
         price: String,
-        /// How many there are
+        /// The stock
         #[arg(long, allow_negative_numbers = true)]
         quantity: i64,
     },
-    /// Take an item off.
+    /// Remove an item from sale.
     Delete {
-        /// Its number
+        /// The item's id
         item: u64,
     },
     /// List your items.
     Items,
-    /// Print what the market tells you, until you stop it.
+    /// Print notifications until interrupted.
     Listen,
 }
 
@@ -145,32 +145,32 @@ enum BuyerCommand {
         /// A part of its name
         #[arg(default_value = "")]
         name: String,
-        /// What kind of thing
+        /// The category
         #[arg(long, value_enum, ignore_case = true, default_value = "any")]
         category: Category,
     },
     /// Buy.
     Buy {
-        /// The item's number
+        /// The item's id
         item: u64,
         /// How many
         #[arg(long, default_value_t = 1, allow_negative_numbers = true)]
         quantity: i64,
     },
-    /// Be told when an item is updated.
+    /// Get notified when an item is updated.
     Wish {
-        /// The item's number
+        /// The item's id
         item: u64,
     },
     /// Rate an item, once.
     Rate {
-        /// The item's number
+        /// The item's id
         item: u64,
         /// From 1 to 5
         #[arg(allow_negative_numbers = true)]
         stars: i64,
     },
-    /// Print what the market tells you, until you stop it.
+    /// Print notifications until interrupted.
     Listen,
 }
 

@@ -1,4 +1,4 @@
-//! Where a market is, for the programs that ask it.
+//! The flags that locate a market, for client commands.
 
 use std::error::Error as _;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ pub(super) struct PlaceArgs {
         value_name = "ADDR"
     )]
     pub(super) market: String,
-    /// Encrypt: ca.crt in this directory says whom to believe
+    /// Use TLS, trusting ca.crt in this directory
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Listening for the market's calls, and conversations on standard input meanwhile.
+//! The interactive mode: reads commands from standard input while listening for callbacks.
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::process::ExitCode;

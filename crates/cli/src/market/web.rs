@@ -1,4 +1,4 @@
-//! Flags of the shop on the web, and `kontiki market demo`.
+//! The web shop's flags, for `kontiki market serve` and `demo`.
 
 use std::path::{Path, PathBuf};
 
@@ -16,13 +16,13 @@ pub(super) const LISTEN: &str = "127.0.0.1:8480";
 /// The shop on the web.
 #[derive(Args, Debug)]
 pub(super) struct WebArgs {
-    /// Where the shop on the web listens, or `off` [default: 127.0.0.1:8480, if nobody else is there]
+    /// Listen address of the web shop, or `off` [default: 127.0.0.1:8480, if it is free]
     #[arg(long, value_name = "ADDR")]
     web: Option<String>,
     /// ISO 4217 currency of new items. It is stored with the market [default: the stored one, else USD]
     #[arg(long, value_name = "CODE")]
     pub(super) currency: Option<Currency>,
-    /// Who takes money for the shop: `demo`, which takes play money, or a file that names a provider
+    /// A payment provider's TOML file, or `demo` for play money. Repeatable
     #[arg(long, value_name = "FILE")]
     pay: Vec<PathBuf>,
 }
@@ -68,23 +68,28 @@ fn provider(path: &Path) -> Result<Provider> {
         return Ok(demo_provider());
     }
     let hint = "it has `name`, `title`, `page` and `secret`: see docs/shop.md";
-    let problem = || Hint::new(format!("{} names no provider", path.display()), hint);
+    let problem = || {
+        Hint::new(
+            format!("{} is not a valid provider file", path.display()),
+            hint,
+        )
+    };
     let text = std::fs::read_to_string(path).with_context(problem)?;
     let file: ProviderFile = toml::from_str(&text).with_context(problem)?;
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     ensure!(
         !file.name.is_empty() && file.name.chars().all(is_plain),
-        "{}: `name` has small letters, digits and dashes",
+        "{}: `name` must consist of lowercase letters, digits and dashes",
         path.display()
     );
     ensure!(
         file.page.starts_with("https://") || file.page.starts_with("http://"),
-        "{}: `page` is an address that begins with https://",
+        "{}: `page` must be a URL that starts with https://",
         path.display()
     );
     ensure!(
         file.secret.len() >= 16,
-        "{}: `secret` has at least 16 characters",
+        "{}: `secret` must have at least 16 characters",
         path.display()
     );
     Ok(Provider {

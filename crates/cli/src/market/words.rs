@@ -1,4 +1,4 @@
-//! Lines of the interactive programs, in words.
+//! Splits interactive command lines into words.
 
 /// The words of a line: blanks part them, quotes keep them together.
 pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {

@@ -12,7 +12,7 @@ pub(super) fn quantity(text: &str) -> Result<i64, String> {
     if figures.is_empty() {
         return Err("there is no quantity: write how many there are, 0 for none".to_owned());
     }
-    let refuse = || format!("{text:?} is no quantity: write a whole number, such as 12");
+    let refuse = || format!("{text:?} is not a quantity: write a whole number, such as 12");
     if figures.starts_with(|c: char| c.is_ascii_digit()) && figures.contains(['e', 'E']) {
         return Err(format!(
             "a spreadsheet has shortened {text:?}: choose Number as the format of its cells"
@@ -144,12 +144,12 @@ mod tests {
         }
         for (text, reason) in [
             ("", "there is no quantity"),
-            ("many", "\"many\" is no quantity"),
-            ("-1", "\"-1\" is no"),
-            ("1.5", "\"1.5\" is no"),
+            ("many", "\"many\" is not a quantity"),
+            ("-1", "\"-1\" is not"),
+            ("1.5", "\"1.5\" is not"),
             ("1.2E+05", "a spreadsheet has shortened \"1.2E+05\""),
             ("1.000", "can be 1 or 1000"),
-            ("99999999999999999999", "is no quantity"),
+            ("99999999999999999999", "is not a quantity"),
         ] {
             let error = quantity(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");

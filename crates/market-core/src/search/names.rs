@@ -1,5 +1,5 @@
-//! Names of all items in one text, for those who know a part of one. Going through it is quicker than jumping
-//! from name to name.
+//! All item names in one string, for substring search. One linear scan is faster than following a
+//! pointer per name.
 
 /// Names that are gone, above which the text is written anew when they are more than the others.
 const GONE_MIN: usize = 100;

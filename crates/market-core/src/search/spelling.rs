@@ -1,7 +1,7 @@
-//! All words that items have, to find the one that somebody may have meant.
+//! The vocabulary of all items, for typo correction.
 //!
-//! A query with a typing error is compared with each of them. Most are ruled out at a glance, by their length and
-//! by which letters they have; these stand together, so that going through them takes little.
+//! A misspelled query word is compared with every word. Length and letter set rule out most of
+//! them, and both are stored contiguously so that the scan is cheap.
 
 use std::sync::Arc;
 

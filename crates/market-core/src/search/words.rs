@@ -1,4 +1,4 @@
-//! Words as they are compared: without case and accents, and with typing errors.
+//! Word normalization (case and accents) and typo matching.
 
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;

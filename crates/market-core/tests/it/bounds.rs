@@ -91,12 +91,9 @@ fn an_item_waits_in_so_many_carts_and_payments_until_they_end() {
         ..purchase(Party::account("anna"), [item])
     };
     let error = cart(&mut market).unwrap_err().to_string();
-    assert!(
-        error.contains("too many have Lamp in their carts"),
-        "{error}"
-    );
+    assert!(error.contains("Lamp is in too many carts"), "{error}");
     let error = ask(&mut market, &later).unwrap_err().to_string();
-    assert!(error.contains("too many are paying for Lamp"), "{error}");
+    assert!(error.contains("too many unpaid orders for Lamp"), "{error}");
     // Who pays at once needs no hold.
     ask(&mut market, &purchase(party(1), [item])).unwrap();
     market.now = until;
@@ -143,7 +140,7 @@ fn so_many_pay_with_a_coupon_at_once() {
         patience: HOLD,
     };
     let error = ask(&mut market, &wanted).unwrap_err().to_string();
-    assert!(error.contains("too many are paying with it"), "{error}");
+    assert!(error.contains("too many unpaid orders use it"), "{error}");
     market.now = until;
     ask(&mut market, &wanted).unwrap();
     wanted.request = "b".to_owned();

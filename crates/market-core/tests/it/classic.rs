@@ -50,7 +50,7 @@ fn bad_goods_are_refused_with_a_reason() {
     for (name, quantity, cents, reason) in [
         ("", 1, 1, "needs a name"),
         (long.as_str(), 1, 1, "200 characters"),
-        ("a\u{1b}[2J", 1, 1, "can't be seen"),
+        ("a\u{1b}[2J", 1, 1, "control character"),
         ("a", 0, 1, "at least 1"),
         ("a", -1, 1, "at least 1"),
         ("a", i64::MAX, 1, "at most"),

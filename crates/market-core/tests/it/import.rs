@@ -92,10 +92,10 @@ fn errors_name_the_row_the_column_and_the_cause() {
 
         error: expected one list of items, found ["a", "b"]
 
-        item 1, field "stock": "1.5" is no quantity: write a whole number, such as 12
+        item 1, field "stock": "1.5" is not a quantity: write a whole number, such as 12
 
-        line 10, column "Price": "0" is no price: it is more than 0
-        line 4, column "Qty": "many" is no quantity: write a whole number, such as 12
+        line 10, column "Price": "0" is not a price: it must be more than 0
+        line 4, column "Qty": "many" is not a quantity: write a whole number, such as 12
         line 5, column "Name": there is no name
         line 6, column "Name": "Caf�" has an unreadable character: save the table as UTF-8
         line 7, column "Name": "Total" looks like a summary row, not like an item

@@ -222,7 +222,10 @@ fn a_part_of_an_order_is_cancelled_and_its_money_goes_back() {
     let error = market
         .run(move |draft| cancel(draft, &anna(), &both))
         .unwrap_err();
-    assert!(error.to_string().contains("on its way"), "{error}");
+    assert!(
+        error.to_string().contains("already been shipped"),
+        "{error}"
+    );
     let order: Order = market.database.get(&id).unwrap();
     assert_eq!(order.payments[0].back, 1_000);
     assert_eq!((stock(&market, lamp), stock(&market, book)), (3, 5));

@@ -1,4 +1,4 @@
-//! Joining, signing in and out, another password.
+//! Sign-up, sign-in, sign-out, password changes and account deletion.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The books, for administrators: whether everything fits, and every movement of goods and money.
+//! The ledger and audit page for administrators.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The cart, and how it becomes an order: once, however often the button is pressed.
+//! The cart and its idempotent checkout.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The seller's desk: what to send, what is on sale, coupons, and what buyers are told.
+//! The seller's dashboard: orders to ship, items, coupons and terms.
 
 mod coupons;
 mod goods;

@@ -1,4 +1,4 @@
-//! What a form or an address says.
+//! Parses form bodies and query strings.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl Fields {
     pub(super) fn number(&self, name: &str, label: &str) -> Result<i64, Refusal> {
         let text = self.text(name);
         let read = text.parse().ok();
-        read.ok_or_else(|| Refusal::invalid(format!("{label}: {text:?} is no whole number")))
+        read.ok_or_else(|| Refusal::invalid(format!("{label}: {text:?} is not a whole number")))
     }
 
     /// A number of something that is numbered.

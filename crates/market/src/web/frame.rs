@@ -1,6 +1,6 @@
-//! What all pages have in common: the frame around them, and small things that many show.
+//! The common page layout and shared components.
 //!
-//! Texts of users go through `maud`, which escapes them, and stand in elements of their own direction.
+//! `maud` escapes all user text, and `dir="auto"` isolates its writing direction.
 
 use std::time::Duration;
 

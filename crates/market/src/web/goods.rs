@@ -1,4 +1,4 @@
-//! What there is to buy: the catalogue, and a page for each item.
+//! The catalogue, item and seller pages.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

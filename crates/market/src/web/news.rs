@@ -1,4 +1,4 @@
-//! What somebody is told, and what they wish for.
+//! Notifications and wish lists.
 
 use core::convert::Infallible;
 use std::sync::Arc;

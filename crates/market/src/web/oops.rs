@@ -1,4 +1,4 @@
-//! What a visitor sees when something isn't done.
+//! Error pages.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,4 @@
-//! What somebody ordered: how far it is, paying, taking it back, stars for what arrived.
+//! A buyer's orders: status, payment, cancellation and ratings.
 
 use std::sync::Arc;
 
@@ -251,7 +251,7 @@ impl Site {
                     @if self.payments.named(provider).is_some() {
                         a.button.strong href=(format_args!("/orders/{}/pay", order.id)) { "Pay " (total.to_string()) }
                     } @else {
-                        p.out { "This way to pay is closed at the moment." }
+                        p.out { "This payment method is currently unavailable." }
                     }
                 },
             }

@@ -1,8 +1,8 @@
-//! Paying through a provider: a page that buyers are sent to, and messages about what happened there.
+//! Payment providers: a redirect to a hosted checkout page, and signed webhooks.
 //!
-//! A provider is a name, an address and a secret, so another one needs no code here. Buyers are sent to its page
-//! with a signed link; it tells what happened with signed messages, whenever and however often it likes. The
-//! provider for tests and demonstrations, [`demo`], speaks the same way with the same shop.
+//! A provider is only a name, a URL and a secret, so adding one needs no code. Buyers reach its
+//! page through a signed link, and it reports results at any time and any number of times. The
+//! [`demo`] provider uses the same protocol.
 
 pub(super) mod demo;
 
@@ -149,8 +149,8 @@ pub(super) async fn go(
         return Ok(see(&here));
     };
     let provider = site.payments.named(provider);
-    let provider =
-        provider.ok_or_else(|| Refusal::State("this way to pay is closed at the moment".into()))?;
+    let provider = provider
+        .ok_or_else(|| Refusal::State("this payment method is currently unavailable".into()))?;
     let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
     let scheme = text("x-forwarded-proto").unwrap_or("http");
     let host = text("host").unwrap_or_default();
@@ -250,7 +250,7 @@ pub(super) async fn owed(
     let fields = Fields::read(uri.query().unwrap_or_default().as_bytes());
     let at = fields.id("at")?;
     if now().as_millis().abs_diff(at) > AGE_MAX {
-        let why = "`at` is the time of the question, in milliseconds since 1970";
+        let why = "`at` must be the current Unix time in milliseconds";
         return Err(Refusal::Forbidden(why.into()).into());
     }
     let refunds = site.refunds(&name).await?.into_iter();

@@ -1,7 +1,7 @@
-//! Who asks: the one place where the shop meets accounts.
+//! Authenticates requests; the shop's only link to accounts.
 //!
-//! A browser keeps two cookies, the tokens of a session. When the first is over the second gets new ones, on the
-//! way to the page that was asked for. A request that changes something must come from the shop's own pages.
+//! A session is two cookies, an access token and a refresh token. An expired access token is
+//! renewed while the requested page is served. Requests that change anything must be same-origin.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

@@ -154,11 +154,11 @@ async fn bad_input_is_refused_with_the_form_as_it_was() {
     for (name, price, quantity, reason) in [
         ("", "1", "1", "needs a name"),
         (&long, "1", "1", "at most 200"),
-        ("a", "free", "1", "no price"),
+        ("a", "free", "1", "not a price"),
         ("a", "0", "1", "more than 0"),
-        ("a", "1", "1,5", "no whole number"),
+        ("a", "1", "1,5", "not a whole number"),
         ("a", "1", "0", "at least 1"),
-        ("a", "1", "99999999999999999999", "no whole number"),
+        ("a", "1", "99999999999999999999", "not a whole number"),
     ] {
         let page = sell(&mut shop, name, price, quantity).await;
         assert_eq!(page.status, 422, "{reason}");

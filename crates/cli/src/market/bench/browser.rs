@@ -1,4 +1,4 @@
-//! As much of a browser as a shop without scripts needs: one connection, cookies, and links that are followed.
+//! A minimal HTTP client with one connection, cookies and redirects.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Made-up goods: names as shops have them, with words that many share and words that hardly any does.
+//! Generated items, with realistic names and a skewed word distribution.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Doing something at a rate, and how long it takes.
+//! Paces requests and records their latency.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
 
-/// For how long, and how often.
+/// Duration of the run, and how often.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     length: Duration,

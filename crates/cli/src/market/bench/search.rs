@@ -1,4 +1,4 @@
-//! Searches among made-up goods, as people type them.
+//! Search load over the generated items.
 
 use anyhow::Result;
 

@@ -1,4 +1,4 @@
-//! Many who listen for news of the same item.
+//! Many notification streams that watch one item.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Putting things on sale, and changing them.
+//! The forms for listing and editing items.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! A provider for tests and demonstrations, whose money is worth nothing. It can be told to misbehave as real ones
-//! do: to say nothing, to say it late, or twice.
+//! A play-money provider for tests and demonstrations. It can misbehave like a real one: its
+//! webhook can be missing, late or duplicated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +103,7 @@ pub(in crate::web) async fn act(State(site): State<Arc<Site>>, fields: Fields) -
             tokio::spawn(async move {
                 sleep(LATE).await;
                 if let Err(refusal) = site.told(&provider, &body).await {
-                    warn!(%refusal, "a late payment was not heard of");
+                    warn!(%refusal, "cannot record a delayed demo payment");
                 }
             });
         }
@@ -127,11 +127,11 @@ impl Site {
                 Ok(refunds) => {
                     for (key, _) in refunds {
                         if let Err(refusal) = self.has_refunded(key).await {
-                            debug!(%refusal, "play money isn't back yet");
+                            debug!(%refusal, "cannot complete a demo refund");
                         }
                     }
                 }
-                Err(refusal) => debug!(%refusal, "cannot look for play money to give back"),
+                Err(refusal) => debug!(%refusal, "cannot list demo refunds"),
             }
             sleep(LOOK).await;
         }
