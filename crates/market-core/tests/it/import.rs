@@ -51,7 +51,16 @@ fn import(tables: &[&str]) -> String {
         Ok(plan) => describe(&plan),
         Err(error) => format!("error: {error}\n"),
     });
-    results.collect::<Vec<_>>().join("\n")
+    let text = results.collect::<Vec<_>>().join("\n");
+    // Sources are ASCII.
+    let escaped = |c: char| {
+        if c.is_ascii() {
+            c.to_string()
+        } else {
+            c.escape_unicode().to_string()
+        }
+    };
+    text.chars().map(escaped).collect()
 }
 
 #[test]
@@ -97,7 +106,7 @@ fn errors_name_the_row_the_column_and_the_cause() {
         line 10, column "Price": "0" is not a price: it must be more than 0
         line 4, column "Qty": "many" is not a quantity: write a whole number, such as 12
         line 5, column "Name": there is no name
-        line 6, column "Name": "Caf�" has an unreadable character: save the table as UTF-8
+        line 6, column "Name": "Caf\u{fffd}" has an unreadable character: save the table as UTF-8
         line 7, column "Name": "Total" looks like a summary row, not like an item
         line 8, column "Price": there is no price: write it like 12.50
         line 9, column "Qty": there is no quantity: write how many there are, 0 for none
@@ -112,9 +121,9 @@ fn errors_name_the_row_the_column_and_the_cause() {
         Kite | Others | $15 | 1 | ""
 
         Red Kite | Others | $10 | 1 | ""
-        Café | Others | $1 | 1 | ""
+        Caf\u{e9} | Others | $1 | 1 | ""
         line 3, column "name": "Red Kite" stands in line 2 already
-        line 5, column "name": "Café" stands in line 4 already
+        line 5, column "name": "Caf\u{e9}" stands in line 4 already
 
         line 2: a new item needs a price
         no price column, so prices stay (--column price=HEADING chooses one)
@@ -146,7 +155,7 @@ fn guesses_are_noted() {
         Felt Hat | Others | $15 | 0 | ""
         negative stock is imported as 0: line 2
 
-        Scarf | Others | $10 | 2 | "Café colours – it’s 30° wash"
+        Scarf | Others | $10 | 2 | "Caf\u{e9} colours \u{2013} it\u{2019}s 30\u{b0} wash"
         Cup & plate | Others | $8 | 2 | "Salt & pepper"
     "#]].assert_eq(&import(&[
         "name,cost,amount,type\nCandle,2.10,30,Lighting",
