@@ -1,8 +1,8 @@
-//! The auditor: recomputes everything from the ledgers, and says what doesn't fit.
+//! Recomputes the market from its ledger and reports discrepancies.
 //!
-//! It is given all records of the market in any order, and trusts none: stock is what the movements sum up
-//! to, money is what providers took and gave back, ratings are the sum of what each buyer gave, numbers of
-//! notices have no gap. What it reports is in words.
+//! The audit takes all records in any order and cross-checks them: stock equals the sum of its
+//! movements, payments match what providers took and refunded, ratings equal the sum of buyers'
+//! stars, and notification numbers have no gaps. Findings are plain text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::coupon::{Coupon, CouponUse};
 use crate::draft::decode;
 use crate::goods::{Catalogue, Item, Rating, Shelf};
 use crate::journal::{Entry, What};
-use crate::key::{Key, parts};
+use crate::key::{Key, kind, parts};
 use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
@@ -89,6 +89,12 @@ const KINDS: [&str; 11] = [
     "wishers",
     "wishing",
 ];
+
+/// Returns whether the audit reads the record under a key.
+pub(crate) fn is_audited(key: &Key) -> bool {
+    let kind = kind(key.as_str());
+    KINDS.contains(&kind) || matches!(kind, "journal" | "catalogue")
+}
 
 impl Audit {
     /// What the keys of all records begin with that it is to be given, besides the ledger and the [`Catalogue`].

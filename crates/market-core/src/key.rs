@@ -1,14 +1,14 @@
-//! Where records stand in the database.
+//! The layout of the market's database keys.
 //!
-//! The database keeps records by the hash slots of their keys, and a list of those that begin alike looks at all of a
-//! slot, or at all slots. So the hash tag of a key says how its record will be looked for:
+//! A prefix listing scans one hash slot if the prefix has a hash tag, and all slots otherwise. Each
+//! key's tag therefore follows how its records are listed:
 //!
-//! | key | |
+//! | key | placement |
 //! | --- | --- |
-//! | `market/{order.17}/u:Anna/..` | what somebody has of one kind is in one slot, with a 64th of all of that kind |
-//! | `market/{refund}/..` | few at a time: all of them in one slot |
-//! | `market/{journal.2026-12-20T04}/..` | the ledger, by hours |
-//! | `market/catalogue` | there is only one |
+//! | `market/{order.17}/u:Anna/..` | 64 slots per kind; one party's records share a slot |
+//! | `market/{refund}/..` | one slot for a kind with few records |
+//! | `market/{journal.2026-12-20T04}/..` | one slot per hour of the ledger |
+//! | `market/catalogue` | a singleton |
 
 /// Slots over which a kind is spread.
 const PLACES: u32 = 64;
@@ -82,13 +82,17 @@ fn place(text: &str) -> u32 {
     (hash ^ hash >> 16) % PLACES
 }
 
-/// The kind of a record by its key, and the parts behind it as they were before they stood there.
-pub(crate) fn parts(key: &str) -> (&str, Vec<String>) {
-    let mut parts = key.split('/').skip(1);
-    let tag = parts.next().unwrap_or_default();
+/// The kind of the record under a key.
+pub(crate) fn kind(key: &str) -> &str {
+    let tag = key.split('/').nth(1).unwrap_or_default();
     let kind = tag.trim_start_matches('{').split(['.', '}']).next();
+    kind.unwrap_or_default()
+}
+
+/// Splits a key into its kind and its unescaped parts.
+pub(crate) fn parts(key: &str) -> (&str, Vec<String>) {
     let part = |part: &str| part.replace("%2F", "/").replace("%25", "%");
-    (kind.unwrap_or_default(), parts.map(part).collect())
+    (kind(key), key.split('/').skip(2).map(part).collect())
 }
 
 /// A number in keys: sorted as numbers are.

@@ -1,4 +1,4 @@
-//! Every bound of the market, by name. What exceeds one is refused with an error that names it.
+//! The market's named limits. A request that exceeds one is refused with an error that states it.
 
 /// Characters of a product's name.
 pub const NAME_CHARS_MAX: usize = 200;
@@ -36,6 +36,10 @@ pub const WISHES_TOGETHER: usize = 200;
 /// Requests that are decided together, and written in one transaction. So many of the longest descriptions
 /// fit the 16 MiB that it may have, each character escaped.
 pub const ROUND_REQUESTS_MAX: usize = 700;
+
+/// Requests per transaction while an audit runs. A before-image is escaped a second time, so a
+/// change can take three times its usual bytes.
+pub const SNAPSHOT_ROUND_REQUESTS_MAX: usize = ROUND_REQUESTS_MAX / 3;
 
 /// Records that one transaction compares or writes, about: a transaction of the database takes 10,000.
 pub const ROUND_RECORDS_AIM: usize = 4_000;

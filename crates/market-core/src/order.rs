@@ -1,8 +1,7 @@
-//! Orders: one for a request key, from one transaction, split by seller.
+//! Orders: one per idempotency key, created in one transaction, split by seller.
 //!
-//! An order takes its goods at once, or none of them. Its id follows from the buyer and the request's key:
-//! a request that comes again finds the order that it made. While a payment is awaited the goods are held
-//! for it, until a moment after which anybody can have them.
+//! An order takes all of its goods or none. Its id is a hash of the buyer and the key, so a retried
+//! request finds the order that it created. An unpaid order reserves its goods until a deadline.
 
 use core::fmt;
 use core::time::Duration;
@@ -19,6 +18,7 @@ use crate::key::Key;
 use crate::limits::{LINES_MAX, TOTAL_MAX, WORD_BYTES_MAX};
 use crate::notice::{Inbox, News};
 use crate::payment::{self, Payment};
+use crate::reserved::put_shelf;
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
 /// An order's number, as people read it out: `7ZK3-9QWX-M2PD`.
@@ -126,7 +126,7 @@ pub enum Pay {
     },
     /// It was.
     Paid,
-    /// The payment was refused, or the order taken back before it.
+    /// The order was cancelled before payment, or a late payment found the goods sold.
     Off,
 }
 
@@ -146,7 +146,7 @@ pub struct Order {
     pub parts: BTreeMap<Party, PartState>,
     /// In which money.
     pub currency: Currency,
-    /// The coupon that was used.
+    /// The coupon that was used; cleared when a cancellation returns its use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coupon: Option<Box<str>>,
     /// How it is paid.
@@ -192,6 +192,21 @@ impl Order {
     pub fn total(&self) -> Money {
         let total = self.lines.iter().map(Line::total).sum();
         Money::new(total, self.currency)
+    }
+
+    /// The total of the parts that were not cancelled.
+    #[must_use]
+    pub fn remaining(&self) -> Money {
+        let is_kept = |line: &&Line| self.part(&line.seller) != PartState::Cancelled;
+        let total = self.lines.iter().filter(is_kept).map(Line::total).sum();
+        Money::new(total, self.currency)
+    }
+
+    /// Returns whether nothing of the order will be delivered.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        let is_cancelled = |line: &Line| self.part(&line.seller) == PartState::Cancelled;
+        self.pay == Pay::Off || self.lines.iter().all(is_cancelled)
     }
 
     /// The sellers, in the order of their first lines, and how far they are.
@@ -289,7 +304,7 @@ pub struct Purchase {
 pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
     let Purchase { buyer, request, .. } = purchase;
     if request.is_empty() || request.len() > WORD_BYTES_MAX {
-        let why = format!("a request's key has 1 to {WORD_BYTES_MAX} bytes");
+        let why = format!("an idempotency key must have 1 to {WORD_BYTES_MAX} bytes");
         return Err(Refusal::invalid(why).into());
     }
     let wanted = merged(&purchase.wanted)?;
@@ -298,7 +313,7 @@ pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
         let found = order.lines.iter().map(|line| (line.item, line.quantity));
         let asked = wanted.iter().map(|(item, it)| (*item, it.quantity));
         if *order.request != **request || !found.eq(asked) {
-            let why = "this request key was used for another order";
+            let why = "this idempotency key was used for a different order";
             return Err(Refusal::Exists(why.into()).into());
         }
         return Ok(Order::clone(&order));
@@ -381,7 +396,7 @@ fn settle(
 /// Lines of the same item are one: they draw on one stock.
 fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
     if wanted.is_empty() {
-        return Err(Refusal::invalid("nothing is asked for"));
+        return Err(Refusal::invalid("the order has no items"));
     }
     if wanted.len() > LINES_MAX {
         return Err(Refusal::Limit(
@@ -483,7 +498,7 @@ pub(crate) fn hand_over(
             buyer,
             order,
         );
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
         let news = News::Sold {
             item: line.item,
             quantity: line.quantity,
@@ -528,7 +543,7 @@ fn hold_all(
             until,
         };
         shelf.hold(hold, now).map_err(|kept| not_kept(line, kept))?;
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
     }
     Ok(())
 }
@@ -539,7 +554,7 @@ pub(crate) fn release(draft: &mut Draft<'_>, order: &Order) -> Result<(), Halt> 
     for line in &order.lines {
         let mut shelf = shelf(draft, line.item)?;
         shelf.holds.retain(|hold| *hold.by != *holder);
-        draft.put(&line.item, shelf);
+        put_shelf(draft, line.item, shelf);
     }
     Ok(())
 }
@@ -556,7 +571,7 @@ fn not_kept(line: &Line, kept: Kept) -> Refusal {
     match kept {
         Kept::TooFew(left) => too_few(line, left),
         Kept::TooMany => Refusal::Limit(
-            format!("too many are paying for {} now: try again soon", line.name).into(),
+            format!("too many unpaid orders for {}: try again soon", line.name).into(),
         ),
     }
 }

@@ -1,14 +1,13 @@
-//! Payments: what providers say, whenever and however often they say it.
+//! Handles the webhooks of payment providers, in any order and any number of times.
 //!
-//! A provider's message may come before the order, after the goods were given to others, twice or never.
-//!
-//! | when | what happens |
+//! | webhook | result |
 //! | --- | --- |
-//! | early | it is kept for the order |
+//! | before the order exists | stored until it does |
 //! | in time | the goods leave the stock |
-//! | late | as in time, if there are goods left; else the money goes back |
-//! | twice | once |
-//! | never | the goods are free again at the order's date, by themselves |
+//! | late | as in time if the goods are still available, otherwise refunded |
+//! | declined | the order stays open, and the buyer can pay again |
+//! | duplicate | ignored |
+//! | never | the reservation expires at the order's deadline |
 
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +93,22 @@ impl Entity for Early {
     }
 }
 
+/// The last declined payment attempt of an order.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Declined {
+    /// The provider's reference for the attempt.
+    pub reference: Box<str>,
+}
+
+impl Entity for Declined {
+    /// The buyer and the order.
+    type Id = (Party, OrderId);
+
+    fn key((buyer, order): &(Party, OrderId)) -> Key {
+        Key::of("declined", &[buyer.id(), order.as_str()])
+    }
+}
+
 /// Money that a provider is to give back: a task, done when the record is gone.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Refund {
@@ -150,7 +165,7 @@ pub fn on_message(
             return Ok(());
         }
         if early.messages.len() == EARLY_MAX {
-            return Err(Refusal::Limit("too many messages about no order".into()).into());
+            return Err(Refusal::Limit("too many webhooks for an unknown order".into()).into());
         }
         early.messages.push(message.clone());
         draft.put(id, early);
@@ -193,11 +208,13 @@ fn apply(
         return Ok(());
     }
     if message.event == Event::Declined {
-        if matches!(order.pay, Pay::Due { .. }) {
-            release(draft, order)?;
-            coupon::give_back(draft, buyer, order)?;
-            order.pay = Pay::Off;
-            tell_buyer(draft, &id, "the payment was declined")?;
+        let reference = message.reference.clone();
+        let declined = Declined { reference };
+        if matches!(order.pay, Pay::Due { .. })
+            && draft.get::<Declined>(&id)?.as_deref() != Some(&declined)
+        {
+            draft.put(&id, declined);
+            tell_buyer(draft, &id, "the payment was declined, you can try again")?;
         }
         return Ok(());
     }

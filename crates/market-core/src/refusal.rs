@@ -1,4 +1,4 @@
-//! Why something is not done.
+//! The errors that rules return.
 
 use thiserror::Error;
 
@@ -56,10 +56,10 @@ pub enum Refusal {
     #[error("{0}")]
     Limit(Box<str>),
     /// It can't be done now; nothing was changed.
-    #[error("the market's database does not answer: {0}; nothing was changed, try again")]
+    #[error("the market's database is unavailable: {0}; nothing was changed, try again")]
     Unavailable(Box<str>),
     /// The market stopped before it could tell.
-    #[error("the market stopped; whether it was done isn't known")]
+    #[error("the market stopped; the outcome is unknown")]
     Lost,
     /// What is stored can't be read.
     #[error("the record {0} is damaged")]
@@ -71,6 +71,11 @@ impl Refusal {
     #[must_use]
     pub fn invalid(why: impl Into<Box<str>>) -> Self {
         Self::Invalid(why.into())
+    }
+
+    /// A hidden field of a form cannot be parsed.
+    pub(crate) fn damaged_form() -> Self {
+        Self::invalid("the form is damaged: reload the page")
     }
 
     /// There is no such item.

@@ -1,8 +1,9 @@
-//! Wishes, ratings, and telling those who wish.
+//! Wish lists, ratings, and the fan-out of notifications to wishers.
 //!
-//! An item may have more wishers than one transaction can tell. So a change of the item leaves a task,
-//! [`Fan`], in the same transaction, and the task tells one page of wishers after the other. Each step
-//! moves the task on in the transaction that has its notices: none is told twice, none left out.
+//! An item can have more wishers than one transaction can notify. A change to the item therefore
+//! writes a [`Fan`] task in the same transaction, and the task notifies one page of wishers at a
+//! time. Each step advances the task in the transaction that writes its notifications, so every
+//! wisher is notified exactly once.
 
 use serde::{Deserialize, Serialize};
 
@@ -240,6 +241,52 @@ impl Entity for Rated {
     }
 }
 
+/// The order that entitled a buyer to a rating.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct RatedOrder {
+    order: OrderId,
+}
+
+impl Entity for RatedOrder {
+    type Id = (u64, Party);
+
+    fn key((item, party): &(u64, Party)) -> Key {
+        Key::of("rated-order", &[&digits(*item), party.id()])
+    }
+}
+
+/// Removes a buyer's rating when the order that it is based on is cancelled.
+///
+/// Ratings from earlier versions name no order, so any cancellation of the item removes them. The
+/// buyer can then rate it again from another order.
+pub(crate) fn retract_rating(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    item: u64,
+    cancelled: &OrderId,
+) -> Result<(), Halt> {
+    let id = (item, buyer.clone());
+    // Classic ratings need no purchase.
+    let Some(rated) = draft
+        .get::<Rated>(&id)?
+        .filter(|_| buyer.address().is_none())
+    else {
+        return Ok(());
+    };
+    let basis = draft.get::<RatedOrder>(&id)?;
+    if basis.is_some_and(|basis| basis.order != *cancelled) {
+        return Ok(());
+    }
+    let found = draft.get::<Item>(&item)?;
+    let mut item = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
+    item.rating.stars = item.rating.stars.saturating_sub(rated.stars);
+    item.rating.count = item.rating.count.saturating_sub(1);
+    draft.remove::<Rated>(&id);
+    draft.remove::<RatedOrder>(&id);
+    save(draft, item)?;
+    Ok(())
+}
+
 /// Rates an item, once. `bought` names the order that proves that it was bought; the original asks for
 /// none.
 ///
@@ -262,12 +309,12 @@ pub fn rate(
     let found = draft.get::<Item>(&item)?;
     let mut rated = Item::clone(&*found.ok_or_else(|| Refusal::no_item(item))?);
     if rated.seller == *buyer && buyer.address().is_none() {
-        return Err(Refusal::Forbidden("nobody rates their own goods".into()).into());
+        return Err(Refusal::Forbidden("you cannot rate your own items".into()).into());
     }
     if let Some(order) = bought {
         let order = draft.get::<Order>(&(buyer.clone(), order.clone()))?;
         if !order.is_some_and(|order| order.has_delivered(item)) {
-            let why = format!("{} can be rated by who bought it", rated.name);
+            let why = format!("{} can be rated only by its buyers", rated.name);
             return Err(Refusal::Forbidden(why.into()).into());
         }
     } else if rated.gone {
@@ -279,6 +326,9 @@ pub fn rate(
         return Err(Refusal::Exists(why.into()).into());
     }
     draft.put(&id, Rated { stars });
+    if let Some(order) = bought.cloned() {
+        draft.put_counted(&id, RatedOrder { order });
+    }
     rated.rating.stars += stars;
     rated.rating.count += 1;
     save(draft, rated)?;

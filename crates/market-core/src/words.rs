@@ -1,4 +1,4 @@
-//! What people tell each other: where an order goes, how a seller is paid.
+//! Free text between buyers and sellers: delivery addresses and payment terms.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ fn letter(text: &str) -> Result<Box<str>, Refusal> {
         return Err(Refusal::invalid(why));
     }
     if text.contains(|c: char| c.is_control() && !matches!(c, '\n' | '\t')) {
-        return Err(Refusal::invalid("a text has characters that can't be seen"));
+        return Err(Refusal::invalid("the text contains control characters"));
     }
     Ok(text.into())
 }
@@ -84,4 +84,31 @@ pub fn set_terms(draft: &mut Draft<'_>, seller: &Party, text: &str) -> Result<()
     draft.get::<Terms>(seller)?;
     draft.put(seller, Terms { text });
     Ok(())
+}
+
+/// As [`set_terms`], for a form that showed the text `shown`.
+///
+/// # Errors
+///
+/// When the text is too long, or another one was saved after the form was shown.
+pub fn edit_terms(
+    draft: &mut Draft<'_>,
+    seller: &Party,
+    shown: &str,
+    text: &str,
+) -> Result<(), Halt> {
+    let (shown, typed) = (letter(shown)?, letter(text)?);
+    if typed == shown {
+        return Ok(());
+    }
+    let current = draft.get::<Terms>(seller)?.unwrap_or_default();
+    if current.text != shown && current.text != typed {
+        let why = format!(
+            "not saved: the text was changed to {:?} while you were editing. Save again to \
+             replace it",
+            current.text
+        );
+        return Err(Refusal::State(why.into()).into());
+    }
+    set_terms(draft, seller, text)
 }

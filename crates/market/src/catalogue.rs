@@ -1,14 +1,16 @@
-//! All items in memory, as the database has them when somebody asks.
+//! An in-memory cache of all items, refreshed before each read.
 //!
-//! The database counts every change of an item, and keeps which items the last ones were about. So a
-//! search first reads one record, and what changed since, by whichever server; then it looks in memory.
+//! The database counts item changes and keeps a ring of the most recently changed ids. A search
+//! reads the counter, loads what any server has changed since, and then runs in memory.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use market_core::goods::{Catalogue as Count, Category, Edit, Item, Shelf};
 use market_core::search::{Found, Index, Query};
+use market_core::settings::ShopCurrency;
 use market_core::{Entity as _, Money, Party, Refusal};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
@@ -39,6 +41,16 @@ pub(crate) struct Offer {
     pub(crate) price: Money,
 }
 
+/// One page of a seller's items.
+#[derive(Debug)]
+pub(crate) struct OfferPage {
+    pub(crate) offers: Vec<Offer>,
+    /// The number of items on all pages.
+    pub(crate) count: usize,
+    /// The id after which the next page starts.
+    pub(crate) next: Option<u64>,
+}
+
 #[derive(Debug, Default)]
 struct Known {
     items: HashMap<u64, Arc<Item>>,
@@ -51,8 +63,8 @@ struct Known {
 #[derive(Debug, Default)]
 struct Stall {
     items: BTreeSet<u64>,
-    /// By what they are called; of several the newest.
-    names: HashMap<Box<str>, u64>,
+    /// The same items by name; several can share one.
+    names: BTreeSet<(Box<str>, u64)>,
 }
 
 /// All items that are on sale.
@@ -116,6 +128,36 @@ impl Catalogue {
         Ok((self.offers(found).await?, count))
     }
 
+    /// Returns up to `most` of a seller's items with ids above `after`.
+    pub(crate) async fn page_of_seller(
+        &self,
+        seller: &Party,
+        after: u64,
+        most: usize,
+    ) -> Result<OfferPage, Refusal> {
+        self.follow().await?;
+        let (found, count, has_more) = {
+            let known = self.known.read();
+            let none = BTreeSet::new();
+            let ids = known.stalls.get(seller).map_or(&none, |stall| &stall.items);
+            let mut rest = ids.range((Bound::Excluded(after), Bound::Unbounded));
+            let found = known.entries(rest.by_ref().take(most));
+            (found, ids.len(), rest.next().is_some())
+        };
+        let next = found.last().map(|item| item.id).filter(|_| has_more);
+        let offers = self.offers(found).await?;
+        Ok(OfferPage {
+            offers,
+            count,
+            next,
+        })
+    }
+
+    /// Returns the currency of most of the loaded web shop items.
+    pub(crate) fn currency(&self) -> Option<ShopCurrency> {
+        ShopCurrency::infer(self.known.read().items.values().map(Arc::as_ref))
+    }
+
     /// A page of items by words, as people type them.
     pub(crate) async fn search(&self, query: &Query) -> Result<(Vec<Offer>, Found), Refusal> {
         self.follow().await?;
@@ -142,12 +184,17 @@ impl Catalogue {
         }
     }
 
-    /// The item of this name that a seller has.
-    pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Option<u64>, Refusal> {
+    /// Returns the ids of a seller's items with this name, oldest first.
+    pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Vec<u64>, Refusal> {
         self.follow().await?;
         let known = self.known.read();
-        let stall = known.stalls.get(seller);
-        Ok(stall.and_then(|stall| stall.names.get(name).copied()))
+        let stall = known.stalls.get(seller).into_iter();
+        let found = stall.flat_map(|stall| {
+            stall
+                .names
+                .range((name.into(), 0)..=(name.into(), u64::MAX))
+        });
+        Ok(found.map(|(_, id)| *id).collect())
     }
 
     /// An item as it is now, and how many can be had.
@@ -183,7 +230,7 @@ impl Catalogue {
     }
 
     /// Learns what changed. Of many who ask at the same time one looks, and the others hear of it.
-    async fn follow(&self) -> Result<(), Refusal> {
+    pub(crate) async fn follow(&self) -> Result<(), Refusal> {
         let asked = Instant::now();
         let mut looked = self.looked.lock().await;
         if let Some(look) = &*looked
@@ -271,7 +318,7 @@ impl Known {
             }
             let stall = self.stalls.entry(item.seller.clone()).or_default();
             stall.items.insert(item.id);
-            stall.names.insert(item.name.clone(), item.id);
+            stall.names.insert((item.name.clone(), item.id));
             self.items.insert(item.id, Arc::new(item));
         }
     }
@@ -282,9 +329,7 @@ impl Known {
             return;
         };
         stall.items.remove(&item.id);
-        if stall.names.get(&item.name) == Some(&item.id) {
-            stall.names.remove(&item.name);
-        }
+        stall.names.remove(&(item.name.clone(), item.id));
         if stall.items.is_empty() {
             self.stalls.remove(&item.seller);
         }

@@ -1,10 +1,11 @@
-//! The counter: where all requests of a server become transactions of the database.
+//! The request queue, and the task that commits its batches to the database.
 
 use core::time::Duration;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv::store::{Answer, Store, StoreError, Txn};
 use market_core::limits::ROUND_REQUESTS_MAX;
+use market_core::snapshot::IMAGES;
 use market_core::{
     Action, Commit, Desk, Draft, Halt, Key, Loaded, Moment, Refusal, Request, request,
 };
@@ -12,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tracing::warn;
 
+use crate::audit::IMAGE_LIFE;
 use crate::bells::Bells;
 use crate::records::{Records, as_loaded, unreadable};
 
@@ -71,7 +73,7 @@ impl Counter {
         });
         self.0.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Refusal::Limit(
-                format!("{WAITING_MAX} requests wait already: try again soon").into(),
+                format!("{WAITING_MAX} requests are already queued: try again soon").into(),
             ),
             mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("it is closed".into()),
         })?;
@@ -124,7 +126,7 @@ impl Clerk {
                     }
                     Ok(Written::Nothing(read_back)) => return Ok(self.desk.on_conflict(read_back)),
                     Err(StoreError::Unknown { what }) => {
-                        warn!(%what, "asking what became of a transaction");
+                        warn!(%what, "resolving a transaction with unknown outcome");
                         return Ok(self.desk.on_unknown());
                     }
                     Err(error) => error,
@@ -143,7 +145,7 @@ impl Clerk {
         if is_over {
             return Err(error);
         }
-        warn!(%error, "still asking what became of a transaction");
+        warn!(%error, "still resolving a transaction with unknown outcome");
         sleep(PAUSE).await;
         Ok(Some(action))
     }
@@ -160,10 +162,12 @@ async fn execute(store: &Store, marker: &Key, commit: &Commit) -> Result<Written
         };
     }
     for (key, value) in &commit.put {
-        let is_marker = key == marker;
+        let (is_marker, is_image) = (key == marker, key.as_str().starts_with(IMAGES));
         let key = key.as_str().as_bytes();
         txn = if is_marker {
             txn.put_for(key, value, MARKER_LIFE)
+        } else if is_image {
+            txn.put_for(key, value, IMAGE_LIFE)
         } else {
             txn.put(key, value)
         };

@@ -1,4 +1,4 @@
-//! What a form or an address says.
+//! Parses form bodies and query strings.
 
 use std::collections::BTreeMap;
 
@@ -37,11 +37,16 @@ impl Fields {
         !self.text(name).is_empty()
     }
 
+    /// Returns a field's text if the form has the field, even an empty one.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
     /// A whole number.
     pub(super) fn number(&self, name: &str, label: &str) -> Result<i64, Refusal> {
         let text = self.text(name);
         let read = text.parse().ok();
-        read.ok_or_else(|| Refusal::invalid(format!("{label}: {text:?} is no whole number")))
+        read.ok_or_else(|| Refusal::invalid(format!("{label}: {text:?} is not a whole number")))
     }
 
     /// A number of something that is numbered.

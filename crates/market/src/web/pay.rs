@@ -1,8 +1,8 @@
-//! Paying through a provider: a page that buyers are sent to, and messages about what happened there.
+//! Payment providers: a redirect to a hosted checkout page, and signed webhooks.
 //!
-//! A provider is a name, an address and a secret, so another one needs no code here. Buyers are sent to its page
-//! with a signed link; it tells what happened with signed messages, whenever and however often it likes. The
-//! provider for tests and demonstrations, [`demo`], speaks the same way with the same shop.
+//! A provider is only a name, a URL and a secret, so adding one needs no code. Buyers reach its
+//! page through a signed link, and it reports results at any time and any number of times. The
+//! [`demo`] provider uses the same protocol.
 
 pub(super) mod demo;
 
@@ -24,12 +24,14 @@ use super::oops::Oops;
 use super::visitor::Member;
 use super::{Page, Site, see};
 use crate::counter::now;
-use crate::records::unreadable;
 
 /// The header that has the signature of a message.
 const SIGNATURE: &str = "kontiki-signature";
 /// How old a signed question may be, in milliseconds.
 const AGE_MAX: u64 = 5 * 60 * 1_000;
+
+/// Refunds in one reply to a provider; the rest follow once these are done.
+const REFUNDS_MAX: usize = 1_000;
 
 /// Somebody who takes money for the shop.
 #[derive(Clone)]
@@ -147,8 +149,8 @@ pub(super) async fn go(
         return Ok(see(&here));
     };
     let provider = site.payments.named(provider);
-    let provider =
-        provider.ok_or_else(|| Refusal::State("this way to pay is closed at the moment".into()))?;
+    let provider = provider
+        .ok_or_else(|| Refusal::State("this payment method is currently unavailable".into()))?;
     let text = |name: &str| headers.get(name).and_then(|it| it.to_str().ok());
     let scheme = text("x-forwarded-proto").unwrap_or("http");
     let host = text("host").unwrap_or_default();
@@ -202,16 +204,21 @@ impl Site {
 
     /// Money that a provider has to give back, with the keys of the tasks.
     async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
-        let page = self.shop.records.store.page(REFUNDS.as_bytes(), None).await;
-        let (page, _) = page.map_err(|error| unreadable(&error))?;
+        let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
         let mut refunds = Vec::new();
-        for (key, found) in page {
-            let key = String::from_utf8_lossy(&key);
-            let refund: Refund = decode(&key, &found.value)?;
-            if *refund.provider == *provider {
-                refunds.push((Key::from(&*key), refund));
+        // Another provider's backlog must not hide this one's refunds.
+        while refunds.len() < REFUNDS_MAX
+            && let Some(page) = pages.next().await?
+        {
+            for (key, found) in page {
+                let key = String::from_utf8_lossy(&key);
+                let refund: Refund = decode(&key, &found.value)?;
+                if *refund.provider == *provider {
+                    refunds.push((Key::from(&*key), refund));
+                }
             }
         }
+        refunds.truncate(REFUNDS_MAX);
         Ok(refunds)
     }
 
@@ -243,7 +250,7 @@ pub(super) async fn owed(
     let fields = Fields::read(uri.query().unwrap_or_default().as_bytes());
     let at = fields.id("at")?;
     if now().as_millis().abs_diff(at) > AGE_MAX {
-        let why = "`at` is the time of the question, in milliseconds since 1970";
+        let why = "`at` must be the current Unix time in milliseconds";
         return Err(Refusal::Forbidden(why.into()).into());
     }
     let refunds = site.refunds(&name).await?.into_iter();

@@ -4,8 +4,12 @@
     reason = "tests: helpers are not recognised as such"
 )]
 
+mod audit;
 mod browser;
 mod classic;
+mod import;
 mod notifications;
+mod pages;
+mod released;
 mod web;
 mod world;
