@@ -35,7 +35,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     ">= 10 M, and 0.5 x".clone_into(&mut first.aim);
     first.met = first.met.zip(ours).map(|(met, ours)| met && ours >= 1e7);
     let mut far = Row::at_least(
-        "the same between two nodes, on loopback",
+        "messages between two nodes, on loopback",
         (remote, None),
         "",
         1.0,
@@ -45,8 +45,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(Table {
         name: "actors",
         title: "Actors",
-        method: "One task tells one actor numbers, as fast as it goes, on two threads; a figure counts once the last \
-                 one is\nhandled. Mailboxes have room for 16,384 messages; ractor's have no bound."
+        method: "\
+                 One task sends integers to one actor as fast as possible, on two threads. The\n\
+                 time ends when the last message is handled. Mailboxes hold 16,384 messages;\n\
+                 ractor's are unbounded."
             .to_owned(),
         rows: vec![
             first,

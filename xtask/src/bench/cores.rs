@@ -45,10 +45,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             rows.push(Row::at_least(&what, (ours, peer), name, aim));
         }
     }
-    let method = "Three members of one group in one process, without network or disk: a message is a value in a\n\
-                  queue, storage is a vector. Entries hold 64 B. A proposal counts when the leader has applied it.\n\
-                  The first two cores are stepped by one thread and one loop; openraft brings its own tasks and\n\
-                  runs on a current-thread tokio runtime."
+    let method = "\
+                  Three members of one group run in one process, without network or disk:\n\
+                  messages are values in a queue, and storage is a vector. Entries are 64 B. A\n\
+                  proposal counts when the leader has applied it. One loop on one thread steps\n\
+                  Kontiki and raft-rs; openraft runs its own tasks on a current-thread tokio\n\
+                  runtime."
         .to_owned();
     let command = format!("cargo xtask bench raft --rounds {}", args.rounds);
     Ok(Table {

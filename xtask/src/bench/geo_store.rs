@@ -15,10 +15,13 @@ use crate::sh;
 const PORT: u16 = 23_200;
 const REDIS_PORT: &str = "23199";
 
-const METHOD: &str = "Half of the operations read, half write; 100,000 keys of 16 B, values of 64 B, nothing on the disk. \
-                 100 operations go\ntogether, in Redis's case as a pipeline of redis-benchmark with two connections. Three \
-                 regions are three processes on\nthis machine, each written to at a third of the rate. For the last rows a \
-                 million keys are put in one region while a\nthird one joins, and somebody reads in the second one all the time.";
+const METHOD: &str = "\
+The load is 50 % reads and 50 % writes on 100,000 keys of 16 B with 64 B\n\
+values, without persistence. Operations are sent in batches of 100; for Redis,\n\
+as a redis-benchmark pipeline on two connections. The three regions are three\n\
+processes on one machine, and each takes a third of the writes. For the last\n\
+rows, a million keys are put in one region while a third region joins and a\n\
+client reads continuously in the second.";
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let program = build_peer("geo-bench")?;
@@ -91,14 +94,14 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
     ">= 300,000".clone_into(&mut beside.aim);
     beside.met = streams.map(|streams| streams >= 3e5);
     let mut late = Row::at_most(
-        "until all three have the last write",
+        "convergence after the last write",
         (converged, None),
         "",
         "ms",
     );
     "<= 2,000".clone_into(&mut late.aim);
     late.met = converged.map(|converged| converged <= 2_000.0);
-    let what = "bytes sent to a region for each byte that has changed";
+    let what = "bytes sent to a region per changed byte";
     let mut bytes = Row::at_most(what, (sent, None), "", "x");
     "<= 1.5".clone_into(&mut bytes.aim);
     bytes.met = sent.map(|sent| sent <= 1.5);
@@ -106,7 +109,7 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
         above("operations inside the process", inside, 2e6, ">= 2 M"),
         beside,
         above(
-            "puts taken by three regions, 100,000/s offered",
+            "puts accepted by three regions, 100,000/s offered",
             rate,
             95_000.0,
             ">= 95,000",
@@ -120,13 +123,13 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
         )
         .reported(),
         Row::at_most(
-            "the slowest of 100 reads elsewhere meanwhile",
+            "p99 of concurrent reads in another region",
             (read, None),
             "",
             "ms",
         )
         .reported(),
-        Row::at_most("the most memory of a region then", (peak, None), "", "MB").reported(),
+        Row::at_most("peak memory of a region then", (peak, None), "", "MB").reported(),
         bytes,
     ]
 }

@@ -115,13 +115,18 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     }
     let versions = bench.versions();
     let method = format!(
-        "The same `f32` points from the same initial centroids, tolerance 0, two threads for each library\n\
-         (two mapper processes for Kontiki). *Iterations*: what the master of Kontiki's processes measures for\n\
-         all iterations, the first (without bounds) and all messages included, divided by their number; for the\n\
-         libraries (T(many) - T(2)) / (many - 2) of two fits in one warm process, so without their validation\n\
-         and copies. *Whole command*: from the file to results, start of the processes or of Python and its\n\
-         imports included; Kontiki also writes assignments and pictures. Inertia is compared in every round and\n\
-         agrees to 1e-4. Peers: {versions}."
+        "All systems use the same `f32` points and initial centroids, tolerance 0, and\n\
+         two threads (two mapper processes for Kontiki). Inertia is compared in every\n\
+         round and agrees to 1e-4.\n\
+         \n\
+         *Iterations*: for Kontiki, the master's mean time per iteration, including all\n\
+         messages and the first iteration, which has no bounds. For the libraries,\n\
+         (T(many) - T(2)) / (many - 2) from two fits in one warm process, which\n\
+         excludes their validation and copies. *Whole command*: from input file to\n\
+         results, including process startup or Python and its imports; Kontiki also\n\
+         writes assignments and plots.\n\
+         \n\
+         Peers: {versions}."
     );
     Ok(Table {
         name: "kmeans",

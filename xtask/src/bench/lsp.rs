@@ -293,13 +293,14 @@ fn table(samples: &Samples) -> Table {
         name: "lsp",
         title: "LSP beside QUIC and TCP",
         method: format!(
-            "A link of 20 Mbit/s, 50 ms there and back, a queue of 125 kB and independent random loss \
-             each way, made by `bench/link` between two network namespaces; each end is a process with \
-             one thread, and counting begins with the first message that arrives. Goodput is what the \
-             receiving application got in 8 s, slow start included. Messages of 16 KiB, with LSP/1 500 \
-             bytes. LSP/2 and QUIC encrypt, the others don't. Medians of up to {rounds} rounds, \
-             interleaved. Rows of the coursework compare with figures that were published for a link \
-             of the same kind (window 50, epochs of 2 s) and were not measured here."
+            "`bench/link` emulates a 20 Mbit/s link between two network namespaces, with a\n\
+             50 ms round trip, a 125 kB queue and independent random loss in each\n\
+             direction. Each end is a single-threaded process. Goodput is what the\n\
+             application receives in the 8 s after the first message, including slow start.\n\
+             Messages are 16 KiB, or 500 bytes for LSP/1. Only LSP/2 and QUIC encrypt.\n\
+             Figures are medians of up to {rounds} interleaved rounds. The coursework\n\
+             figures were published for an equivalent link (window 50, 2 s epochs) and were\n\
+             not measured here."
         ),
         rows,
         command: "cargo xtask bench lsp".to_owned(),
@@ -384,7 +385,7 @@ fn local_rows(of: &dyn Fn(&str) -> Option<f64>) -> Vec<Row> {
     rows[0].met = rows[0].kontiki.map(|rate| rate >= 500_000.0);
     let idle = [
         (
-            "processor of a server with 10,000 idle connections",
+            "CPU use of a server with 10,000 idle connections",
             "idle/cores",
             "cores",
             "< 1",

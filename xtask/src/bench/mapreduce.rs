@@ -70,10 +70,12 @@ impl Bench<'_> {
 /// Measures a part.
 type Measure = fn(&Bench<'_>) -> Result<Vec<Row>>;
 
-const METHOD: &str = "Seconds from the start of the command to its end for Kontiki (with starting its \
-processes and writing its receipt)\nand GNU sort; for DuckDB, Polars and Spark without starting Python \
-and the session. Two processors for each.\nSpark runs in the first round only: it takes a minute. All \
-outputs were compared.";
+const METHOD: &str = "\
+Kontiki and GNU sort are timed for the whole command, which for Kontiki\n\
+includes starting its processes and writing its receipt. DuckDB, Polars and\n\
+Spark are timed without starting Python and the session. Each system gets two\n\
+cores. Spark takes a minute, so it runs only in the first round. All outputs\n\
+were compared.";
 
 /// One section of docs/benchmarks.md: it is written when all its parts were measured.
 struct Section {

@@ -119,13 +119,17 @@ fn method(sizes: &Sizes) -> String {
         ..
     } = sizes;
     format!(
-        "Three nodes that sync every write, and one market server on them (`--store`), with `kontiki market bench`: 512\n\
-         purchases under way; then purchases that begin when they are due, at {CALM} a second and at half the rate that was\n\
-         reached. PostgreSQL 15 with its own settings: 64 connections of `pgbench` over loopback, a transaction that lowers\n\
-         the stock and adds an order and a notice. Searches are pages of 24 items among {items}, 100 a second: single words,\n\
-         several, beginnings, typing errors, price ranges, further pages. {streams} streams wait for news of one item.\n\
-         {shoppers} people do what those of Online Boutique's load generator do, as often. Everything shares two cores, the\n\
-         load as well."
+        "One market server (`--store`) runs on three nodes that sync every write.\n\
+         Servers and load generator (`kontiki market bench`) share two cores.\n\
+         \n\
+         *Purchases*: first 512 in flight, then an open loop at {CALM} per second and\n\
+         at half the peak rate. PostgreSQL 15 has default settings and 64 `pgbench`\n\
+         connections over loopback; its transaction decrements the stock and inserts an\n\
+         order and a notification. *Searches*: 100 per second for pages of 24 among\n\
+         {items} items, with single words, several words, prefixes, typos, price ranges\n\
+         and later pages. *Streams*: {streams} streams wait for an update of one item.\n\
+         *Shoppers*: {shoppers} simulated users follow the request mix and rate of\n\
+         Online Boutique's load generator."
     )
 }
 
@@ -140,10 +144,10 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
         ..Row::at_least(what, (value, None), "", 1.0)
     };
     let tail = |what: &str, times: &dyn Fn(&Round) -> [f64; 3], most: Option<f64>| {
-        let shares = [("half", None), ("99 %", most), ("99.9 %", None)];
+        let shares = [("median", None), ("p99", most), ("p99.9", None)];
         let rows = shares.into_iter().enumerate().map(|(at, (share, most))| {
             let value = of(&|round| times(round)[at]);
-            below(&format!("{what}: {share} within"), value, "ms", most)
+            below(&format!("{what}: {share}"), value, "ms", most)
         });
         rows.collect::<Vec<_>>()
     };
@@ -163,10 +167,10 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
     ];
     let calm = format!("at {CALM} a second");
     rows.extend(tail(&calm, &|round| round.calm, Some(100.0)));
-    rows.extend(tail("at half the rate reached", &|round| round.half, None));
+    rows.extend(tail("at half the peak rate", &|round| round.half, None));
     rows.extend(tail("searches", &|round| round.search, Some(20.0)));
     let heard = of(&|round| round.heard);
-    let what = format!("until all of {} streams have heard", sizes.streams);
+    let what = format!("fan-out of one update to {} streams", sizes.streams);
     rows.push(below(&what, heard, "ms", None));
     let pages = of(&|round| round.pages);
     rows.push(Row::at_least("pages for shoppers", (pages, None), "", 1.0).reported());

@@ -33,18 +33,25 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let mut rows = kernel_rows(&lines("miner-kernels", "speeds", &[span])?)?;
     let rounds = args.rounds.to_string();
     rows.extend(pool_rows(&lines("miner", "pool", &[seconds, &rounds])?)?);
-    let method = "Kernels: one thread, best of five rounds each, every kernel that this processor has and\n\
-                  plain code with the crate `sha2` (which uses the processor's SHA instructions itself), all in one\n\
-                  process. The first figure of an aim's row is the fastest kernel, which is the one that is chosen.\n\
-                  Pool: two workers of one thread each do a job of some seconds over LSP, each through a relay in\n\
-                  the same process that delays every datagram by 25 ms each way (50 ms round trip, no loss); the\n\
-                  same nonces are hashed by two bare threads, before and after. The server and its checks run on the\n\
-                  same two cores. Medians of the rounds. A small job is a fifth of a second of both workers' time, and\n\
-                  its time includes connecting, from this machine; the peer is two bare threads. Twenty jobs: of one\n\
-                  client, over one connection, as large as the other client's single one. Killed: server and workers are\n\
-                  processes without the relay, which give a peer up after a second of silence (`--epoch-ms 200`); SIGKILL\n\
-                  halfway through a job, and a new server on the same data directory at once, new workers when the old\n\
-                  ones have ended. The peer is what the job would take if that cost nothing."
+    let method = "\
+                  *Kernels*: one thread, best of five rounds, for every kernel that the CPU\n\
+                  supports and for plain code using the `sha2` crate (which uses the SHA\n\
+                  instructions), all in one process. Rows with an aim show the fastest kernel,\n\
+                  which is the one that the miner selects.\n\
+                  \n\
+                  *Pool*: two single-threaded workers run a job of several seconds over LSP,\n\
+                  each through an in-process relay with a 50 ms round trip and no loss. The\n\
+                  baseline is two bare threads hashing the same nonces, before and after. The\n\
+                  server and its verification share the same two cores. Figures are medians. A\n\
+                  *small job* is 0.2 s of work for both workers, timed including a local\n\
+                  connect. The *20 jobs* come from one client over one connection, each as large\n\
+                  as the other client's single job.\n\
+                  \n\
+                  *Killed*: server and workers are separate processes without the relay, and\n\
+                  time out a peer after one second (`--epoch-ms 200`). SIGKILL comes halfway\n\
+                  through a job. A new server starts at once on the same data directory, and new\n\
+                  workers start when the old ones have exited. The baseline is the job's time\n\
+                  with free recovery."
         .to_owned();
     Ok(Table {
         name: "miner",
@@ -128,7 +135,7 @@ fn pool_rows(lines: &[Value]) -> Result<Vec<Row>> {
         row.unit = "s".to_owned();
         row
     };
-    let (bare, free) = ("two bare threads", "if it cost nothing");
+    let (bare, free) = ("two bare threads", "with free recovery");
     Ok(vec![
         efficiency_row(lines),
         seconds(

@@ -70,7 +70,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     }
     let [rate, middle, late, memory, processor, their_rate, their_lag] = results.map(median);
     let theirs = |value: Option<f64>| value.filter(|value| *value > 0.0);
-    let mut answers = Row::at_most("the slowest of 100 answers", (late, None), "", "ms");
+    let mut answers = Row::at_most("p99 latency of a command", (late, None), "", "ms");
     "< 100".clone_into(&mut answers.aim);
     answers.met = late.map(|late| late < 100.0);
     let mut commands = Row::at_least(
@@ -85,23 +85,25 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         name: "mud",
         title: "The text game",
         method: format!(
-            "{players} players by telnet, each with one command a second: half look, a fifth goes to the next room, the \
-             others talk,\nread and count what they have. The world has 1,024 rooms, everything is kept on the disk, and \
-             game, players and the\ndatabase with their accounts share the machine. Evennia has {EVENNIA_PLAYERS} of its own bots (dummyrunner, profile \
-             `looker`), which look once a second; its time is the mean\nthat they report."
+            "{players} telnet players each send one command per second: half look, a fifth\n\
+             move to the next room, and the rest talk, read and check their inventory. The\n\
+             world has 1,024 rooms and is fully persistent. The game, the players and the\n\
+             account database share one machine. Evennia runs {EVENNIA_PLAYERS} of its own\n\
+             bots (dummyrunner, profile `looker`), which look once per second; its latency\n\
+             is the mean that they report."
         ),
         rows: vec![
             commands,
             answers,
             Row::at_most(
-                "the middle answer",
+                "median latency",
                 (middle, theirs(their_lag)),
                 "Evennia, 100 players, mean",
                 "ms",
             )
             .reported(),
             Row::at_most(
-                "processor time of the game for a command",
+                "CPU time of the game per command",
                 (processor, None),
                 "",
                 "us",

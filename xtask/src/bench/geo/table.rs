@@ -20,23 +20,29 @@ pub(super) fn table(args: &BenchArgs, measured: &[Measured], simulated: &[Measur
     };
     let deaths = if args.quick { 1 } else { DEATHS };
     let mut method = format!(
-        "Five nodes: three in one region, one 30 ms and one 100 ms from there (round trips, by a relay \
-         between network namespaces; 0.2 ms within the region). Who leads decides how far the nearest \
-         majority is. Clients are on the leader's machine. *Latencies*: 400 reads and 100 writes a second on \
-         a fixed schedule by 100 clients over gRPC; a client's timer that wakes it late, by 2 ms at most, isn't \
-         counted. *GET*: between the same writes, one client over RESP, 400 reads a second; a Redis beside the \
-         leader is asked in turn, and shows what the machine does to any answer. The disk that all nodes share \
-         stands still now and then, which is what writes show at worst. *Mixed \
-         load*: {MIXED_CLIENTS} clients that do one operation after the other, nine in ten of them reads. \
-         *After a death*: the leader gets SIGKILL under 1,000 reads and 200 writes a second of 10,000 keys, \
-         drawn evenly; nothing is tried again; \"at once\" is within 10 ms, during the next leader's first \
-         second; of {deaths} deaths the middle one by the first write. Leases last 2 s, elections begin after \
-         0.5 to 1 s. The peer is the same \
-         cluster without leases (`off`). {what} Both, in milliseconds (median / 99th percentile):\n\n"
+        "Five nodes: three in one region (0.2 ms round trip), one 30 ms and one 100 ms\n\
+         away, connected by a relay between network namespaces. The leader's location\n\
+         determines the distance to the nearest majority. Clients run on the leader's\n\
+         machine. Leases last 2 s, and the election timeout is 0.5 to 1 s. The baseline\n\
+         is the same cluster without leases (`off`).\n\
+         \n\
+         *Latency*: 100 gRPC clients send 400 reads and 100 writes per second in an\n\
+         open loop; client timer delay of up to 2 ms is excluded. Stalls of the shared\n\
+         disk cause the worst write latencies. *GET*: one RESP client sends 400 reads\n\
+         per second under the same write load, alternating with a Redis beside the\n\
+         leader, which shows the machine's own latency. *Mixed load*: {MIXED_CLIENTS}\n\
+         closed-loop clients, 90 % reads.\n\
+         \n\
+         *Failover*: the leader gets SIGKILL under 1,000 reads and 200 writes per\n\
+         second on 10,000 uniformly chosen keys, without retries. \"At once\" means\n\
+         within 10 ms, during the new leader's first second. The figures are from the\n\
+         median of {deaths} failovers, ranked by time to the first write.\n\
+         \n\
+         {what} Latencies are in milliseconds (median / p99):\n\n"
     );
     method.push_str(&matrix("real processes", measured));
     method.push_str(&singles(measured));
-    method.push_str(&matrix("simulated, no processor time", simulated));
+    method.push_str(&matrix("simulated, no CPU time", simulated));
     let mut rows = Vec::new();
     for policy in [Policy::Log, Policy::Promised, Policy::WaitOut] {
         rows.extend(of_policy(results, policy));
@@ -89,7 +95,7 @@ fn of_policy(results: &[Measured], policy: Policy) -> Vec<Row> {
     let what = format!("`{name}`: reads that a new leader serves at once");
     let mut row = bounded(&what, served, "%", ">= 99", |share| share >= 99.0);
     let waits = pair(&|it| it.failover.write_ms);
-    let what = format!("`{name}`: from a leader's death to the next acknowledged write");
+    let what = format!("`{name}`: from leader crash to the next acknowledged write");
     let bound = LEASE_MS + ROUND_TRIP_MS;
     let aim = "<= lease and a round trip";
     let mut last = bounded(&what, waits, "ms", aim, |ms| ms <= bound);

@@ -40,7 +40,7 @@ const SPEEDS: [Pair; 3] = [
         aim: Some(5.0),
     },
     pair(
-        "a lock taken and freed, one client",
+        "lock acquire and release, one client",
         Kontiki3,
         Etcd3,
         Lock,
@@ -121,14 +121,11 @@ impl Promises {
     fn rows(&self) -> Vec<Row> {
         let mut rows = Vec::new();
         for (what, found) in [
-            ("puts that can be repeated, unary calls", &self.unary),
-            (
-                "puts that can be repeated, `Pipeline` calls",
-                &self.pipelined,
-            ),
+            ("idempotent puts, unary calls", &self.unary),
+            ("idempotent puts, `Pipeline` calls", &self.pipelined),
         ] {
             let speeds = ["/with/per_second", "/without/per_second"].map(|it| middle(found, it));
-            rows.push(Row::at_least(what, speeds.into(), "other puts", 0.9));
+            rows.push(Row::at_least(what, speeds.into(), "plain puts", 0.9));
         }
         let events = middle(&self.watched, "/per_second");
         let least = 0.98 * f64::from(WATCHED);
@@ -149,7 +146,7 @@ impl Promises {
         rows.push(Row {
             aim: "< 10 ms".to_owned(),
             met: lags[0].map(|lag| lag < 10.0),
-            ..Row::at_most(&what, lags.into(), "to its answer", "ms")
+            ..Row::at_most(&what, lags.into(), "to its reply", "ms")
         });
         let speed = self.backups.iter().map(|it| it.megabytes_per_second);
         let speed = median(speed.collect());
@@ -234,13 +231,19 @@ pub(super) fn table(args: &BenchArgs, results: &Results) -> Table {
         name: "kv-promises",
         title: "Transactions, locks, watches and backups",
         method: format!(
-            "Three nodes that sync every write, on one machine with their clients; 1 M keys with values of {VALUE_BYTES} B.\n\
-             Transactions and puts: {GRPC_CLIENTS} clients over {GRPC_CONNECTIONS} connections in a closed loop at the leader. A transaction\n\
-             compares the versions of three keys and puts them; all comparisons hold. A lock is taken and freed by one client\n\
-             again and again, which costs etcd a lease each time, as `etcdctl lock` does it. Puts that can be repeated have\n\
-             session and sequence, and take turns with others in one run. Watches: batches of 100 on a fixed schedule; all\n\
-             events came, once. Backups: `kontiki backup` to one file after the other, its start included; MB are those of keys\n\
-             and values. Writes meanwhile: 16 at a time from each of 50 connections, on a fixed schedule."
+            "Three nodes that sync every write share one machine with their clients, and\n\
+             hold 1 M keys with {VALUE_BYTES} B values. Transactions and puts come from\n\
+             {GRPC_CLIENTS} closed-loop clients over {GRPC_CONNECTIONS} connections to the\n\
+             leader.\n\
+             \n\
+             A *transaction* compares the versions of three keys and puts them; all\n\
+             comparisons succeed. One client repeatedly acquires and releases a *lock*; on\n\
+             etcd this costs a lease each time, as with `etcdctl lock`. *Idempotent puts*\n\
+             carry a session and a sequence number, and alternate with plain puts in one\n\
+             run. *Watches*: batches of 100 writes in an open loop; every event arrived\n\
+             exactly once. *Backups*: repeated `kontiki backup` to a file, including its\n\
+             startup; MB counts keys and values. The concurrent writes come 16 at a time\n\
+             from each of 50 connections, in an open loop."
         ),
         rows,
         command: command(args, &ROWS),

@@ -103,14 +103,14 @@ const SPEEDS: [Pair; 14] = [
         Some(1.0),
     ),
     pair(
-        "SET and GET by turns on one connection, 3 nodes",
+        "alternating SET and GET on one connection, 3 nodes",
         Kontiki3,
         Redis,
         Pairs,
         Some(0.5),
     ),
     pair(
-        "SET and GET by turns on one connection, 1 node",
+        "alternating SET and GET on one connection, 1 node",
         Kontiki1,
         Redis,
         Pairs,
@@ -260,9 +260,7 @@ pub(crate) fn table(args: &BenchArgs, results: &Results) -> Table {
     let mut rows: Vec<Row> = results.speeds(&SPEEDS).collect();
     rows.extend(results.restart());
     rows.extend(results.memory());
-    rows.extend(results.costs("processor time", "us/op", |sample| {
-        Some(sample.processor_us)
-    }));
+    rows.extend(results.costs("CPU time", "us/op", |sample| Some(sample.processor_us)));
     rows.extend(results.costs("fsyncs", "per 1000 op", |sample| {
         sample.fsyncs.map(|n| n * 1e3)
     }));
@@ -296,15 +294,21 @@ fn method(ciphers: &BTreeSet<String>) -> String {
     let redis = redis.split(" sha").next().unwrap_or_default();
     let etcd = version_of("etcd", &["--version"]);
     format!(
-        "Durable everywhere: every acknowledged write was synced to disk, in a cluster on a majority.\n\
-         All processes and the client share one machine, and replication goes over loopback, so no\n\
-         round trip of a real network is in the figures. SET and GET are `redis-benchmark` with\n\
-         {CLIENTS} connections on {VALUE_BYTES} B values and 1 M keys, at the leader. gRPC put is {GRPC_CLIENTS} clients\n\
-         over {GRPC_CONNECTIONS} connections in a closed loop at the leader, each with one operation under way, sent as a\n\
-         unary call, as a message of a `Pipeline` call that lasts, or in batches; etcd has unary calls only,\n\
-         and starts empty, while Kontiki holds the keys already. Redis is one process without replicas (`--appendonly\n\
-         yes --appendfsync always`): it promises less than the others. Processor time and memory are\n\
-         those of all server processes together; fsyncs are the calls of `fdatasync`, `fsync` and\n\
-         `sync_file_range` that perf counted. Over TLS both speak {cipher}. Versions: {redis}; {etcd}."
+        "Every system syncs each write to disk before acknowledging it; clusters sync\n\
+         on a majority. Servers and client share one machine and replicate over\n\
+         loopback, so the figures include no real network latency. Redis is one process\n\
+         without replicas (`--appendonly yes --appendfsync always`), which is a weaker\n\
+         guarantee.\n\
+         \n\
+         *SET and GET*: `redis-benchmark` at the leader, with {CLIENTS} connections,\n\
+         {VALUE_BYTES} B values and 1 M keys. *gRPC put*: {GRPC_CLIENTS} closed-loop\n\
+         clients over {GRPC_CONNECTIONS} connections to the leader, each with one\n\
+         operation in flight, sent as a unary call, on a long-lived `Pipeline` stream,\n\
+         or in batches. etcd has only unary calls, and starts empty, while Kontiki\n\
+         already holds the keys.\n\
+         \n\
+         CPU time and memory are totals over all server processes. Fsyncs are the calls\n\
+         of `fdatasync`, `fsync` and `sync_file_range` counted by perf. Over TLS both\n\
+         use {cipher}. Versions: {redis}; {etcd}."
     )
 }

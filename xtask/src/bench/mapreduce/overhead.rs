@@ -11,11 +11,13 @@ use crate::bench::mapreduce::kontiki::{Job, Runner, What};
 use crate::bench::mapreduce::{Bench, Pace, System, data, median_of, outputs, rounds, timed};
 use crate::bench::report::{Row, median};
 
-pub(super) const METHOD: &str = "Overhead: a job over files of one line each, its seconds less those of \
-a job over one such file, for each\nfurther task. Faults: a worker gets SIGKILL after half of the time \
-that the sort takes undisturbed; the\nfigure is what the job then takes longer. One of four workers is \
-stopped (SIGSTOP) for 90 of every 100 ms, so\nthat it is ten times slower; the figure is the time over that of \
-the undisturbed job with four workers.";
+pub(super) const METHOD: &str = "\
+*Overhead*: the extra time per additional task in a job over one-line files,\n\
+relative to a job over one such file. *Crash*: a worker gets SIGKILL halfway\n\
+through the sort's undisturbed time; the figure is the added time.\n\
+*Straggler*: one of four workers is stopped (SIGSTOP) for 90 of every 100 ms,\n\
+making it ten times slower; the figure is relative to the undisturbed job with\n\
+four workers.";
 
 const FILES: u32 = 200;
 

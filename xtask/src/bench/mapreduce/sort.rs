@@ -14,10 +14,11 @@ use crate::bench::mapreduce::{
 use crate::bench::report::Row;
 use crate::sh;
 
-pub(super) const METHOD: &str = "Sort: records of 100 bytes with a random key of ten characters in \
-the manner of gensort, in the system's cache;\nKontiki has two slots of 256 MiB each, GNU sort \
-`--parallel=2 -S 512M` in the C locale, Spark a heap of 2 GiB.\nKontiki syncs its output, the others \
-do not.";
+pub(super) const METHOD: &str = "\
+*Sort*: gensort-style records of 100 bytes with random ten-character keys, in\n\
+the page cache. Kontiki has two slots of 256 MiB, GNU sort runs with\n\
+`--parallel=2 -S 512M` in the C locale, and Spark has a 2 GiB heap. Only\n\
+Kontiki syncs its output.";
 
 const SPARK: &str = r"
 import sys, time

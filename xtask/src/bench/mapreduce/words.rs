@@ -11,9 +11,9 @@ use crate::bench::mapreduce::{
 };
 use crate::bench::report::Row;
 
-pub(super) const METHOD: &str = "Word count: lines of words whose frequencies follow Zipf's law, \
-50,000 different ones; the text is in the\nsystem's cache. Every system writes the words with their \
-counts to files.";
+pub(super) const METHOD: &str = "\
+*Word count*: lines of Zipf-distributed words (50,000 distinct), in the page\n\
+cache. Every system writes the words and their counts to files.";
 
 const DUCKDB: &str = r"
 import sys, time, duckdb

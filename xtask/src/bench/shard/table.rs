@@ -41,10 +41,10 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
         .iter()
         .flat_map(|it| &it.moving)
         .map(|it| it["errors"].as_f64());
-    let others = p99("p99 of writes to other slots", 1, "nothing moves", |it| {
+    let others = p99("p99 of writes to other slots", 1, "no migration", |it| {
         &it.quiet
     });
-    let beside = |what, both, unit| Row::at_most(what, both, "nothing moves", unit).reported();
+    let beside = |what, both, unit| Row::at_most(what, both, "no migration", unit).reported();
     let longest = (
         ms(|it| &it.moving, 0, "longest_us"),
         ms(|it| &it.quiet, 0, "longest_us"),
@@ -55,7 +55,7 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
         at_most(
             0.0,
             row(
-                "writes that fail while slots move, in all rounds",
+                "failed writes during migration, in all rounds",
                 failed.sum(),
                 "",
             ),
@@ -67,22 +67,22 @@ fn clients(rounds: &[Round]) -> Vec<Row> {
         },
         p99("the same", 1, "one group", |it| &it.single),
         p99(
-            "p99 of writes to the slots that move",
+            "p99 of writes to the migrating slots",
             0,
-            "nothing moves",
+            "no migration",
             |it| &it.quiet,
         ),
-        at_most(50.0, beside("the longest of those writes", longest, "ms")),
+        at_most(50.0, beside("max latency of those writes", longest, "ms")),
         at_most(
             50.0,
             row(
-                "the longest that nobody serves a slot, as nodes tell it",
+                "longest slot unavailability, as reported by the nodes",
                 median(rounds.iter().map(|it| it.frozen).collect()),
                 "ms",
             ),
         ),
         beside(
-            "processor time that the machine's host kept back",
+            "CPU steal time (withheld by the machine's host)",
             stolen,
             "%",
         ),
@@ -96,9 +96,9 @@ fn speeds(rounds: &[Round]) -> Vec<Row> {
     let what = format!("the same with values of {LONG_BYTES} B");
     let sets = (middle(|it| it.speeds[1]), middle(|it| it.speeds[0]));
     vec![
-        row("slots move meanwhile", middle(|it| it.loaded), "MB/s"),
+        row("migration under load", middle(|it| it.loaded), "MB/s"),
         row(
-            "slots move, nothing else happens",
+            "migration on an otherwise idle cluster",
             middle(|it| it.short),
             "MB/s",
         ),
@@ -146,7 +146,7 @@ fn sizes(growth: &Growth) -> Vec<Row> {
             "1/s",
         ),
         simulated(
-            "one more group has its share",
+            "rebalancing after adding a group",
             [large.rebalance, small.rebalance],
             "s",
         ),
@@ -156,15 +156,24 @@ fn sizes(growth: &Growth) -> Vec<Row> {
 pub(super) fn table(args: &BenchArgs, rounds: &[Round], growth: &Growth) -> Table {
     let [moving, others] = RATES.map(|(_, rate)| number(Some(rate as f64)));
     let method = format!(
-        "Three nodes. Slots with 100 MB in records of {} bytes go to another group and back, again and again. They take\n\
-         {moving} writes a second meanwhile, and the other slots {others}: 16 at a time from 50 connections each, at one node, in\n\
-         an open loop, so a write counts from when it was due. *Nothing moves*: the same load for as long, when each of the two groups has\n\
-         half of these slots. Redis Cluster gives some slots to an empty node with `redis-cli --cluster reshard`; it syncs every\n\
-         write, too, and has each key once where Kontiki has it three times. With long values, slots go there and back three times.\n\n\
-         Simulated nodes run the real hand-overs and transactions. Each group has three nodes of its own, 200 keys and eight\n\
-         clients, and takes 250 requests a second: that shows how the protocol grows, not what machines do. A real cluster has\n\
-         32 nodes at most.\n\n\
-         ![Processor time over groups; throughput and time to rebalance over simulated nodes](images/groups.svg)",
+        "Three nodes. Slots holding 100 MB of {}-byte records migrate repeatedly to\n\
+         another group and back, under {moving} writes per second to these slots and\n\
+         {others} to the others. Each load comes from 50 connections to one node, 16\n\
+         writes at a time, in an open loop, so latency counts from the scheduled send\n\
+         time. *No migration* is the same load for the same duration, with these slots\n\
+         split evenly between the two groups. With long values, the slots migrate there\n\
+         and back three times.\n\
+         \n\
+         Redis Cluster migrates slots to an empty node with `redis-cli --cluster\n\
+         reshard`. It also syncs every write, but stores one copy of each key where\n\
+         Kontiki stores three.\n\
+         \n\
+         Simulated nodes run the real migration and transaction code. Each group has\n\
+         three nodes of its own, 200 keys and eight clients, and serves 250 requests\n\
+         per second. This shows how the protocol scales, not hardware performance. A\n\
+         real cluster has at most 32 nodes.\n\
+         \n\
+         ![CPU time by groups; throughput and rebalancing time by nodes](images/groups.svg)",
         KEY_BYTES + VALUE_BYTES,
     );
     Table {
