@@ -1,8 +1,8 @@
-//! The knobs of a node, and which combinations of them make sense.
+//! Node configuration and its validation.
 //!
-//! Parse, don't validate: [`Config::validate`] returns a [`Valid`] configuration, and
-//! only that can make a node. All nodes of a group should use the same timeouts; the
-//! lease doesn't rely on it, because followers say what they promise.
+//! [`Config::validate`] returns a [`Valid`] configuration, which is the only way to create a node.
+//! All nodes of a group should use the same timeouts, but the lease does not rely on it, because
+//! followers report the duration of their promise.
 
 use core::ops::Deref;
 use core::time::Duration;

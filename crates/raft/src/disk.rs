@@ -1,15 +1,13 @@
-//! A node whose disk is in no state to lead.
+//! Keeps leadership away from nodes with an unhealthy disk.
 //!
-//! Two things can be wrong. A write may hang: the core sees that by itself, gives leadership away and
-//! doesn't campaign (trap 17). Or the driver says that others should lead, because the disk is full or
-//! slow ([`Raft::set_disk_fit`]).
+//! There are two cases. If a write stalls, the core detects it, transfers leadership and does not
+//! campaign (trap 17). If the disk is full or slow, the driver reports it ([`Raft::set_disk_fit`]).
 //!
-//! The second kind may still lead, which is better than nobody: it serves reads. But it must not win
-//! against a node that could do more. So it lets the first election timeout pass. At the second it
-//! asks for would-be votes with a log that ends one entry too early: whoever has as much as this node
-//! says no, and can win the election itself, while those who have less say yes. Only at the third it
-//! says what it has. And as a leader it hands over as soon as it knows a voter whose disk works
-//! ([`Raft::better_disk`]).
+//! In the second case the node may still lead, since it can serve reads, but it must not beat a
+//! healthier node. It skips the first election timeout. At the second, it requests pre-votes while
+//! understating its log by one entry: nodes with an equal log refuse and can win themselves, while
+//! nodes with a shorter log agree. Only at the third does it report its real log. As leader, it
+//! transfers leadership as soon as it knows a voter with a healthy disk ([`Raft::better_disk`]).
 
 use stdx::{LogIndex, NodeId, Term};
 

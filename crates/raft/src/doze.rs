@@ -1,18 +1,20 @@
-//! A group of which nobody wants anything sends nothing.
+//! Quiescence: an idle group sends no messages.
 //!
-//! Its leader *dozes*: it gives up its lease and begins no rounds. The leader's node says so in its [`crate::Pulse`], and for
-//! as long as a follower's node hears that, the follower neither campaigns nor helps others to.
+//! A quiesced (*dozing*) leader gives up its lease and starts no heartbeat rounds. Its node lists
+//! the group in its [`crate::Pulse`]. While a follower's node receives that, the follower neither
+//! campaigns nor votes.
 //!
-//! Only timers stop, so safety doesn't depend on anything here: a leader that dozes is a slow one. What has to be argued is
-//! that somebody wakes up.
+//! Only timers stop, so safety does not depend on this module: a quiesced leader is just a slow
+//! one. Liveness requires that some member wakes up:
 //!
-//! | what happens | who wakes |
+//! | Event | Wakes |
 //! | --- | --- |
-//! | a proposal, a read, a change, any message but an answer to a heartbeat | the leader |
-//! | a follower's node falls silent, starts again, or is heard again | the leader, which steps down if too few answer |
-//! | the leader's node falls silent, or names the group no more | followers, which campaign as soon as they would have without heartbeats |
+//! | a proposal, read or change, or any message but a heartbeat reply | the leader |
+//! | a follower's node goes silent, restarts or returns | the leader, which steps down without a quorum |
+//! | the leader's node goes silent or stops listing the group | followers, which campaign after the normal timeout |
 //!
-//! A follower that was missed in any way campaigns, which wakes the leader. A learner wouldn't, so groups with one stay awake.
+//! A follower that is missed for any reason campaigns, which wakes the leader. A learner would not,
+//! so groups with a learner never quiesce.
 
 use stdx::{Instant, NodeId, Term};
 

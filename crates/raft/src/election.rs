@@ -1,15 +1,13 @@
-//! How a group finds a leader, and doesn't lose one for nothing.
+//! Leader election, with pre-vote and check-quorum.
 //!
-//! A node that hears no leader for a randomly drawn time first asks around whether it
-//! *would* be elected (pre-vote, thesis section 9.6): that changes nothing anywhere, so a
-//! node that comes back from behind a partition can't depose a working leader with the
-//! high term it counted up to. Only with a majority of would-be votes it starts a term and
-//! asks for real ones. The other half of the bargain is check-quorum: a leader that hears
-//! no quorum steps down, because its followers will rightly ignore everybody else for as
-//! long as they hear it (traps 9, 10, 22).
+//! After a randomized timeout without a leader, a node first requests pre-votes (thesis, section
+//! 9.6). They change no state, so a node that returns from a partition cannot depose a healthy
+//! leader with an inflated term. Only with a majority of pre-votes does it start a term and request
+//! real votes. Check-quorum is the counterpart: a leader that hears no quorum steps down, because
+//! its followers ignore all candidates while they hear it (traps 9, 10, 22).
 //!
-//! A node votes for any candidate whose log is good enough, whether or not its own idea of
-//! the members contains that candidate or itself: it may simply not know yet (trap 5).
+//! A node votes for any candidate whose log is up to date, even if its own membership contains
+//! neither the candidate nor itself, because that membership may be stale (trap 5).
 
 use stdx::{Instant, LogIndex, NodeId, Term};
 

@@ -1,9 +1,8 @@
-//! What the log is made of: entries, the promise a node must never forget, and the
-//! place where the log begins.
+//! Log entries, the hard state (term and vote), and the base of the log.
 //!
-//! Entries are opaque here. The driver packs as many commands as it likes into one
-//! [`Payload::Data`]; consensus only counts their bytes. Cloning an entry copies a
-//! handful of words: the bytes themselves are shared.
+//! Entries are opaque to the core. The driver batches any number of commands into one
+//! [`Payload::Data`], and the core only counts its bytes. Cloning an entry is cheap, because the
+//! payload is shared.
 
 use core::ops::Deref;
 use std::sync::Arc;

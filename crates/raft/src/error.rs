@@ -1,4 +1,4 @@
-//! What an owner of a node may be told instead of a result. An error changes nothing.
+//! Errors returned to the driver. An error leaves the state unchanged.
 
 use stdx::NodeId;
 

@@ -1,7 +1,7 @@
-//! What a node tells its owner: one typed event per noteworthy change.
+//! Typed events that report state changes to the driver.
 //!
-//! The core never logs. A driver turns these into log lines and metrics, answers
-//! waiting clients from them, and a simulator hashes them into its trace.
+//! The core never logs. A driver turns events into log lines, metrics and replies to waiting
+//! clients; a simulator hashes them into its trace.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Entries that are no longer in memory.
+//! Asynchronous reads of entries that are no longer in memory.
 //!
-//! The core never reads a disk. When a follower (or the state machine after a restart)
-//! needs entries that have left the cache, the core asks for them and goes on; the
-//! answer may come late, short, or never, and may say that they are compacted.
+//! The core never reads a disk. When a follower, or the state machine after a restart, needs
+//! entries that have left the cache, the core requests them and continues. The response may be
+//! late, partial or missing, or may report that the entries are compacted.
 
 use std::collections::VecDeque;
 

@@ -1,12 +1,12 @@
-//! The follower's side: taking entries from the leader, and saying so.
+//! The follower's side of log replication.
 //!
-//! An append fits if the entry before it is here (paper, section 5.3). Then, and only
-//! then, entries that contradict it go. Everything that was ever verified against this
-//! term's leader is remembered as one index, and the commit index never passes it: what
-//! the leader has committed says nothing about entries that weren't compared (trap 1).
+//! An append is accepted if the preceding entry matches (paper, section 5.3), and only then are
+//! conflicting entries truncated. The follower tracks the highest index verified against this
+//! term's leader. Its commit index never passes that index, because the leader's commit index says
+//! nothing about unverified entries (trap 1).
 //!
-//! Acceptance is a promise and waits for the disk, except for what is on disk already. A
-//! heartbeat is therefore answered at once even while the disk is busy.
+//! An acknowledgement waits until the entries are durable, unless they already are. A heartbeat is
+//! therefore answered immediately, even while the disk is busy.
 
 use std::sync::Arc;
 

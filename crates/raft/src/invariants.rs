@@ -1,7 +1,7 @@
-//! What is true of every node at every moment.
+//! Invariants that hold for every node at all times.
 //!
-//! Each of these has a reason in the paper or in a bug of somebody's implementation. They
-//! are cheap (no walk over the log), so tests and simulations look after every input.
+//! Each comes from the paper or from a bug in another implementation. They are cheap (none scans
+//! the log), so tests and simulations check them after every input.
 
 use stdx::{Instant, Term};
 

@@ -1,26 +1,24 @@
-//! Who may answer reads alone, and who promised to keep still meanwhile.
+//! Leader leases based on followers' promises not to vote.
 //!
-//! Two sides of one deal (thesis, section 6.4.1). A follower that hears its leader
-//! promises not to vote for anybody else for a while, counted from the moment it heard.
-//! The leader counts the same while, a little shortened, from the moment it *sent* what
-//! the follower heard, which was earlier; so the leader always stops before the followers
-//! do. While a quorum's promises last nobody else can be elected, so nobody else can have
-//! acknowledged a write, so what the leader has applied is current.
+//! A follower that hears its leader promises not to vote for another node for a fixed duration from
+//! receipt (thesis, section 6.4.1). The leader counts a slightly shorter duration from when it
+//! *sent* the message, so its lease always ends before the promises do. While a quorum's promises
+//! last, no other node can be elected or acknowledge a write, so the leader's applied state is
+//! current.
 //!
-//! What could go wrong, and why it doesn't:
-//! * Clocks run at different rates: both spans are shortened by the drift allowed.
-//! * Nodes are configured differently (trap 15): the follower's reply says how long its
-//!   promise is.
-//! * A node forgets its promise in a crash (trap 11): after a start it refuses all votes
-//!   for as long as it could have promised.
-//! * Leadership is handed over (trap 13): the hand-over overrides promises, so the lease
-//!   is void before `TimeoutNow` leaves. If the transfer fails the ticket is revoked by
-//!   heartbeats, and only promises of nodes that have seen the revocation count again.
+//! Hazards and their handling:
+//! * Clock drift: both durations are shortened by the allowed drift.
+//! * Different configurations (trap 15): the follower's reply carries the duration of its promise.
+//! * A crash loses the promise (trap 11): after starting, a node refuses all votes for as long as
+//!   it could have promised.
+//! * Leadership transfer (trap 13): a transfer overrides promises, so the lease is void before
+//!   `TimeoutNow` is sent. If the transfer fails, heartbeats revoke the ticket, and only promises
+//!   from nodes that have seen the revocation count.
 //!
-//! That is [`LeasePolicy::Promised`]. The promise is kept under every policy, because it also
-//! keeps nodes from disturbing a leader that works. [`LeasePolicy::WaitOut`] counts the same
-//! rounds of heartbeats, but on what followers *note* (`old_lease.rs`) instead of on what they
-//! refuse; [`LeasePolicy::Log`] counts entries (`log_lease.rs`).
+//! This is [`LeasePolicy::Promised`]. Followers keep the promise under every policy, because it
+//! also protects a healthy leader from disruption. [`LeasePolicy::WaitOut`] counts the same
+//! heartbeat rounds, but relies on followers *recording* the lease (`old_lease.rs`) rather than
+//! refusing votes. [`LeasePolicy::Log`] counts entries (`log_lease.rs`).
 
 use core::time::Duration;
 

@@ -1,22 +1,20 @@
-//! Raft as a state machine: elections, replication, leases, reads, membership, snapshots;
-//! no IO, no clock, no threads.
+//! Raft as a sans-I/O state machine: elections, replication, leases, reads, membership changes and
+//! snapshots, without clocks or threads.
 //!
-//! A [`Raft`] is one member of one group. Bytes go in at the leader with [`Raft::propose`];
-//! every member gets the same bytes in the same order out of [`Raft::poll_committed`]. In
-//! between stands the protocol of Ongaro and Ousterhout ("the paper", 2014; "the thesis",
-//! 2014), and nothing else: whoever owns the sockets, the disk and the clock calls the
-//! methods below, on a real machine or in a simulator, and the same inputs give the same
-//! outputs.
+//! A [`Raft`] is one member of one group. The leader accepts payloads through [`Raft::propose`],
+//! and every member returns the same payloads in the same order from [`Raft::poll_committed`]. The
+//! protocol is that of Ongaro and Ousterhout ("the paper" and "the thesis", both 2014). A *driver*
+//! owns the sockets, disk and clock, on a real machine or in a simulator, and calls the methods
+//! below. The same inputs always give the same outputs.
 //!
 //! # Four kinds of methods
 //!
-//! * **Inputs** (`on_..` and the verbs `propose`, `read_index`, `transfer_leadership`,
-//!   `propose_membership`, `compact`) change the state. Verbs may return an error, which
-//!   means that nothing happened.
-//! * **Outputs** (`poll_..`) hand out what the node wants done, until they return `None`.
-//! * **The timer**: [`Raft::poll_timeout`] says when to call [`Raft::on_timeout`]. Calls at
-//!   other times do nothing.
-//! * **Views** ([`Raft::role`], [`Raft::lease_until`], [`Raft::progress`], ..) look.
+//! * **Inputs** (`on_..`, `propose`, `read_index`, `transfer_leadership`, `propose_membership`,
+//!   `compact`) change the state. An error means that nothing changed.
+//! * **Outputs** (`poll_..`) return work for the driver, until they return `None`.
+//! * **The timer**: [`Raft::poll_timeout`] says when to call [`Raft::on_timeout`]. Calls at other
+//!   times do nothing.
+//! * **Accessors** ([`Raft::role`], [`Raft::lease_until`], [`Raft::progress`], ..) read the state.
 //!
 //! # The loop
 //!
@@ -47,74 +45,71 @@
 //! }
 //! ```
 //!
-//! # The order of polls
+//! # Poll order
 //!
-//! Persist first, so that the disk is busy as early as possible. Then transmit: a leader's
-//! entries leave while its own disk still writes them. Committed entries come third, because
-//! they are the clients' latency and depend on neither. The lease is published before
-//! anything is transmitted, because a message may give it up (a vote, a `TimeoutNow`).
+//! Persist first, so that the disk starts as early as possible. Then transmit, so that a leader
+//! replicates entries while its own disk writes them. Committed entries come third: they determine
+//! client latency and depend on neither. Publish the lease before transmitting, because a message
+//! (a vote, a `TimeoutNow`) may give it up.
 //!
 //! # Persistence
 //!
-//! A [`Persist`] holds what has to reach the disk: term and vote together, a new base of the
-//! log, entries that may replace a suffix. Storage writes it, makes it durable and returns
-//! [`Persist::into_durable`]. Writes are handed out, and must be done and completed, in order;
-//! several may be under way. Replies that promise something (a vote, an acknowledgement)
-//! come out of `poll_transmit` only after the [`Durable`] of their write went in: there is no
-//! other way to make one. A write that fails must never be completed: stop the node.
+//! A [`Persist`] holds the data to write: term and vote together, a new log base, and entries that
+//! may replace a suffix. Storage makes it durable and returns [`Persist::into_durable`]. Several
+//! writes may be in flight, but they must be performed and completed in order. Votes and
+//! acknowledgements leave `poll_transmit` only after the core has received the [`Durable`] of their
+//! write, which cannot be created in any other way. Never complete a failed write: stop the node.
 //!
-//! Entries are read back with [`Fetch`]. A [`Restored`] starts a node from what is on disk;
-//! bodies stay there.
+//! Entries are read back with [`Fetch`]. A [`Restored`] starts a node from its stored state;
+//! payloads stay on disk.
 //!
 //! # Time
 //!
-//! Every input carries the present as a [`stdx::Instant`] of this node's monotonic clock. It
-//! must go on while the process is suspended, or leases aren't safe (trap 25). A clock that
-//! runs backwards is taken to stand still. A driver that notices that its clock leapt or
-//! stood still says so with [`Raft::on_clock_disrupted`] before anything else.
+//! Every input carries the current time as a [`stdx::Instant`] of the node's monotonic clock. The
+//! clock must keep running while the process is suspended, or leases are unsafe (trap 25). A clock
+//! that runs backwards is treated as stopped. A driver that detects a clock jump or freeze must
+//! call [`Raft::on_clock_disrupted`] before any other input.
 //!
-//! # What never happens
+//! # Guarantees
 //!
-//! * No message from another node, however damaged, causes a panic if it was read by
-//!   [`wire::decode`]; what contradicts the protocol is dropped and reported as
-//!   [`Event::Misbehaved`]. (Members are trusted not to lie.)
-//! * An `Err` never leaves a trace in the state.
-//! * No queue grows without bound while the driver polls: see [`limits`] and [`Config`].
-//! * An entry never comes out of `poll_committed` twice in one life, out of order, or before
-//!   it is both committed and on this node's disk.
+//! * No message decoded by [`wire::decode`] causes a panic, however corrupt. Protocol violations
+//!   are dropped and reported as [`Event::Misbehaved`]. (Members are trusted not to lie.)
+//! * An `Err` leaves the state unchanged.
+//! * All queues are bounded while the driver polls: see [`limits`] and [`Config`].
+//! * Between restarts, `poll_committed` returns each entry at most once, in order, and only when it
+//!   is both committed and durable on this node.
 //! * A member never resumes leadership after a restart without an election (trap 24).
 //!
-//! # Where things are
+//! # Modules
 //!
-//! | file | concern |
+//! | File | Concern |
 //! | --- | --- |
 //! | `election.rs` | roles, pre-vote, votes, terms |
-//! | `replication.rs`, `follow.rs` | the leader's and the follower's side of the log |
-//! | `progress.rs`, `quorum.rs`, `rounds.rs` | what a leader knows of followers; what a majority has; when they were asked |
-//! | `log.rs`, `fetch.rs`, `entry.rs` | the log in memory, entries on disk, what an entry is |
-//! | `persist.rs` | writes under way, and promises that wait for them |
-//! | `read.rs`, `lease.rs` | linearizable reads, by a round and by a lease |
-//! | `policy.rs`, `log_lease.rs`, `old_lease.rs` | leases as the group wants them, in the log, and who waits for whom |
-//! | `limbo.rs`, `true_time.rs` | what a new leader may serve at once; clocks that agree |
-//! | `membership.rs`, `reconfigure.rs` | which members, and when they may change |
-//! | `transfer.rs` | handing leadership over, and taking tickets back |
-//! | `snapshot.rs`, `nearest.rs` | state in pieces for followers that lag too far, and who sends it |
-//! | `zones.rs`, `preference.rs` | where members are, and where leaders should be |
-//! | `doze.rs`, `pulse.rs` | groups that send nothing while idle, and the one heartbeat of a node for all of them |
-//! | `proposals.rs` | for drivers: who waits for an entry, and what it may be told |
-//! | `message.rs`, `wire.rs` | what members say, and the bytes of it |
-//! | `event.rs`, `error.rs`, `config.rs`, `limits.rs` | the edges |
-//! | `invariants.rs`, `planted.rs` | what is always true, and bugs to prove that tests work |
+//! | `replication.rs`, `follow.rs` | the leader's and the follower's side of replication |
+//! | `progress.rs`, `quorum.rs`, `rounds.rs` | follower progress, quorum calculation, heartbeat rounds |
+//! | `log.rs`, `fetch.rs`, `entry.rs` | the in-memory log, reads from disk, entry types |
+//! | `persist.rs` | in-flight writes, and the replies that wait for them |
+//! | `read.rs`, `lease.rs` | linearizable reads, by `ReadIndex` and by lease |
+//! | `policy.rs`, `log_lease.rs`, `old_lease.rs` | lease policies, the log lease, waiting for old leases |
+//! | `limbo.rs`, `true_time.rs` | inherited reads, bounded wall-clock time |
+//! | `membership.rs`, `reconfigure.rs` | memberships, and the rules for changing them |
+//! | `transfer.rs` | leadership transfer and ticket revocation |
+//! | `snapshot.rs`, `nearest.rs` | chunked snapshot transfer, and choosing its source |
+//! | `zones.rs`, `preference.rs` | failure domains and leader placement |
+//! | `doze.rs`, `pulse.rs` | quiescence of idle groups, and the node heartbeat |
+//! | `proposals.rs` | for drivers: pending proposals and their outcomes |
+//! | `message.rs`, `wire.rs` | messages and their encoding |
+//! | `event.rs`, `error.rs`, `config.rs`, `limits.rs` | events, errors, configuration, limits |
+//! | `invariants.rs`, `planted.rs` | invariants, and planted bugs that validate the tests |
 //!
 //! # Trade-offs
 //!
-//! * Every change of voters is joint, even of a single one: two entries instead of one, and
-//!   one path instead of two.
-//! * A group chooses among four ways to read ([`LeasePolicy`]); each costs some code, and none
-//!   is best everywhere.
-//! * Followers that lag beyond the cache cost the leader's disk reads, one batch at a time.
-//! * A snapshot travels one piece at a time: simple and gentle, slow over long distances.
-//! * It isn't Byzantine: members crash, stall and lose messages, but don't lie.
+//! * Every voter change uses joint consensus, even for a single voter: two entries instead of one,
+//!   but a single code path.
+//! * There are four read policies ([`LeasePolicy`]). Each adds code, but none is best everywhere.
+//! * Followers that lag beyond the cache cause disk reads at the leader, one batch at a time.
+//! * Snapshots are sent one chunk at a time: simple and light, but slow at high latency.
+//! * Byzantine faults are not tolerated: members may crash, stall and lose messages, but not lie.
 
 mod config;
 mod disk;

@@ -1,11 +1,11 @@
-//! What a new leader must not answer reads of: keys that undecided entries may touch.
+//! The keys that a new leader must not serve, because undecided entries may touch them.
 //!
-//! Between what a new leader knows to be committed and the last entry of an earlier term lies
-//! the *limbo*: the old leader may have committed any of these entries and told somebody, or
-//! none. Reads of everything else are the same either way.
+//! The *limbo* is the range from a new leader's commit index to the last entry of an earlier term.
+//! The old leader may or may not have committed and acknowledged these entries. Reads of all other
+//! keys give the same result either way.
 //!
-//! The core sees bytes. The driver says which keys an entry's bytes touch by filling a
-//! [`LimboIndex`]; whatever it can't name it reports with [`LimboIndex::add_everything`].
+//! Entries are opaque to the core, so the driver lists the keys that they touch in a
+//! [`LimboIndex`]. If it cannot, it calls [`LimboIndex::add_everything`].
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! Every bound that isn't a matter of configuration, with the reason for its value.
+//! Fixed limits, each with the reason for its value.
 //!
-//! What a person may want to tune is in [`crate::Config`]; what the algorithm or the
-//! formats rely on is here, and relations between them are checked by the compiler.
+//! Tunable settings are in [`crate::Config`]. The algorithm and the formats rely on the limits
+//! here, and the relations between them are checked at compile time.
 
 use core::time::Duration;
 

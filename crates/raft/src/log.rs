@@ -1,16 +1,13 @@
-//! The log in memory: where it begins and ends, the term of every position, and the
-//! newest entries.
+//! The in-memory log: its bounds, the term of every index, and a cache of the newest entries.
 //!
-//! Terms are kept as runs: a log of a million entries in three terms costs three
-//! pairs, and that answers "which term is at i?" for the whole log without a disk.
-//! Bodies are kept for as long as somebody is likely to need them, always a suffix of the
-//! log. They are kept as the batches they came in: what a leader proposed between two polls,
-//! what one message brought. The disk, every follower and the state machine mostly want just
-//! such a batch, and share it: an entry isn't copied on its way through a node.
+//! Terms are run-length encoded: a million entries in three terms cost three pairs, and term
+//! lookups never need the disk. Payloads are cached, always for a suffix of the log, while they are
+//! likely to be needed. They stay in their original batches: the proposals between two polls, or
+//! the entries of one message. The disk, the followers and the state machine usually need exactly
+//! such a batch and share it, so entries are not copied inside a node.
 //!
-//! Backtracking works on the runs, too. Log matching (paper, section 5.3) says that two
-//! logs with the same term at the same index are equal up to there, so whoever searches
-//! for that place may skip whole runs.
+//! Backtracking also uses the runs. By log matching (paper, section 5.3), two logs with the same
+//! term at an index are equal up to that index, so the search can skip whole runs.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,34 +1,31 @@
-//! The log is the lease (Davis, Demirbas and Deng, "`LeaseGuard`: Raft Leases Done Right", 2025),
-//! with clocks that only need to run at about the right rate.
+//! The log lease (Davis, Demirbas and Deng, "`LeaseGuard`: Raft Leases Done Right", 2025), adapted
+//! to clocks that need only a bounded drift.
 //!
-//! A leader may serve reads for the lease's length after it *appended* its newest committed
-//! entry. A new leader takes writes and replicates them, and commits nothing until every lease
-//! that an entry in its log can stand for is over.
+//! A leader may serve reads for the lease length after it *appended* its newest committed entry. A
+//! new leader accepts and replicates writes, but commits nothing until every lease that an entry in
+//! its log could represent has expired.
 //!
-//! Why nobody reads stale. Let L serve by an entry e that it appended and that is committed, and
-//! let N lead a later term.
-//! * N's log holds e, because e is committed (leader completeness). N got e after L appended
-//!   it, or N was started after that. So N's [`Raft::appended_at`] comes after it, by N's own
-//!   clock, which N may compare with N's own present.
-//! * N commits when the whole length has passed since then on N's clock. L stops when the
-//!   length, shortened by the drift of two clocks, has passed since e was appended on L's. L
-//!   began earlier and counts less, so it stops first.
-//! * What N commits before L stops: nothing. So what L has applied is current.
+//! **Safety.** Let L hold a lease by its own committed entry e, and let N lead a later term.
+//! * N's log contains e (leader completeness). N received e, or was started, after L appended it.
+//!   So N's [`Raft::appended_at`], a reading of N's own clock, is later than that append.
+//! * N commits once the full length has passed since then on its clock. L stops once the length,
+//!   less the drift of two clocks, has passed on its clock since it appended e. L starts earlier
+//!   and counts less, so it stops first.
+//! * N therefore commits nothing while L serves, and L's applied state is current.
 //!
-//! No message, no vote and no clock of another node is involved. A disk that hangs, or a
-//! leader that is cut off, commits nothing and so renews nothing.
+//! The argument involves no message, vote or remote clock. A leader that is partitioned, or whose
+//! disks stall, commits nothing and so renews nothing.
 //!
-//! Until N may commit, it serves *inherited* reads. Everything that anybody was ever told is
-//! committed is in N's log: before what N knows to be committed, or in limbo after it. A read
-//! that touches nothing in limbo is right as long as no other leader M commits anything.
-//! M needs the vote of somebody who voted for N, after N asked for it, and that voter tells M
-//! how long N said it would serve (`old_lease.rs`). So N serves that long, counted from when it
-//! began to ask.
+//! **Inherited reads.** N serves these until it may commit. Every acknowledged write is in N's log,
+//! either up to N's commit index or in the limbo after it. A read that touches nothing in limbo is
+//! correct as long as no other leader M commits. M needs a later vote from one of N's voters, and
+//! that voter tells M how long N announced that it would serve (`old_lease.rs`). N serves for that
+//! long, counted from when it began requesting votes.
 //!
-//! A leader that hands over has nothing to be waited for. It stops serving, then tells the target
-//! where its log ends. If it goes on leading after all, it serves only by entries that it appended
-//! later. If one of these is committed, a target that doesn't have it can't win; if a target
-//! has it, its log doesn't end where it was told, and it waits like anybody else.
+//! **Leadership transfer** needs no wait. The leader stops serving, then tells the target where its
+//! log ends. If it remains leader, it takes a lease only from entries appended later. Once one of
+//! these commits, a target without it cannot win, and a target with it has a longer log than it was
+//! told and waits as usual.
 
 use std::collections::VecDeque;
 

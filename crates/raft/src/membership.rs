@@ -1,13 +1,11 @@
-//! Who belongs to the group, and the only steps by which that may change.
+//! Group membership and its legal transitions.
 //!
-//! A change of voters goes through a *joint* configuration (paper, section 6): from
-//! the moment it is appended, every decision needs a majority of the old voters and
-//! one of the new. Picture two clubs that must both approve until the handover is in
-//! the minutes. Learners get entries and have no say, so adding or removing them
-//! needs no joint step.
+//! Voter changes use joint consensus (paper, section 6): once the *joint* configuration is
+//! appended, every decision needs a majority of both the old and the new voters. Learners receive
+//! entries but do not vote, so adding or removing them needs no joint step.
 //!
-//! This file is the pure part: sets, and which set may follow which. When a change
-//! may be proposed is `reconfigure.rs`.
+//! This module defines the sets and which may follow which. `reconfigure.rs` decides when a change
+//! may be proposed.
 
 use std::collections::BTreeSet;
 

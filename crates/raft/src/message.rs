@@ -1,11 +1,12 @@
-//! What members say to each other: four pairs, a hand-over, a question, and who sends a snapshot.
+//! Messages between members: request/reply pairs, leadership transfer, read index requests and
+//! snapshot delegation.
 //!
-//! Requests and replies come in pairs named as in the paper. Numbers of the variants
-//! are those on the wire; zero is reserved, retired numbers are never used again.
+//! Pairs are named as in the paper. Variant numbers are the wire values; zero is reserved, and
+//! retired numbers are never reused.
 //!
-//! Some replies are *promises*: a granted vote, an acknowledged append, an installed
-//! snapshot. They say "this will survive my crash", so they may leave only after the
-//! disk said so; `persist.rs` sees to that with types.
+//! Some replies are *promises*: a granted vote, an acknowledged append, an installed snapshot. They
+//! must survive a crash, so they are sent only once the state is durable. The types in `persist.rs`
+//! enforce this.
 
 use core::time::Duration;
 

@@ -1,18 +1,16 @@
-//! Snapshots from a member that is nearer than the leader.
+//! Snapshot delegation: a follower pulls its snapshot from a member in its own zone.
 //!
-//! A leader that must send a snapshot to another zone looks for a member there that has caught
-//! up, and tells the follower to *pull* from it. The state travels within the zone; only who holds
-//! how much travels far.
+//! A leader that must send a snapshot to another zone picks a caught-up member there and tells the
+//! follower to *pull* from it. Only progress reports cross zones.
 //!
-//! Why that is safe. What any member has applied is committed, and committed entries are the same
-//! everywhere: a snapshot of it stands for the same log, whoever made it. The follower installs it
-//! by the same rules as one of its leader's, and acknowledges it to the leader, under the stay that
-//! the leader named when it made the offer. The source promises nothing to anybody, and its
-//! answers carry its term, so a follower that hears of a newer one stops acknowledging to the old
-//! leader before it could acknowledge what that leader lacks.
+//! **Safety.** Applied entries are committed and identical everywhere, so any member's snapshot
+//! represents the same log. The follower installs it by the usual rules, and acknowledges it to the
+//! leader under the session named in the leader's offer. The source guarantees nothing. Its replies
+//! carry its term, so a follower that learns of a newer term stops acknowledging to the old leader
+//! before it could acknowledge entries that this leader lacks.
 //!
-//! Nothing here is reliable. The leader repeats its offer while nothing moves, and after a while
-//! sends a snapshot of its own. The source forgets a pull that nobody continues.
+//! Delegation is best-effort. Without progress the leader repeats its offer, and eventually sends
+//! its own snapshot. The source discards abandoned pulls.
 
 use stdx::{Instant, LogIndex, NodeId, Term};
 

@@ -1,21 +1,19 @@
-//! What a node knows of leases that leaders before the next one may still have, and how a
-//! new leader learns how long to wait.
+//! Tracks leases that earlier leaders may still hold, so that a new leader knows how long to wait.
 //!
-//! Two things bind a successor besides the entries in its own log:
+//! Besides the entries in its log, two things constrain a successor:
 //!
-//! * In [`LeasePolicy::WaitOut`] a follower that hears a leader notes how long that leader may
-//!   count on it.
-//! * In [`LeasePolicy::Log`] a candidate says how long it would serve reads before it commits
-//!   anything ([`LeaseClaim::inherit`]); whoever votes for it notes that.
+//! * Under [`LeasePolicy::WaitOut`], a follower records how long its leader may rely on it.
+//! * Under [`LeasePolicy::Log`], a candidate announces how long it would serve inherited reads
+//!   ([`LeaseClaim::inherit`]), and its voters record that.
 //!
-//! Both are noted as one moment on the node's own clock, the latest of all that it was ever
-//! told: of three leaders in quick succession the third must wait for the first, too (trap 14).
-//! Every vote carries what is left of it. A majority voted for the earlier leader and a majority
-//! votes for the later one, so somebody tells. What is sent is a span, and it is counted
-//! again from when it arrives: no two clocks are ever compared, and delays only prolong.
+//! Both are recorded as one expiry time on the node's own clock, the latest that it was ever told:
+//! of three leaders in quick succession, the third must also wait for the first (trap 14). Every
+//! vote carries the remainder. The majorities of the earlier and the later leader intersect, so
+//! some voter reports it. The remainder is sent as a duration and counted from its arrival, so
+//! clocks are never compared, and message delay only lengthens the wait.
 //!
-//! A restart forgets what was noted. Until the longest lease that the candidate knows of
-//! could have passed since the start, the vote says so instead (trap 11).
+//! A restart loses the record. Votes then assume the longest lease that the candidate knows,
+//! counted from the node's start (trap 11).
 
 use core::time::Duration;
 

@@ -1,16 +1,13 @@
-//! Nothing is promised before the disk has it, and the types see to that.
+//! Type-enforced durability: no vote or acknowledgement is sent before its state is on disk.
 //!
-//! The core hands out a [`Persist`]; storage writes it, makes it durable and turns it
-//! into a [`Durable`], which has no other constructor; the core takes that back. In
-//! between, replies that promise something wait in the outbox with the number of the
-//! write they depend on, and only a `Durable` moves the mark that lets them out. A
-//! message type that never promises may be sent at once; the compiler knows which
-//! those are ([`Free`]).
+//! The core emits a [`Persist`]. Storage writes and syncs it, and converts it into a [`Durable`],
+//! which has no other constructor. Meanwhile, dependent replies wait in the outbox with the number
+//! of their write, and only a `Durable` releases them. Message types that promise nothing
+//! ([`Free`]) can be sent immediately.
 //!
-//! Completions come in order. What a completion is worth is decided when the log is
-//! truncated, not when the completion arrives: truncation clips every write under way,
-//! so that an entry that was written, overwritten and appended again (the ABA race,
-//! trap 7) counts only once its *last* write is done.
+//! Writes complete in order. Truncation clips every in-flight write when it happens, not when the
+//! completion arrives. So an entry that was written, overwritten and appended again (the ABA race,
+//! trap 7) counts only once its *last* write completes.
 
 use core::time::Duration;
 use std::collections::VecDeque;

@@ -1,8 +1,7 @@
-//! Bugs on purpose, to prove that the simulator would find them.
+//! Planted bugs, which show that the simulator would detect real ones.
 //!
-//! Compiled in only with the feature `planted`. Each bug is one condition at the place
-//! where the right code stands; without the feature [`planted!`] is the constant
-//! `false` and nothing of it is left in the binary.
+//! They are compiled only with the feature `planted`. Each is one condition beside the correct
+//! code. Without the feature, [`planted!`] is the constant `false` and is compiled out.
 
 #[cfg(feature = "planted")]
 use stdx::Prng;

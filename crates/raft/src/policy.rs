@@ -1,13 +1,12 @@
-//! How a group's leaders serve linearizable reads by themselves: state of the group.
+//! The lease policy: replicated state that defines how leaders serve linearizable reads locally.
 //!
-//! A lease is a deal between a leader and whoever comes after it. It must not depend on
-//! how a node was started: a successor that waits for a shorter lease than its predecessor
-//! has, or for none, breaks it. So mode, length and clock are part of the group's
-//! [`crate::Membership`], which is replicated, and changed with
+//! A lease binds a leader and its successors, so it must not depend on a node's local settings: a
+//! successor that waits for a shorter lease, or none, breaks it. Mode, length and clock are
+//! therefore part of the replicated [`crate::Membership`], and are changed with
 //! [`crate::MembershipChange::Lease`].
 //!
-//! While a change isn't committed a successor may know the old policy or the new one. A
-//! leader then serves by what is safe under both, and whoever waits waits for the longest.
+//! While a change is uncommitted, a successor may know either policy. A leader then serves only
+//! what is safe under both, and a successor waits for the longer lease.
 
 use core::time::Duration;
 

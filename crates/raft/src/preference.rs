@@ -1,9 +1,8 @@
-//! Moving leadership to where the group prefers it.
+//! Moves leadership to a preferred zone.
 //!
-//! An election asks for speed: whoever notices first may win, wherever it is. Afterwards there is
-//! time to do better. The leader looks now and then whether a voter in a more preferred zone is
-//! there, has caught up, and has been so for a while without a break; then it hands over. A zone
-//! that comes and goes is never good for long enough, so it doesn't take the leadership along.
+//! Elections favour speed, so a node in any zone may win. The leader then periodically checks for a
+//! voter in a more preferred zone that has been continuously reachable and caught up for some time,
+//! and transfers leadership to it. A flapping zone never qualifies.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

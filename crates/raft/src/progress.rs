@@ -1,9 +1,9 @@
-//! What a leader knows about each of its followers, and how it treats them.
+//! The leader's replication state for each follower.
 //!
-//! A follower is *probed* until it is known where its log and the leader's agree: one
-//! message at a time. Then it gets a *stream*: each message is sent as if the one before
-//! had arrived, bounded by messages and bytes under way, because latency hides in the
-//! gaps between them. If the entries it needs are compacted it gets a *snapshot*.
+//! A follower is *probed*, one message at a time, until the leader finds where their logs match.
+//! Appends are then *streamed*: pipelined without waiting for replies, to hide latency, within
+//! limits on messages and bytes in flight. A follower that needs compacted entries gets a
+//! *snapshot*.
 
 use std::collections::VecDeque;
 

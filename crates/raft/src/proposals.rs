@@ -1,7 +1,8 @@
-//! Who waits for entries of its own, and what it may be told.
+//! Tracks pending proposals and determines their outcomes.
 //!
-//! "Not executed" lets a client send the same write again, so it must be certain. It is only when another entry was committed in
-//! the proposal's place. An entry that was merely cut off here may live on elsewhere, and come back.
+//! "Not executed" allows a client to retry a write, so it must be definite. It is reported only
+//! when a different entry has committed in the proposal's place. An entry that was merely truncated
+//! locally may survive on another node and still commit.
 
 use std::collections::VecDeque;
 

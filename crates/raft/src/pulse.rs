@@ -1,7 +1,8 @@
-//! One heartbeat from a node to another, for all groups that doze (`doze.rs`).
+//! The node heartbeat: one message between two nodes for all quiesced groups (`doze.rs`).
 //!
-//! Every pulse names all of them, so any may be lost. It is nearly always the same as the one before, and then costs who sends
-//! it a copy and who gets it a comparison, however many groups there are.
+//! Every heartbeat lists all such groups, so any may be lost. It is usually identical to the
+//! previous one, and then costs the sender one copy and the receiver one comparison, regardless of
+//! the number of groups.
 //!
 //! ```text
 //! life u64 | group u64, term u64 ..      little-endian

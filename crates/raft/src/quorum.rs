@@ -1,12 +1,11 @@
-//! What a majority agrees on.
+//! Quorum calculation: the highest value that a majority has reached.
 //!
-//! One question covers commit index, heartbeat rounds, leases and who was heard: what is
-//! the highest value that a majority has reached? Sort the values and look at the middle.
-//! Groups are small, so the values live on the stack. A joint configuration asks both
-//! halves and believes the lower answer.
+//! The same calculation, a median of the sorted values, serves the commit index, heartbeat rounds,
+//! leases and check-quorum. Groups are small, so the values stay on the stack. A joint
+//! configuration takes the lower result of its two halves.
 //!
-//! Clever versions of this have committed without a quorum (trap 8), so debug builds
-//! compare every answer with the definition, counted naively.
+//! Optimized versions of this have committed without a quorum (trap 8), so debug builds check every
+//! result against a naive count.
 
 use stdx::NodeId;
 

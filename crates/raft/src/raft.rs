@@ -1,7 +1,7 @@
-//! One member of one group: its state, and the doors in and out of it.
+//! One member of one group: its state, inputs and outputs.
 //!
-//! This file only dispatches. Each concern is an `impl Raft` block in a file of its own;
-//! the order of the doors here is the order of the loop in the crate's documentation.
+//! This file only dispatches. Each concern is an `impl Raft` block in its own file. Methods appear
+//! in the order of the loop in the crate documentation.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,17 +1,17 @@
-//! Linearizable reads that don't write to the log.
+//! Linearizable reads that do not write to the log (`ReadIndex`).
 //!
-//! A read may be served from any state that contains everything acknowledged before it
-//! began. The leader notes its commit index and makes sure that it still leads, by a round
-//! of heartbeats that begins *after* the read arrived and that a quorum answers (thesis,
-//! section 6.4), or by its lease. Everything that arrives between two polls shares one
-//! round. A follower asks its leader for such an index and waits until it has applied it.
+//! A read may use any state that contains all writes acknowledged before it began. The leader
+//! records its commit index and confirms its leadership, either by its lease or by a quorum's
+//! replies to a heartbeat round that starts *after* the read arrived (thesis, section 6.4). All
+//! reads between two polls share one round. A follower requests a read index from its leader and
+//! waits until it has applied it.
 //!
-//! Two conditions are easy to forget:
-//! * A leader knows what is committed only once an entry of its own term is (trap 2).
+//! Two conditions are easy to miss:
+//! * A leader knows the commit index only once an entry of its own term has committed (trap 2).
 //!   Reads wait for that.
-//! * A leader that answers reads by its lease serves what it has *applied*. A follower that
-//!   was told the commit index may have applied more, and shown it. So a lease counts only
-//!   where everything committed is applied, too ([`Raft::read_floor`]).
+//! * Lease reads serve the leader's *applied* state, but a follower that knows the commit index may
+//!   have applied and served more. So a lease is valid only once all committed entries are applied
+//!   ([`Raft::read_floor`]).
 
 use core::mem;
 use std::collections::VecDeque;

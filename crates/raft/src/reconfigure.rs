@@ -1,12 +1,13 @@
-//! When members may change, and what a change does to a leader.
+//! Rules for proposing membership changes, and their effect on the leader.
 //!
-//! Members are in effect from the moment they are appended. Three rules keep two majorities
-//! that don't overlap from ever existing: a leader starts a change only once it committed an
-//! entry of its own term (or it might not know of a change it is about to overtake: Ongaro's
-//! bug of 2015, trap 3); only when the last change is committed and left; and a change of
-//! voters goes through a joint configuration, which the leader leaves by itself.
+//! A membership takes effect when it is appended. Three rules prevent disjoint majorities:
 //!
-//! A change of zones alters nobody's vote. To the three rules it is a write like any other.
+//! * A leader starts a change only after committing an entry of its own term. Otherwise it could
+//!   overtake a change that it does not know (Ongaro's bug of 2015, trap 3).
+//! * The previous change must be committed, and its joint configuration left.
+//! * Voter changes use a joint configuration, which the leader leaves automatically.
+//!
+//! Zone changes do not affect votes, so these rules treat them as ordinary writes.
 
 use std::sync::Arc;
 

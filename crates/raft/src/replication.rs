@@ -1,12 +1,11 @@
-//! The leader's side: getting entries to followers, and knowing when a quorum has them.
+//! The leader's side of log replication, and advancing the commit index.
 //!
-//! Proposals only mark the leader as *dirty*. What is sent is decided when the driver
-//! polls, so whatever arrived in between travels together: batches come from load, not
-//! from a timer. The same slice of the log goes to the disk and to every follower.
+//! Proposals only mark the leader as *dirty*. Messages are built when the driver polls, so all
+//! proposals since the last poll share a batch: batching follows load, not a timer. The disk and
+//! all followers share the same slice of the log.
 //!
-//! An entry is committed when a quorum has it durably, the leader's own disk counting
-//! like any other, and only if it is of the leader's own term (paper, figure 8; trap 1).
-//! Older entries are committed along with it.
+//! An entry of the leader's own term commits when it is durable on a quorum, in which the leader's
+//! disk counts like any other (paper, figure 8; trap 1). Earlier entries commit with it.
 
 use core::time::Duration;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Rounds of heartbeats: when the next one begins, and when the last ones did.
+//! Heartbeat rounds: schedules the next one, and records when recent ones started.
 
 use core::time::Duration;
 use std::collections::VecDeque;

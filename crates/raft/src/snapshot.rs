@@ -1,9 +1,8 @@
-//! Bringing a follower up to date when the entries it misses are gone.
+//! Snapshot transfer to followers that need compacted entries.
 //!
-//! The core moves a snapshot it never sees: it asks the driver of the sender for one
-//! piece after the other, and the driver of the receiver to store them. A snapshot has
-//! an id of its sender; the receiver says how many bytes of that id it holds, so a
-//! transfer goes on where it stopped. Pieces carry CRC32C.
+//! The snapshot is opaque to the core, which asks the sender's driver for each chunk and the
+//! receiver's driver to store it. The sender gives each snapshot an id, and the receiver reports
+//! how many bytes of that id it holds, so transfers resume. Each chunk has a CRC32C.
 
 use core::mem;
 use std::sync::Arc;

@@ -1,12 +1,11 @@
-//! Handing leadership over on purpose.
+//! Leadership transfer.
 //!
-//! The leader stops taking proposals, brings the chosen voter up to date and tells it to
-//! campaign at once. Its voters let go of their promise to the old leader because the
-//! request for votes carries the old leader's ticket. That makes the ticket dangerous: it
-//! may be used at any time until somebody is in a newer term. So the lease is void from
-//! the moment a transfer starts; if the target doesn't take over in time the ticket is
-//! revoked with every message from then on, and only followers who answer such a message
-//! count towards a new lease (trap 13).
+//! The leader stops accepting proposals, catches the target up, and tells it to campaign
+//! immediately. The target's vote requests carry the old leader's *ticket*, which releases voters
+//! from their lease promise. A ticket can be used at any time until a newer term begins, so the
+//! lease is void from the start of the transfer. If the target does not take over in time, every
+//! later message revokes the ticket, and only followers that answer such a message count toward a
+//! new lease (trap 13).
 
 use stdx::{Instant, LogIndex, NodeId};
 

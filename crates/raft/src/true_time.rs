@@ -1,9 +1,9 @@
-//! The true time within bounds, as far as the driver knows it.
+//! Bounded wall-clock time, as reported by the driver.
 //!
-//! The core reads no clock. A driver whose system disciplines its clock and says how wrong it
-//! may be tells the core now and then: "at this moment of my own clock the true time was
-//! between these two". In between the core extends the interval by the drift allowed. A driver
-//! whose system isn't sure says so, and then nothing is concluded from the true time.
+//! The core reads no clock. If the system's clock is synchronized and has a known error bound, the
+//! driver periodically reports an interval that contained the true time at a given monotonic
+//! instant. Between reports, the core widens the interval by the allowed drift. If the driver
+//! reports that the bound is unknown, the core does not use the true time.
 
 use core::time::Duration;
 

@@ -1,9 +1,9 @@
-//! The bytes of messages and memberships.
+//! Wire encoding of messages and memberships.
 //!
-//! Every message is a version byte, a kind byte and fixed-width little-endian fields in the
-//! order of the struct. Byte strings have a 32-bit length. There is nothing clever here on
-//! purpose: what is decoded comes from outside, so every length is compared with what is
-//! left before anything is allocated, and payloads are slices of the input.
+//! A message is a version byte, a kind byte, and fixed-width little-endian fields in struct order.
+//! Byte strings have a 32-bit length. Input is untrusted, so the format is deliberately simple:
+//! every length is checked against the remaining input before allocating, and payloads are slices
+//! of the input.
 //!
 //! ```text
 //! message     version u8 | kind u8 | term u64 | [version 2: lease u64 | u64] | fields
@@ -18,11 +18,11 @@
 //! optional    0 u8, or 1 u8 and the value; a ticket that voids a lease has a 2 there
 //! ```
 //!
-//! Version 2 is version 1 and what is said about leases. It is written only where something
-//! is, so a group that has no leases of its own is understood by nodes that know none. The same
-//! goes for version 3 of memberships, and zones.
+//! Version 2 adds lease fields to version 1. It is written only when they are used, so nodes that
+//! predate lease policies understand a group without one. Likewise, membership version 3 is written
+//! only when zones are used.
 //!
-//! An entry's index isn't sent: entries follow `prev_index` without gaps.
+//! Entry indexes are not sent: entries follow `prev_index` without gaps.
 
 mod input;
 mod membership;

@@ -1,13 +1,12 @@
-//! Where members are, and what the group makes of it: state of the group.
+//! Zones: the failure domains of members, and the rules that depend on them.
 //!
-//! A zone is whatever may fail as a whole: a data centre, a region, a rack. Which member is in
-//! which, where leaders should be, and how many zones must have an entry before it is
-//! committed, stand beside the members in [`Membership`], because everybody who leads must know
-//! the same.
+//! A zone is anything that can fail as a whole: a data centre, a region, a rack. Each member's
+//! zone, the preferred zones for leaders, and the number of zones that a commit must span are part
+//! of [`Membership`], because all leaders must agree on them.
 //!
-//! A commit that must span zones is a *stricter* commit. Elections stay as they are, and that is
-//! safe: whatever is committed is on a majority, as always, so whoever is elected by a majority
-//! has it. The price is that nothing is committed while too few zones have voters that answer.
+//! Requiring several zones only makes commits *stricter*. Elections are unchanged and remain safe:
+//! a committed entry is still on a majority, so every elected leader has it. The cost is that
+//! nothing commits while too few zones have responsive voters.
 
 use core::fmt;
 use core::str::FromStr;

@@ -1,4 +1,4 @@
-//! Bytes from outside, taken apart with every length checked against what is left.
+//! Bounds-checked reader for untrusted input.
 
 use std::collections::BTreeSet;
 

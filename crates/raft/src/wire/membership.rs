@@ -1,4 +1,4 @@
-//! Memberships as bytes.
+//! Encoding of memberships.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Messages about snapshots that don't come from the leader, as bytes.
+//! Encoding of the messages for snapshot delegation.
 
 use bytes::{BufMut, BytesMut};
 use stdx::{NodeId, Term};

@@ -1,4 +1,4 @@
-//! Zones as bytes.
+//! Encoding of zones.
 
 use std::collections::BTreeMap;
 
