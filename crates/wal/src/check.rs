@@ -1,4 +1,4 @@
-//! Checking a log without changing it.
+//! Read-only verification of a log.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! The little that this crate needs of a file system, so that tests can crash it.
+//! A minimal file system abstraction, so that tests can inject crashes.
 //!
-//! Names are relative to the log's directory, with `/` between parts.
+//! Paths are relative to the log's directory, with `/` as the separator.
 
 mod memory;
 mod real;

@@ -1,4 +1,4 @@
-//! Printing a log for a person, without opening it for writing.
+//! Human-readable dump of a log, without opening it for writing.
 
 use std::io::{self, Write};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What can go wrong, one enum per operation. Every message says what to do.
+//! Errors, one enum per operation. Every message names a remedy.
 
 use std::io;
 use std::path::PathBuf;

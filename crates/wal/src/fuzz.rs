@@ -1,4 +1,4 @@
-//! What a fuzzer does to this crate: recovery of arbitrary bytes.
+//! Fuzz entry points: recovery from arbitrary bytes.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! The shared log on disk of all of a node's Raft groups: checksummed, torn-write safe, binary or
-//! text.
+//! The write-ahead log shared by all of a node's Raft groups: checksummed, safe against torn
+//! writes, in binary or text format.
 //!
-//! A node appends what all its groups want written as one batch, syncs once, and only then tells
-//! the groups. After a crash [`open()`] gives back exactly what was synced, perhaps followed by the
-//! beginning of what wasn't, or it refuses with a [`CorruptError`] that says which file is damaged
-//! at which byte. It never repairs by forgetting.
+//! A node appends the writes of all its groups as one batch, syncs once, and then notifies the
+//! groups. After a crash, [`open()`] returns everything that was synced, possibly followed by a
+//! prefix of what was not. Otherwise it fails with a [`CorruptError`] that names the file and
+//! offset. It never repairs by discarding synced data.
 //!
 //! ```no_run
 //! use stdx::{GroupId, LogIndex, NodeId, Term};
@@ -34,23 +34,23 @@
 //!
 //! # Two formats
 //!
-//! [`Format::Binary`] keeps all groups in one sequence of segments. [`Format::Text`] keeps a
-//! directory per group with files that a person can read. Both are recovered by the same rules and
-//! tested by the same tests. The layouts are in `docs/internals/wal.md`.
+//! [`Format::Binary`] stores all groups in one sequence of segments. [`Format::Text`] uses a
+//! directory of human-readable files per group. Both share their recovery rules and tests. The
+//! layouts are in `docs/internals/wal.md`.
 //!
 //! # Trade-offs
 //!
-//! * The log stays closed after the first failed write or fsync ([`WalError::Poisoned`]): what is
-//!   on the disk is then only known after a restart.
-//! * The index in memory has one point per 16 KiB and group, so reading an entry reads up to 16 KiB
-//!   before it.
-//! * What an idle group still needs is written again when its segment is the oldest one left.
+//! * The first failed write or fsync poisons the log ([`WalError::Poisoned`]), because the state of
+//!   the disk is unknown until a restart.
+//! * The in-memory index has one point per group per 16 KiB, so reading an entry may read up to 16
+//!   KiB before it.
+//! * An idle group's live state is rewritten when its segment becomes the oldest.
 //!
-//! # It is not
+//! # Non-goals
 //!
-//! * A store for state machines: it holds the log, and forgets it when told to.
-//! * A repair tool: a node whose log is damaged must be replaced or restored by a person, because
-//!   forgetting a vote or an acknowledged entry breaks the promises of the whole cluster.
+//! * Storing state machines: the crate holds only the log, and compacts it on request.
+//! * Repair: a node with a corrupt log must be replaced or restored, because losing a vote or an
+//!   acknowledged entry breaks the guarantees of the whole cluster.
 
 mod binary;
 mod check;

@@ -1,4 +1,4 @@
-//! Every bound of this crate.
+//! The crate's limits.
 
 /// The smallest segment that can be asked for.
 pub const SEGMENT_BYTES_MIN: u64 = 4 << 10;

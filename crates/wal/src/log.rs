@@ -1,4 +1,4 @@
-//! The interface: what a log can do, whichever format it is kept in.
+//! The log interface, common to both formats.
 
 use std::collections::BTreeMap;
 use std::fmt;

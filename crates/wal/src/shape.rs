@@ -1,4 +1,4 @@
-//! What a group's log looks like, without the entries: where it starts and ends, and the terms.
+//! The metadata of a group's log: its first and last index, and its terms.
 
 use stdx::{LogIndex, Term};
 

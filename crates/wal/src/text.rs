@@ -1,9 +1,9 @@
-//! The format that a person can read: for every group a directory with `logs.txt`, one line per
-//! entry, and `metadata.txt`.
+//! The human-readable format: a directory per group, with `logs.txt` (one line per entry) and
+//! `metadata.txt`.
 //!
-//! Every group's files are kept by themselves, so what one batch writes for several groups does not
-//! become durable together. Within a group the vote, the base and the entries of an append become
-//! durable in this order. A full disk closes the log, as any failed write does.
+//! Groups have separate files, so a batch is not atomic across groups. Within a group, an append's
+//! vote, base and entries become durable in that order. A full disk poisons the log, like any
+//! failed write.
 
 mod dump;
 mod group;

@@ -1,4 +1,4 @@
-//! Printing segments.
+//! Human-readable dump of segments.
 
 use std::io::Write;
 use std::sync::Arc;

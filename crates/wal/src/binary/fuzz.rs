@@ -1,4 +1,4 @@
-//! Segments made of a fuzzer's bytes.
+//! Builds segments from fuzzer input.
 
 use stdx::{GroupId, LogIndex, NodeId, Term};
 

@@ -1,4 +1,4 @@
-//! The sparse index in memory: where to start reading for an entry.
+//! The sparse in-memory index from entries to file positions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -1,4 +1,4 @@
-//! Files that are allocated before they are needed, and reused when they are not.
+//! The pool of preallocated and recycled segment files.
 
 use std::sync::Arc;
 

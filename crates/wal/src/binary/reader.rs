@@ -1,7 +1,7 @@
-//! Reading entries while the log is being written.
+//! Reads entries concurrently with writes.
 //!
-//! The lock is held only to look up where the entries are. The bytes themselves never change after
-//! that: records are not overwritten, and a segment that somebody reads is unlinked, not recycled.
+//! The lock is held only to look up positions. The bytes are immutable: records are never
+//! overwritten, and a segment with an open reader is unlinked rather than recycled.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Giving segments back, oldest first.
+//! Reclaims segments, oldest first.
 //!
-//! A segment is needed while it holds an entry past its group's base, or the record that last said
-//! a group's vote or base. A group that is idle would keep its old segment for ever, and with it
-//! all that came after. So what it needs is written again into the newest segment if it is small.
+//! A segment is live while it holds an entry after its group's base, or a group's latest vote or
+//! base. An idle group would pin its segment and all later ones, so its live state, if small, is
+//! rewritten to the newest segment.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Records: the unit of writing, checking and chaining. The layout is in `docs/internals/wal.md`.
+//! Records: the unit of writes, checksums and chaining. See `docs/internals/wal.md` for the layout.
 
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};

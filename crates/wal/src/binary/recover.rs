@@ -1,4 +1,4 @@
-//! Opening a binary log.
+//! Recovery of a binary log.
 
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! Replaying segments: what was in them, and whether an end is torn or damaged.
+//! Replays segments, and distinguishes a torn tail from corruption.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Writing: a batch is staged in one buffer, then put on the disk with one write.
+//! The write path: a batch is staged in one buffer and written with one system call.
 
 use std::ops::Range;
 use std::sync::Arc;

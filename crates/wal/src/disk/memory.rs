@@ -1,4 +1,4 @@
-//! A disk in memory that can be crashed, filled up and damaged.
+//! An in-memory disk that can simulate crashes, a full disk and corruption.
 
 use std::collections::BTreeMap;
 use std::io;

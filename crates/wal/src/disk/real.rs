@@ -1,4 +1,4 @@
-//! The operating system's files.
+//! The real file system.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! Printing the files of the text format, which are text already.
+//! Dump of a log in the text format.
 
 use std::io::Write;
 

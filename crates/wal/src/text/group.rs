@@ -1,4 +1,4 @@
-//! The two files of one group, and what is known of them.
+//! One group's two files and their in-memory state.
 
 use std::io;
 use std::path::PathBuf;

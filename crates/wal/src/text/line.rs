@@ -1,4 +1,4 @@
-//! Lines of `logs.txt`.
+//! The line format of `logs.txt`.
 //!
 //! ```text
 //! SET name1 Jaggu 3 #7 0d3a1c77
@@ -6,11 +6,10 @@
 //! . 262
 //! ```
 //!
-//! The entry, its term, and behind the `#` what a person can ignore: its index, what the owner needs
-//! besides to read it back, and a checksum. That covers the line and the checksum of the line
-//! before. Where there is a number before the checksum, everything before that byte of the file
-//! was durable when the line was written. The line with the dot says so for the whole file; the
-//! next entry takes its place.
+//! A line shows the entry and its term. After the `#` come its index, any extra data needed to
+//! reconstruct it, and a checksum over the line and the previous line's checksum. A number before
+//! the checksum is the offset up to which the file was durable when the line was written. The final
+//! line, with the dot, gives that offset for the whole file, and is overwritten by the next entry.
 
 use crc32c::{crc32c, crc32c_append};
 use stdx::{GroupId, LogIndex, Term};

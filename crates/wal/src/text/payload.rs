@@ -1,4 +1,4 @@
-//! How an entry looks in the text format.
+//! Rendering and parsing of payloads in the text format.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Reading entries while the log is being written.
+//! Reads entries concurrently with writes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};

@@ -1,4 +1,4 @@
-//! Opening a log in the text format.
+//! Recovery of a log in the text format.
 
 use std::collections::BTreeMap;
 use std::fs::File;
