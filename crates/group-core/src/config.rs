@@ -1,4 +1,4 @@
-//! The limits and spans of a group.
+//! Limits and timeouts of a group.
 
 use core::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Whether a node is cut off from the leader of the group that all nodes belong to.
+//! Detects that a node is partitioned from the leader of the group that all nodes belong to.
 //!
-//! It may reach all others, and so go on leading other groups. But it hears of no configuration, can hand over no slots, and the
-//! clients of the node that it can't reach would find no way to those groups. So it leaves them to others.
+//! Such a node may still reach the others and keep leading other groups. But it receives no
+//! configuration updates and cannot migrate slots, and clients of the unreachable node have no
+//! route to its groups. So it transfers their leadership.
 
 use core::time::Duration;
 

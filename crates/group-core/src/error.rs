@@ -1,4 +1,4 @@
-//! What whoever waits for a group may be told instead of an answer.
+//! Errors returned to callers that wait on a group.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! How long submissions gather before they become an entry.
+//! The batch window: how long submissions accumulate before they become an entry.
 //!
-//! An entry costs every node a dozen wake-ups and an fsync, whatever its size. So while one is under
-//! way the next one gathers. And who waits for each answer before the next request comes back
-//! together with everybody else that the same entry answered: the next entry waits for them, too, as
-//! long as they keep coming.
+//! An entry costs every node a dozen wake-ups and an fsync, regardless of its size, so the next
+//! batch accumulates while one is in flight. Closed-loop clients that were answered by the same
+//! entry send their next requests at about the same time, so the window stays open while those keep
+//! arriving.
 
 use core::time::Duration;
 

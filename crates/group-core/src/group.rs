@@ -1,4 +1,4 @@
-//! The state of a group, and the steps of a turn.
+//! A group's state, and the steps of one iteration of the driver's loop.
 
 mod admin;
 mod apply;

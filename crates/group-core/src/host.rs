@@ -1,4 +1,4 @@
-//! What a group needs of the node that it runs on.
+//! The interface that a group requires from its node.
 
 use std::collections::BTreeSet;
 

@@ -1,27 +1,27 @@
-//! One Raft group of a node: the `raft` core, and everybody who waits for something of it. Real nodes and
-//! simulated ones run the same [`Group`], each with a [`Host`] of its own.
+//! One Raft group on one node: the `raft` core and the requests that wait on it.
 //!
-//! A turn of whoever drives it:
+//! Real and simulated nodes run the same [`Group`], each with its own [`Host`]. One iteration of
+//! the driver's loop:
 //!
 //! ```text
 //! raft.on_..                   messages, completions
-//! on_time, read, propose       what is due, and what has arrived
+//! on_time, read, propose       timers and new requests
 //! flush
-//! until nothing is left to do {
+//! until there is no more work {
 //!     raft.poll_persist
-//!     poll_committed, apply     the group's, never the core's
+//!     poll_committed, apply    on the group, never on the core
 //!     settle
-//!     publish                  before a message tells the commit index
+//!     publish                  before a message reveals the commit index
 //!     raft.poll_transmit, poll_fetch, poll_snapshot
-//!     poll_event               the group's, never the core's
+//!     poll_event               on the group, never on the core
 //! }
-//! next_look                    when the next turn is due
+//! next_look                    when the next iteration is due
 //! ```
 //!
-//! # It is not
+//! # Non-goals
 //!
-//! * A log, a network or a snapshot: what the core wants of those is the driver's business.
-//! * A door: nothing is forwarded or tried again here.
+//! * Log storage, networking and snapshots: the driver performs these for the core.
+//! * Frontend logic: nothing is forwarded or retried here.
 
 mod config;
 mod contact;

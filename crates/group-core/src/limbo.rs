@@ -1,4 +1,4 @@
-//! What the undecided end of an old leader's log may change: a new leader serves reads of the rest.
+//! The keys that an old leader's undecided entries may change. A new leader can serve all others.
 
 use bytes::Bytes;
 use kv_core::batch::take_payload_header;

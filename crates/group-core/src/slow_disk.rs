@@ -1,4 +1,4 @@
-//! A disk that answers, but much later than the others'.
+//! Detects a disk that responds much more slowly than those of the other members.
 
 use core::time::Duration;
 

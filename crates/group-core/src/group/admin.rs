@@ -1,4 +1,4 @@
-//! What operators ask of a group: other members, another leader.
+//! Operator requests: membership changes and leadership transfer.
 
 use raft::{MembershipChange, MembershipError, TransferError, TransferOutcome};
 use stdx::{Instant, LogIndex, NodeId};

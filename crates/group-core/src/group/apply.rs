@@ -1,4 +1,4 @@
-//! From committed entries to answers.
+//! Applies committed entries and delivers their replies.
 
 use kv_core::Reply;
 use raft::{Committed, Entry, Fate, SnapshotId};

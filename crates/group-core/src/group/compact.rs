@@ -1,6 +1,6 @@
-//! How much of the log stays: on disk behind a checkpoint, and in memory.
+//! Log retention: how much already checkpointed log stays on disk, and how much stays in memory.
 //!
-//! A member that lacks more log than the data takes is sooner up to date with a snapshot.
+//! A member that lags by more than the size of the data catches up faster from a snapshot.
 
 use raft::LogBase;
 use stdx::LogIndex;

@@ -1,4 +1,4 @@
-//! A leader whose disk is full or slow makes way, and so does one whose node is cut off.
+//! Transfers leadership when the leader's disk is full or slow, or its node is partitioned.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! From submissions to entries: holding, gathering, packing, refusing.
+//! Turns submissions into entries: queueing, batching and rejection.
 
 use kv_core::{Batch, begin_payload};
 use raft::{LeasePolicy, ProposeError};

@@ -1,4 +1,5 @@
-//! What readers may rely on without asking the group: who leads, whether it serves, and until when.
+//! Publishes the state that readers use without calling the group: the leader, whether it serves
+//! reads, and its lease expiry.
 
 use raft::Inherited;
 use stdx::{Instant, LogIndex, NodeId, Term};

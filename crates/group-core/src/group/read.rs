@@ -1,4 +1,4 @@
-//! Reads that the lease did not serve.
+//! Reads that cannot be served by the lease.
 
 use raft::ReadToken;
 use stdx::Instant;

@@ -1,7 +1,8 @@
-//! A state machine that is changed faster than its disk takes it. Nobody waits for that disk in a turn: the node would fall silent.
+//! Backpressure for a state machine that is written faster than its disk can absorb.
 //!
-//! A leader proposes nothing until there is room again, so whoever writes is slowed. Any other node leaves committed entries in its
-//! log, and goes on taking and acknowledging new ones.
+//! The loop never blocks on that disk, because the node would stop responding. Instead, a leader
+//! stops proposing until there is room, which slows writers down. A follower delays applying
+//! committed entries, but keeps appending and acknowledging new ones.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A leader carries the cluster's time on: for keys whose time has come, and with a right calendar.
+//! The leader advances cluster time, to expire keys and to correct the calendar.
 
 use core::time::Duration;
 

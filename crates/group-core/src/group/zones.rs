@@ -1,4 +1,4 @@
-//! Leadership moves to a more preferred zone.
+//! Transfers leadership to a more preferred zone.
 
 use core::time::Duration;
 
