@@ -1,4 +1,4 @@
-//! Sizes in bytes, as people write them.
+//! Human-readable byte sizes.
 
 use core::fmt;
 use core::str::FromStr;

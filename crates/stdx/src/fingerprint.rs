@@ -1,4 +1,4 @@
-//! Whether two long texts are the same, without keeping them.
+//! Fingerprints, for comparing long texts without storing them.
 
 use core::fmt;
 

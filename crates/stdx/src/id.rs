@@ -1,8 +1,8 @@
-//! Numbers that can't be mixed up.
+//! Newtypes for ids, terms and indexes.
 //!
-//! A term and a log index are both `u64`, and swapping them compiles in most Raft
-//! implementations. Here each kind of number has its own type whose `Debug` and
-//! `Display` carry a one-letter kind, so that a trace line reads `n1 t7 i42`.
+//! A term and a log index are both `u64`, and most Raft implementations compile if they are
+//! swapped. Here each has its own type, whose `Debug` and `Display` add a one-letter prefix, so
+//! that a trace line reads `n1 t7 i42`.
 
 /// Defines a numeric id type with a one-letter prefix for traces.
 ///

@@ -1,8 +1,8 @@
-//! Time as a value.
+//! A monotonic instant that can be constructed without a clock.
 //!
-//! `std::time::Instant` can only be made by asking the operating system, so a
-//! simulator can't make one. This one is a number of nanoseconds since an arbitrary
-//! start: the shell anchors it to a monotonic clock, the simulator to its own.
+//! `std::time::Instant` comes only from the operating system, so a simulator cannot create one.
+//! This type counts nanoseconds from an arbitrary epoch, which the shell anchors to a monotonic
+//! clock and the simulator to virtual time.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,10 +1,8 @@
-//! What every other crate of Kontiki stands on: ids, time as a value, seeded
-//! randomness, sizes.
+//! Foundation types for all Kontiki crates: ids, instants, seeded randomness and byte sizes.
 //!
-//! Nothing here does IO, reads a clock or starts a thread. That is what lets the
-//! protocol crates (`raft`, `kv-core`, ...) be state machines that a simulator and a
-//! real node drive alike: whoever owns the clock passes an [`Instant`] in, whoever
-//! owns the entropy passes a seed in.
+//! Nothing here does I/O, reads a clock or starts a thread. The protocol crates (`raft`, `kv-core`,
+//! ...) can therefore be pure state machines that both a simulator and a real node drive: the
+//! caller passes in an [`Instant`] for the time and a seed for randomness.
 //!
 //! ```
 //! use core::time::Duration;

@@ -1,9 +1,8 @@
-//! Seeded pseudo-randomness: the only source of chance in a core.
+//! A seeded pseudo-random generator: the only source of randomness in a core.
 //!
-//! xoshiro256++ (Blackman and Vigna, 2019), seeded by `SplitMix64` as its authors
-//! advise. The sequence is part of what a seed means: a recorded simulation seed must
-//! replay for years, so it may not follow the releases of a random-number crate. Not
-//! for secrets.
+//! The algorithm is xoshiro256++ (Blackman and Vigna, 2019), seeded by `SplitMix64` as its authors
+//! recommend. It is implemented here because recorded simulation seeds must replay for years,
+//! independently of the releases of another crate. It is not cryptographically secure.
 
 use core::ops::Range;
 use core::time::Duration;
