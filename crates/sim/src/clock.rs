@@ -1,4 +1,4 @@
-//! Clocks that disagree: every node's own, made from the world's.
+//! Per-node clocks that deviate from the simulation's global time.
 
 use core::time::Duration;
 

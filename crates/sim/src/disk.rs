@@ -1,5 +1,4 @@
-//! A disk that forgets what wasn't synced, tears what was half written, rots, stalls and
-//! runs full.
+//! A simulated disk with lost unsynced data, torn writes, bit rot, stalls and limited capacity.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! What is told about a failed run: the property, the story, and how to see it again.
+//! The report of a failed run: the violated property, the trace, and how to reproduce it.
 
 use core::fmt;
 

@@ -1,8 +1,8 @@
-//! Faults: what can break, drawn from a seed by swarm testing.
+//! Fault plans, generated from a seed by swarm testing.
 //!
-//! Swarm testing (Groce et al., ISSTA 2012): a run doesn't have a little of everything.
-//! Each kind of fault is first switched on or off, then weighted, so that some runs have
-//! crashes and nothing else, and bugs that one fault would hide from another are met.
+//! In swarm testing (Groce et al., ISSTA 2012), each run first enables a random subset of the fault
+//! kinds, then weights them. Some runs thus have only crashes, for example, which exposes bugs that
+//! other faults would mask.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,22 +1,20 @@
-//! A deterministic world for pure cores: clock, network, disk, processes, faults,
-//! traces, checkers.
+//! Deterministic simulation for pure cores: clocks, network, disks, processes, faults, traces and
+//! checkers.
 //!
-//! A core that takes its inputs and the time as arguments can be run here a thousand
-//! times faster than on real machines, through faults that real machines show once in
-//! years, and every run can be repeated from its seed.
+//! A core that takes its inputs and the time as arguments runs here a thousand times faster than on
+//! real machines, under faults that are rare in practice. Every run is reproducible from its seed.
 //!
-//! * [`World`] runs one [`Process`] per node: it moves time ([`EventQueue`]), carries
-//!   messages ([`Network`]), keeps files ([`Disk`]) and gives each node a clock of its own
-//!   ([`NodeClock`]).
-//! * [`fault`] draws a [`Plan`] of faults from a seed by swarm testing; [`shrink()`] drops the
-//!   steps of it that a failure doesn't need.
-//! * [`Trace`] keeps fixed-width lines and a hash: same seed, same hash.
-//! * [`Failure`] tells what didn't hold and the one command that replays it.
+//! * [`World`] runs one [`Process`] per node. It advances time ([`EventQueue`]), delivers messages
+//!   ([`Network`]), stores files ([`Disk`]) and gives each node its own clock ([`NodeClock`]).
+//! * [`fault`] generates a [`Plan`] of faults from a seed by swarm testing; [`shrink()`] removes
+//!   the steps that a failure does not need.
+//! * [`Trace`] records fixed-width lines and a hash: the same seed gives the same hash.
+//! * [`Failure`] reports the violated property and the command that replays the run.
 //! * [`linear`] checks histories of key/value operations for linearizability.
 //!
-//! A run has two phases. In the *safety* phase faults happen and checkers look after
-//! every step. Then comes *liveness*: a quorum is healed, and the system must
-//! converge and serve within a bounded time.
+//! A run has two phases. In the *safety* phase, faults are injected and checkers run after every
+//! step. In the *liveness* phase, a quorum is healed, and the system must converge and serve
+//! requests within a bounded time.
 
 mod clock;
 mod disk;

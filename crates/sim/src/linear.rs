@@ -1,9 +1,9 @@
-//! Is a history of key/value operations linearizable?
+//! A linearizability checker for histories of key/value operations.
 //!
-//! Herlihy and Wing (1990) define it; Wing and Gong (1993) search for an order; Lowe
-//! (2017) remembers the states that were tried, which is what makes the search fast in
-//! practice (as in Porcupine). Keys are independent objects, so each key's history is
-//! checked by itself: linearizability is local (Herlihy and Wing, theorem 1).
+//! Linearizability is defined by Herlihy and Wing (1990). The checker uses the search of Wing and
+//! Gong (1993) with the memoization of Lowe (2017), which makes it fast in practice, as in
+//! Porcupine. Each key's history is checked separately, because keys are independent objects and
+//! linearizability is a local property (Herlihy and Wing, theorem 1).
 
 mod search;
 

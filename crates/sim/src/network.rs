@@ -1,4 +1,4 @@
-//! A network that delays, loses, duplicates, reorders and falls apart.
+//! A simulated network with delay, loss, duplication, reordering and partitions.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

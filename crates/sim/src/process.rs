@@ -1,4 +1,4 @@
-//! What runs in the world: one process per node, and what it may touch.
+//! The interface of a simulated process (one per node), and the resources that it can use.
 
 use stdx::{Instant, NodeId, Prng};
 

@@ -1,4 +1,4 @@
-//! The event queue: by time, then by the order of scheduling.
+//! The event queue, ordered by time and then by insertion.
 
 use core::cmp::Ordering;
 use std::collections::BinaryHeap;

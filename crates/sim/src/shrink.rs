@@ -1,4 +1,4 @@
-//! Shrinking: the fewest steps of a plan with which a run still fails.
+//! Shrinks a fault plan to the fewest steps that still reproduce a failure.
 
 use crate::fault::Plan;
 

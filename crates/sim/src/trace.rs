@@ -1,4 +1,4 @@
-//! What happened, as fixed-width lines, and a running hash of it.
+//! The trace of a run: fixed-width lines and a running hash.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The world: runs processes, carries messages, moves time, breaks things.
+//! The simulation loop: runs processes, delivers messages, advances time and injects faults.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! The search of one key's history.
+//! The search for a linearization of one key's history.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Histories that must pass, histories that must fail, and many calls.
+//! Tests with linearizable, non-linearizable and large histories.
 
 use core::time::Duration;
 
