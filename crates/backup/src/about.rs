@@ -1,4 +1,4 @@
-//! Where a backup comes from, for people.
+//! Human-readable metadata about a backup's origin.
 
 use std::fmt::Write as _;
 

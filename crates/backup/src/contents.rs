@@ -1,4 +1,4 @@
-//! What is in a backup.
+//! Reads the contents of a backup.
 
 use std::io::Read;
 

@@ -1,4 +1,4 @@
-//! A backup of what a node sends.
+//! Writes a backup from a node's snapshot stream.
 
 use std::io::{self, Read, Write};
 

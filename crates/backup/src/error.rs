@@ -1,4 +1,4 @@
-//! Why a backup can't be read, and where.
+//! Errors in reading a backup, with their location.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! What reader and writer have in common.
+//! Format definitions shared by the reader and the writer.
 
 /// What every backup begins with; the version and a line feed follow.
 pub(crate) const MAGIC: &[u8] = b"kontiki backup ";

@@ -1,4 +1,4 @@
-//! For the fuzzer: any bytes instead of a backup.
+//! Fuzz entry point: reads arbitrary bytes as a backup.
 
 use std::io::{Read as _, Write as _};
 

@@ -1,20 +1,20 @@
-//! The backup file: a cluster's snapshot in compressed blocks with checksums.
+//! The backup file format: a cluster snapshot in compressed, checksummed blocks.
 //!
 //! ```text
 //! file     "kontiki backup 1\n" | about | block .. | end
 //! block    kind u8 | 0 0 0 | stored bytes u32 | plain bytes u32 | checksum u32 | stored bytes
 //! about    kind 1: lines of a name and a value
-//! block    kind 2: as it is; kind 3: LZ4
+//! block    kind 2: uncompressed; kind 3: LZ4
 //! end      kind 4: plain bytes of all blocks u64
 //! ```
 //!
-//! Integers are little-endian. The blocks, one behind the other, are a snapshot's stream as
-//! [`engine::SnapshotReader`] reads it, so a backup holds whatever a snapshot does. A checksum is
-//! the CRC32C of the block's first twelve bytes and what is stored, started with the checksum before
-//! it (the first with that of the first line): a block that is damaged, missing, moved or from
-//! another backup is found where it stands.
+//! Integers are little-endian. The concatenated blocks form the stream that
+//! [`engine::SnapshotReader`] reads, so a backup holds everything that a snapshot does. Each
+//! checksum is the CRC32C of the block's first twelve bytes and its stored bytes, seeded with the
+//! previous checksum (for the first block, that of the first line). A block that is corrupt,
+//! missing, reordered or from another backup is thus detected at its position.
 //!
-//! Both directions take a block of memory or two, however large the backup is.
+//! Reading and writing need memory for one or two blocks, regardless of the backup's size.
 
 mod about;
 mod contents;
