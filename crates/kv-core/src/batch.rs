@@ -1,8 +1,7 @@
-//! Commands travelling together.
+//! Batches of commands, and their encoding.
 //!
-//! A front door encodes what its client pipelined into one [`Batch`]; a follower
-//! forwards it to the leader; the leader's driver packs the batches that have arrived
-//! into one log entry, stamped with the time:
+//! A frontend encodes a client's pipelined commands into one [`Batch`]. A follower forwards it to
+//! the leader, whose driver combines all pending batches into one timestamped log entry:
 //!
 //! ```text
 //! entry payload     rules u8 | count in ms u64 LE | commands ..
@@ -13,9 +12,9 @@
 //!
 //! Only an entry that changes the calendar carries one; see [`crate::time`].
 //!
-//! A malformed command inside a *committed* entry is a replica's end of the road: it
-//! may not be skipped, because the others may understand it. That is why batches are
-//! checked when they come in from outside ([`Batch::decode`]), not when they are applied.
+//! A malformed command in a *committed* entry is fatal for a replica: it cannot be skipped, because
+//! other replicas may understand it. Batches are therefore validated on receipt
+//! ([`Batch::decode`]), not when they are applied.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -1,7 +1,7 @@
-//! What entries did to the records, for those who watch.
+//! Change capture for watches.
 //!
-//! [`Recorded`] stands between the state machine and its table and writes down every change, in order.
-//! Answers to repeated requests are no user's records and are left out.
+//! [`Recorded`] wraps the state machine's table and records every change in order. Saved replies of
+//! idempotent requests are not user data and are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

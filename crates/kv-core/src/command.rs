@@ -1,11 +1,11 @@
-//! What can be asked of the state machine.
+//! The commands of the state machine.
 //!
-//! A [`Command`] borrows its keys and values: from the client's request when a front
-//! door encodes it, from the log entry when a replica decodes it. Nothing is copied
-//! and no reference count is touched on the way from the log to the table.
+//! A [`Command`] borrows its keys and values: from the client's request when a frontend encodes it,
+//! and from the log entry when a replica decodes it. Nothing is copied or reference-counted between
+//! the log and the table.
 //!
-//! Every command, also one that only looks, takes exactly one position in the log and
-//! yields exactly one [`crate::Reply`].
+//! Every command in the log, even a read-only one, takes exactly one position and yields exactly
+//! one [`crate::Reply`].
 
 use crate::listing::ListQuery;
 use crate::lock::{Fenced, LockCommand};

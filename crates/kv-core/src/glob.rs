@@ -1,9 +1,9 @@
-//! Patterns of `KEYS` and `SCAN MATCH`, as Redis understands them.
+//! Redis glob patterns, for `KEYS` and `SCAN MATCH`.
 //!
-//! `*` any bytes, `?` one byte, `[abc]`, `[a-z]`, `[^a]` one byte of a class, `\` takes
-//! the next byte literally. Every token but `*` matches exactly one byte, so when a
-//! match fails it is enough to let the *last* `*` take one byte more: the time is at
-//! most pattern times text, where the textbook recursion is exponential in the stars.
+//! `*` matches any bytes, `?` one byte, and `[abc]`, `[a-z]`, `[^a]` one byte of a class; `\`
+//! escapes the next byte. Every token but `*` matches exactly one byte, so on a mismatch it is
+//! enough to backtrack to the *last* `*`. The time is at most pattern length times text length,
+//! whereas naive recursion is exponential in the number of stars.
 
 /// Whether the whole of `text` matches `pattern`.
 #[must_use]

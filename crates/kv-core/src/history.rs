@@ -1,4 +1,4 @@
-//! The latest changes, in memory: what watches are told, and go on from.
+//! The in-memory history of recent changes, from which watches are served and resumed.
 
 use std::collections::VecDeque;
 

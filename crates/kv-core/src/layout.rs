@@ -1,13 +1,13 @@
-//! How records lie in the storage engine.
+//! The layout of records in the storage engine.
 //!
-//! | part of a key | bytes | why |
+//! | Key field | Bytes | Purpose |
 //! | --- | --- | --- |
 //! | group | u32 BE | a group's data is one range |
-//! | slot | u16 BE | so is a hash slot's: what moves between groups |
+//! | slot | u16 BE | so is a hash slot's, the unit of migration |
 //! | kind | u8 | 0 reserved, 1 records, 255 the group's own state |
 //! | key | the rest | ordered within a slot |
 //!
-//! | part of a value | bytes |
+//! | Value field | Bytes |
 //! | --- | --- |
 //! | header version | u8, 1 |
 //! | type | u8, [`Kind`] |
@@ -15,7 +15,7 @@
 //! | deadline in ms, 0 = never | LEB128 |
 //! | value | the rest |
 //!
-//! The group's own state lies at slot 65,535, behind all records.
+//! The group's own state is stored at slot 65,535, after all records.
 
 use bytes::BufMut;
 

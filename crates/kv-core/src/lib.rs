@@ -1,32 +1,39 @@
-//! The replicated key/value state machine: commands, what they mean, how they and the
-//! records are written as bytes. No input or output, no clock, no chance.
+//! The replicated key/value state machine: commands, their semantics, and the encoding of commands
+//! and records. It uses no I/O, clock or randomness.
 //!
 //! ```text
-//! front door      Batch::put / push(&Command)         borrowed keys and values, encoded once
-//! leader          begin_payload + batches' bytes      one log entry, stamped with its time
-//! every replica   StateMachine::apply_entry(table)    in log order, the same everywhere
-//! front door      Reply, one a command
+//! frontend        Batch::put / push(&Command)         borrowed keys and values, encoded once
+//! leader          begin_payload + batches' bytes      one timestamped log entry
+//! every replica   StateMachine::apply_entry(table)    in log order, deterministically
+//! frontend        one Reply per command
 //! ```
 //!
-//! Where to look: [`command`] and [`reply`] for what can be said, [`machine`] for what it
-//! means, [`time`] for when something ends and [`timekeeper`] for who says so, [`lock`] for locks and
-//! fences, [`codec`] and [`batch`] for the bytes, [`table`] for what storage must do, [`layout`] for how it
-//! stores, [`slot`] for hash slots, [`shards`] for groups that have some of them, [`system`] for what isn't data, [`glob`] for patterns, [`limits`] for every
-//! bound.
+//! | Module | Content |
+//! | --- | --- |
+//! | [`command`], [`reply`] | requests and results |
+//! | [`machine`] | their semantics |
+//! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
+//! | [`lock`] | locks and fencing tokens |
+//! | [`codec`], [`batch`] | encoding |
+//! | [`table`], [`layout`] | the storage interface and the record layout |
+//! | [`slot`], [`shards`] | hash slots, migration and two-phase commit |
+//! | [`system`] | replicated metadata |
+//! | [`glob`] | key patterns |
+//! | [`limits`] | all limits |
 //!
 //! # Trade-offs
 //!
-//! * Semantics are Redis's, to the last digit of `INCRBYFLOAT`, because its clients are
-//!   ours; but expiry and relative deadlines follow the log's time, never a local clock.
-//! * A record carries its number of writes, for compare-and-set; a key that is deleted and
-//!   made anew counts on, so that no version comes twice (`versions`).
-//! * Commands borrow from the log entry: nothing is copied before it reaches the table,
-//!   and a command can't outlive its entry.
+//! * Semantics match Redis, to the last digit of `INCRBYFLOAT`, so that Redis clients work. But
+//!   expiry and relative deadlines use the log's time, never a local clock.
+//! * A record's version counts its writes, for compare-and-set. The count continues if a key is
+//!   deleted and recreated, so versions never repeat (`versions`).
+//! * Commands borrow from the log entry: nothing is copied before it reaches the table, and a
+//!   command cannot outlive its entry.
 //!
-//! # It is not
+//! # Non-goals
 //!
-//! * A parser of any client's protocol: front doors turn words into commands, check
-//!   lengths and refuse deadlines that Redis refuses.
+//! * Parsing client protocols: frontends build commands, check lengths, and reject the deadlines
+//!   that Redis rejects.
 
 pub mod batch;
 mod changes;

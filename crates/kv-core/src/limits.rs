@@ -1,8 +1,7 @@
-//! Every bound of the key/value state machine, by name.
+//! The limits of the key/value state machine.
 //!
-//! A front door refuses what exceeds them before anything is proposed; the codec
-//! refuses it again, so that a byte string from outside can't make a replica allocate
-//! more than these numbers say.
+//! Frontends enforce them before proposing. The codec enforces them again, so that untrusted input
+//! cannot make a replica allocate more than they allow.
 
 /// The longest key, in bytes. One byte below 64 KiB minus the key layout's prefix, so
 /// that a key with its prefix stays within the storage engine's own 65,536 bytes.

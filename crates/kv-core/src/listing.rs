@@ -1,4 +1,4 @@
-//! Records in the order of their keys.
+//! Listing of records in key order.
 
 use bytes::Bytes;
 

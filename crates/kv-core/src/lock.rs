@@ -1,22 +1,22 @@
-//! Locks: who holds them, who waits, and the tokens that fence off whoever held them before.
+//! Locks, with FIFO queues and fencing tokens.
 //!
-//! Whoever takes a lock gets a *token*, a number above every token that was ever given, for
-//! whatever lock. A write that names lock and token (a [`Fence`]) is executed only while the lock is
-//! held under that token. That is decided at the write's own position of the log, so a holder that
-//! was frozen, or whose message was late, can't do harm.
+//! Acquiring a lock returns a *fencing token*, greater than every token issued before for any lock.
+//! A write that carries a lock and token (a [`Fence`]) executes only while the lock is held with
+//! that token. This is checked at the write's position in the log, so a paused holder or a delayed
+//! message cannot do harm.
 //!
-//! A lock ends by the replicated time (see [`crate::time`]) unless it is renewed. When it ends or is
-//! released, the first of those who wait has it, in the order in which they came; whose own time is
-//! over is passed over.
+//! A lock expires by cluster time (see [`crate::time`]) unless it is renewed. When it expires or is
+//! released, it passes to the first waiter whose own wait has not expired.
 //!
 //! # Trade-offs
 //!
-//! * A fence holds exactly as long as the lock does, and not until somebody else takes it. So nothing
-//!   is kept of a lock that is free, and who sees it free knows that its last holder writes no more.
-//! * Tokens are at least the time's count in milliseconds: they go on growing when a cluster is
-//!   set up anew from an old copy, for other systems that compare them.
-//! * Locks are no records: no key names them and `FLUSHALL` leaves them alone. They are all in memory, and
-//!   every checkpoint writes all of them, hence [`LOCKS_BYTES_MAX`].
+//! * A fence is valid exactly as long as its lock is held, not until the next acquisition. So a
+//!   free lock needs no state, and a client that sees it free knows that its last holder cannot
+//!   write.
+//! * Tokens are at least the cluster time in milliseconds. They keep increasing when a cluster is
+//!   rebuilt from an old copy, which matters to external systems that compare them.
+//! * Locks are not records: no key addresses them, and `FLUSHALL` does not remove them. All are
+//!   held in memory and written by every checkpoint, hence [`LOCKS_BYTES_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,15 +1,14 @@
-//! The replicated state machine: what every command means.
+//! The replicated state machine: the semantics of every command.
 //!
-//! [`StateMachine::apply_entry`] is the whole of it: a log entry in, changes to a [`Table`] and one
-//! reply a command out. It reads no clock and draws no random numbers, so replicas that
-//! apply the same entries hold the same records.
+//! [`StateMachine::apply_entry`] takes a log entry, updates a [`Table`] and returns one reply per
+//! command. It uses no clock or randomness, so replicas that apply the same entries hold the same
+//! records.
 //!
-//! **Time** is replicated: see [`crate::time`]. Every entry carries it. A record whose deadline is at
-//! or before that time is dropped before the entry's first command runs. Between entries nothing
-//! expires: the leader proposes a [`Command::Tick`] when the next deadline has passed.
+//! **Time** is replicated, and every entry carries it: see [`crate::time`]. Records whose deadline
+//! is at or before that time expire before the entry's first command runs. Nothing expires between
+//! entries; the leader proposes a [`Command::Tick`] when the next deadline has passed.
 //!
-//! Semantics are those of Redis 7 for the commands that Redis has; where Redis's answer
-//! depends on its own clock, this one depends on the entry's.
+//! Commands that Redis also has follow Redis 7, with the entry's time in place of Redis's clock.
 
 mod execution;
 mod keys;

@@ -1,4 +1,4 @@
-//! The simplest table there is: records in a map, for tests and simulations.
+//! A minimal table backed by a map, for tests and simulations.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,5 +1,4 @@
-//! What a value is compared with, in the manner of Redis 8.4: another value, or a digest, which is short however
-//! long the value is.
+//! Value conditions as in Redis 8.4: comparison with another value, or with a fixed-size digest.
 
 use xxhash_rust::xxh3::xxh3_64;
 

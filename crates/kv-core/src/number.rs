@@ -1,4 +1,4 @@
-//! Numbers as Redis reads and prints them.
+//! Redis-compatible parsing and formatting of numbers.
 
 /// Reads a whole number as Redis's `string2ll`: an optional minus and digits, nothing
 /// else, no leading zeros, within 64 bits.

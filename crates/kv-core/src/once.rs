@@ -1,15 +1,15 @@
-//! Requests that may be repeated and take effect once.
+//! Idempotent requests, which take effect once however often they are retried.
 //!
-//! Whoever asks names the request. The answer is kept under that name, in the hash slot of
-//! the request's first key, so that it moves with what it is about; the same request again
-//! gets it again. Answers are ordinary records of the table, of [`crate::Kind::Answer`], so
-//! checkpoints and snapshots carry them and the replicated time ends them.
+//! The client gives each request an idempotency key. The reply is saved under that key in the hash
+//! slot of the request's first key, so that it migrates with the data, and a retry gets the saved
+//! reply. Saved replies are ordinary table records of [`crate::Kind::Answer`], so they are included
+//! in checkpoints and snapshots, and expire by cluster time.
 //!
-//! Two kinds of names:
+//! There are two kinds of idempotency key:
 //!
-//! * a *token* that is used for one request, with sequence number 0;
-//! * a *session* that numbers its requests and sends one at a time: each answer replaces the one
-//!   before, so an idle session costs one small record.
+//! * a *token* for a single request, with sequence number 0;
+//! * a *session*, which numbers its requests and sends one at a time. Each reply replaces the
+//!   previous one, so an idle session costs one small record.
 
 use smallvec::SmallVec;
 

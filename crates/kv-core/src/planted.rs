@@ -1,7 +1,7 @@
-//! Bugs on purpose, to prove that tests and simulations would find them.
+//! Planted bugs, which show that tests and simulations would detect real ones.
 //!
-//! Compiled in only with the feature `planted`. Each bug is one condition at the place where the right
-//! code stands; without the feature [`planted!`] is the constant `false` and nothing of it is left.
+//! They are compiled only with the feature `planted`. Each is one condition beside the correct
+//! code. Without the feature, [`planted!`] is the constant `false` and is compiled out.
 
 /// Which bug is planted: never one without the feature.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -1,4 +1,4 @@
-//! What the state machine answers, one reply a command.
+//! The state machine's replies, one per command.
 
 use bytes::Bytes;
 

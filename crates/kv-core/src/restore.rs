@@ -1,21 +1,22 @@
-//! Filling an empty cluster from a backup.
+//! Restores a backup into an empty cluster.
 //!
-//! A backup is larger than an entry, and must be there whole or not at all. So it comes in steps:
-//! [`RestoreStep::Begin`], records in pieces, [`RestoreStep::End`]. From the first to the last of them
-//! readers are shown an empty table and every other command is refused, so nobody sees a part.
+//! A backup is larger than one entry but must appear atomically, so it is applied in steps:
+//! [`RestoreStep::Begin`], chunks of records, [`RestoreStep::End`]. In between, readers see an
+//! empty table and all other commands are refused.
 //!
-//! Steps may be repeated, and pieces may come in any order: whoever sends them needs not know what
-//! became of an attempt. A restore that makes no progress for [`IDLE_MS`] is given up by the state
-//! machine itself and leaves nothing behind, whoever failed.
+//! Steps are idempotent and chunks may arrive in any order, so the sender can retry after an
+//! unknown outcome. The state machine itself aborts and rolls back a restore that makes no progress
+//! for [`IDLE_MS`], whichever participant failed.
 //!
-//! **Several groups** get the records of their slots each. It begins with [`RestoreStep::Join`]; behind the records comes
-//! [`RestoreStep::Seal`], from which on readers wait. Only when all groups are sealed is it decided, in a record of the
-//! system ([`decision_record`]), whether every one of them gets `End` or `Abandon`.
+//! **Sharded clusters.** Each group receives the records of its slots, between
+//! [`RestoreStep::Join`] and [`RestoreStep::Seal`], after which readers wait. Once all groups are
+//! sealed, a system record ([`decision_record`]) decides whether all get `End` or `Abandon`.
 //!
-//! **Time.** What was left of a deadline when the backup was made is left when the restore begins.
+//! **Time.** Each key has the same remaining TTL at the start of the restore as it had at the
+//! backup.
 //!
-//! **Versions** never go backwards: where the cluster had keys before, every version of the backup
-//! is raised above all that they had. In a new cluster they stay as they were.
+//! **Versions** never decrease. If the cluster had keys before, all restored versions are raised
+//! above theirs. In a new cluster they are unchanged.
 
 use crate::system::RESTORES;
 

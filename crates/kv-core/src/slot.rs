@@ -1,8 +1,8 @@
-//! Which of the 16,384 hash slots a key belongs to.
+//! Maps keys to the 16,384 hash slots.
 //!
-//! The same function as Redis Cluster's, so that cluster clients route by themselves:
-//! CRC16 (XMODEM) of the key, or of the part between the first `{` and the next `}` if
-//! that part is not empty (a *hash tag*), modulo 16,384.
+//! The function is Redis Cluster's, so that cluster clients can route requests: CRC16 (XMODEM) of
+//! the key, or of the part between the first `{` and the next `}` if that part is not empty (a
+//! *hash tag*), modulo 16,384.
 
 /// The number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;

@@ -1,10 +1,10 @@
-//! Records of the system itself: users, and whatever else a cluster must agree on beside its data.
+//! System records: users and other replicated metadata.
 //!
-//! They are part of the state machine and not of the table, so no key can name them: commands on keys neither see,
-//! count nor remove them. Checkpoints and snapshots carry them whole, which is why they are few and small.
+//! They belong to the state machine rather than the table, so key commands cannot read, count or
+//! remove them. Checkpoints and snapshots include them in full, so they must be few and small.
 //!
-//! Every change has a revision, and a record has the revision of its last change as its version. So no version
-//! comes twice, also when a record is removed and made anew.
+//! Every change has a revision, and a record's version is the revision of its last change. Versions
+//! therefore never repeat, even if a record is deleted and recreated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

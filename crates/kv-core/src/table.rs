@@ -1,9 +1,8 @@
-//! What the state machine needs of storage.
+//! The storage interface of the state machine.
 //!
-//! The state machine decides what every command means; a table only finds, keeps and
-//! drops records. A record that has expired may still be in the table until
-//! [`Table::expire`] drops it, but the state machine calls that before anything else
-//! of an entry, so commands never see one.
+//! The state machine implements all command semantics; a table only looks up, stores and deletes
+//! records. An expired record may remain until [`Table::expire`] removes it, but the state machine
+//! calls that first for every entry, so commands never see one.
 
 use crate::changes::Change;
 use crate::listing::{ListPage, ListQuery};

@@ -1,25 +1,25 @@
-//! The cluster's time: one count for everything that ends by itself, and a calendar beside it.
+//! Cluster time: a monotonic count for all expiry, and a calendar that maps it to dates.
 //!
-//! Both are replicated: they change only by what log entries say, so all nodes that applied the
-//! same entries agree on them.
+//! Both are replicated. They change only through log entries, so nodes that have applied the same
+//! entries agree on them.
 //!
-//! * The **count** ([`ClusterTime::now_ms`]) measures spans. The leader advances it by a clock that
-//!   nobody can set, and never by the time of day. Deadlines are points of the count.
-//! * The **calendar** says which date belongs to a count. It follows what the time of day is on a
-//!   majority of the nodes, and only dates that users name or see go through it.
+//! * The **count** ([`ClusterTime::now_ms`]) measures durations. The leader advances it by a
+//!   monotonic clock, never by the wall clock. Deadlines are values of the count.
+//! * The **calendar** maps the count to a date. It follows the wall clocks of a majority of nodes,
+//!   and is used only for dates that users supply or see.
 //!
-//! # For whoever lets something end
+//! # Implementing expiry
 //!
-//! Store `time.now_ms() + span_ms` when it begins; it is over when `time.now_ms()` has reached that.
-//! Then this holds:
+//! Store `time.now_ms() + span_ms` as the deadline; it has passed once `time.now_ms()` reaches it.
+//! This guarantees:
 //!
-//! * No time of day that is set, wrong or corrected ends it early or late while nodes run, whoever
-//!   leads: a span is over after that much time, plus what an entry takes to be
-//!   committed. A change of leaders may add the delay of a message, and never takes anything away.
-//! * Only when all nodes that know the count were down together is the time between told by the time
-//!   of day: as much of it counts as the clocks of a majority agree has passed, give or take
+//! * While nodes run, wall-clock steps and errors do not affect the deadline, whichever node leads.
+//!   It passes after the duration plus one commit latency. A leader change may add one message
+//!   delay, and never shortens it.
+//! * The wall clock is used only for periods in which all nodes that know the count were down. The
+//!   count then advances by as much as a majority's clocks agree on, within
 //!   [`CALENDAR_ERROR_MS`](crate::timekeeper::CALENDAR_ERROR_MS).
-//! * Nothing that has ended comes back: the count never runs backwards.
+//! * Expiry is final, because the count never decreases.
 
 use crate::value::Meta;
 

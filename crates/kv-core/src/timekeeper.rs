@@ -1,15 +1,15 @@
-//! How a node knows the cluster's time between entries, and what a leader stamps on them.
+//! Tracks cluster time between entries, and chooses the leader's timestamps.
 //!
-//! Nodes tell each other what their clocks show, when they connect and every second. From that and
-//! its own clocks each node has
+//! Nodes exchange clock readings when they connect and every second. From these and its own clocks,
+//! each node derives:
 //!
-//! * the count, which a leader goes on with: from the last leader, by its own monotonic clock;
-//! * the date that a majority agrees on, to which a leader corrects the calendar;
-//! * whose time of day is wrong.
+//! * the count, which a new leader continues from its predecessor with its own monotonic clock;
+//! * the date that a majority agrees on, to which the leader corrects the calendar;
+//! * which nodes have a wrong wall clock.
 //!
-//! A majority agrees on an interval: it begins at the latest date that the clocks of a majority have
-//! reached, and ends at the earliest that those of a majority haven't passed. Where all clocks are
-//! known that is the median; no clock alone can move either end past another one.
+//! The agreed date is an interval, from the latest date that a majority's clocks have reached to
+//! the earliest that a majority's clocks have not passed. If all clocks are known, this is the
+//! median. No single clock can move either end past another clock.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

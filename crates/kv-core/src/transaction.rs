@@ -1,8 +1,8 @@
-//! Several commands as one: compares first, then one of two lists.
+//! Transactions: comparisons that select one of two lists of commands.
 //!
-//! Nobody sees a part of a transaction: a [`crate::Table`]'s owner executes a command
-//! while no reader looks, and a transaction is one command. Its commands run in order,
-//! and each sees what those before it did.
+//! A transaction is atomic and isolated, because it is one command, and the owner of a
+//! [`crate::Table`] excludes readers while it executes a command. Its commands run in order, and
+//! each sees the effects of earlier ones.
 
 use std::cmp::Ordering;
 

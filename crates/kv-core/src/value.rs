@@ -1,4 +1,4 @@
-//! What the table keeps beside each value.
+//! The metadata that the table stores with each value.
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,10 +1,9 @@
-//! Versions that never come twice.
+//! Key versions that never repeat.
 //!
-//! A key's version counts its writes, from 1. A key that is removed and made anew must
-//! not reach a version that it had before, or a compare-and-set meant for its old life
-//! would hit the new one. To keep a mark for every key that ever was would take memory
-//! for ever, so there is one for each hash slot: the highest version with which a key of
-//! the slot was removed. New keys of the slot count on from there.
+//! A key's version counts its writes, from 1. A deleted and recreated key must not reuse a version,
+//! or a stale compare-and-set could succeed (the ABA problem). A tombstone per key would use memory
+//! forever, so each hash slot keeps one *version floor*: the highest version at which one of its
+//! keys was deleted. New keys in the slot count on from there.
 
 use bytes::{BufMut, BytesMut};
 

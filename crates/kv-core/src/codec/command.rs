@@ -1,4 +1,4 @@
-//! Commands as bytes. Opcodes and tags are never reused.
+//! Encoding of commands. Opcodes and tags are never reused.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Replies that have several parts, as bytes.
+//! Encoding of composite replies.
 
 use core::ops::RangeInclusive;
 

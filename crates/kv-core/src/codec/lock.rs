@@ -1,4 +1,4 @@
-//! Locks and fences as bytes. Tags are never reused.
+//! Encoding of locks and fences. Tags are never reused.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,5 +1,5 @@
-//! Requests with a name, as bytes: opcode, name, sequence, previous slot + 1 or 0, time to keep the
-//! answer in ms, command.
+//! Encoding of idempotent requests: opcode, idempotency key, sequence, previous slot + 1 or 0,
+//! reply retention in ms, command.
 
 use bytes::{BufMut, BytesMut};
 

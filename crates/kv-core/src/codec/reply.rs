@@ -1,4 +1,4 @@
-//! Replies as bytes. Tags are never reused.
+//! Encoding of replies. Tags are never reused.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -1,6 +1,6 @@
-//! Steps of a restore, as bytes: opcode, id, which step, its field. Tags are never reused.
+//! Encoding of restore steps: opcode, id, step tag, its field. Tags are never reused.
 //!
-//! What a step brings is checked here, because nothing that is committed may fail any more.
+//! A step's payload is validated here, because a committed command must not fail to apply.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

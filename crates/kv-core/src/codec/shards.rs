@@ -1,4 +1,4 @@
-//! Steps of shifts and of commands in parts, as bytes. Tags are never reused.
+//! Encoding of the steps of slot migration and two-phase commit. Tags are never reused.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Transactions and listings as bytes. Tags are never reused.
+//! Encoding of transactions and listings. Tags are never reused.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Whole numbers of any size, as far as reading and printing decimals needs them.
+//! Arbitrary-precision integers, as needed to parse and print decimals.
 
 /// A whole number of any size, in limbs of 32 bits from the lowest.
 #[derive(Clone, Debug, Default)]

@@ -1,4 +1,4 @@
-//! One command: what all commands share, and the two that matter most.
+//! Execution of one command: dispatch, shared logic, and the basic commands.
 
 use std::sync::Arc;
 

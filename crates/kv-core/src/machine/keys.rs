@@ -1,4 +1,4 @@
-//! Commands on keys: removal, deadlines, several at once, renaming.
+//! Key commands: deletion, expiry, multi-key operations and renaming.
 
 use bytes::Bytes;
 

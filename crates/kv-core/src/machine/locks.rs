@@ -1,4 +1,4 @@
-//! Commands on locks, and commands that depend on one.
+//! Lock commands and fenced commands.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Running a request once, however often it is sent.
+//! Deduplication of idempotent requests.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! What the steps of a restore do. See [`crate::restore`].
+//! Applies the steps of a restore. See [`crate::restore`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a group knows of its slots, and of commands that it runs a part of. See [`crate::shards`].
+//! A group's sharding state: its slots and its prepared transactions. See [`crate::shards`].
 
 mod halt;
 mod parts;

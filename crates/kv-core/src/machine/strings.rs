@@ -1,4 +1,4 @@
-//! Commands that change a string's value.
+//! Commands that modify string values.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Transactions, and the reads that they are made with.
+//! Execution of transactions and their reads.
 
 use bytes::Bytes;
 

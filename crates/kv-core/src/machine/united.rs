@@ -1,4 +1,5 @@
-//! One state out of those of several groups that stood still at the same moment: what a backup of all of them holds.
+//! Merges the states of several groups, captured under one write barrier, for a cluster-wide
+//! backup.
 
 use std::sync::Arc;
 

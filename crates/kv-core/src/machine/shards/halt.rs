@@ -1,4 +1,4 @@
-//! A moment at which the group stands still. See [`crate::shards`].
+//! The write barrier. See [`crate::shards`].
 
 use bytes::{BufMut, BytesMut};
 
