@@ -1,4 +1,4 @@
-//! Equal shares with the fewest moves.
+//! Balances slots evenly across groups with the fewest moves.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! One configuration, and what can become of it.
+//! A slot configuration and its transitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What administrators are told.
+//! Errors reported to administrators.
 
 use stdx::{GroupId, NodeId};
 

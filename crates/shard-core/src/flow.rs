@@ -1,4 +1,4 @@
-//! The cheapest flow through a graph.
+//! Minimum-cost flow.
 
 /// What a unit costs on its way.
 pub(crate) type Cost = i128;

@@ -1,17 +1,17 @@
-//! Handing over slots: what the leader of the group that gives them does, one step after the other.
+//! Slot migration: the steps that the source group's leader drives.
 //!
 //! ```text
-//! who gives      served ------------------------------- Freeze -- frozen ---- Drop - nobody's
-//!                        | records, and what changes              | the rest
-//! who gets       nobody's - Open - coming -------------------------+- Seal, Take - served
+//! source         served ------------------------------- Freeze -- frozen ---- Drop - unowned
+//!                        | records, then changes                  | the rest
+//! target         unowned -- Open - coming -------------------------+- Seal, Take - served
 //!
-//! configuration  under way ---------------- passing ----------------------- the other group's
+//! configuration  migrating ---------------- passing ----------------------- owned by the target
 //! ```
 //!
-//! Until the slots are *passing*, whoever comes next gives the hand-over up in the configuration, and that is all. From then
-//! on the log of the group that gets them decides: the entry that takes the slots comes first there, or one that drops
-//! them, behind which it takes nothing any more. So nobody serves the slots for as long as two entries take, one of each
-//! group, and the configuration can follow when it likes.
+//! Until the slots are *passing*, a successor aborts the migration simply by updating the
+//! configuration. After that, the target's log decides: either the entry that takes the slots comes
+//! first, or one that drops them and prevents any later take. The slots are thus unavailable for
+//! two commits, one in each group, and the configuration is updated afterwards.
 
 use std::collections::BTreeSet;
 

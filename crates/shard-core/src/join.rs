@@ -1,4 +1,4 @@
-//! Waiting for several futures without a runtime.
+//! Awaits several futures without a runtime.
 
 use core::future::poll_fn;
 use core::task::Poll;

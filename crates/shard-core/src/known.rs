@@ -1,4 +1,4 @@
-//! A configuration as a node has it at hand, with what follows from it and is asked often.
+//! A node's cached configuration, with frequently used derived data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;

@@ -1,5 +1,5 @@
-//! What the leader of a group does about slots without being asked: it hands over those that others should have, and ends what
-//! was left half done, by whomever.
+//! A group leader's background work: migrates slots that are assigned to other groups, and
+//! completes interrupted operations, regardless of which node began them.
 
 use core::time::Duration;
 

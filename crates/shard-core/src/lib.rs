@@ -1,19 +1,22 @@
-//! Which group has which slots: the cluster's configurations, numbered from 1, and how one follows on another.
+//! Sharding logic: numbered slot configurations (from 1), their transitions, slot migration and
+//! request routing.
 //!
-//! A [`Configuration`] says of every slot which group *should* have it and which one *has* it. An administrator
-//! changes the first ([`Configuration::join`], `leave`, `assign`, `balance`), each time making the next number. Groups
-//! hand over slots until the second is the same, which makes no new number: see [`lead()`] and [`hand_over()`].
+//! A [`Configuration`] records each slot's *assigned* group and its *current* owner. An
+//! administrator changes the assignment ([`Configuration::join`], `leave`, `assign`, `balance`),
+//! which increments the configuration number. Groups then migrate slots until ownership matches,
+//! without a new number: see [`lead()`] and [`hand_over()`].
 //!
-//! Which nodes have the replicas of a group is chosen by the administrator, or so that nodes and zones have like shares
-//! ([`Configuration::spread_nodes`]); a new node gets its part by itself ([`Configuration::fill`]). Slots may go where less is asked ([`Configuration::relieve`]), and groups come and go with the
-//! load ([`Configuration::resize`]).
+//! Replicas are placed by the administrator, or evenly across nodes and zones
+//! ([`Configuration::spread_nodes`]); a new node receives its share automatically
+//! ([`Configuration::fill`]). Slots can move to less loaded groups ([`Configuration::relieve`]),
+//! and the number of groups can follow the load ([`Configuration::resize`]).
 //!
 //! [`route`] runs a client's batch wherever its keys are; [`run_across`] runs a cross-shard command
 //! atomically.
 //!
-//! Everything about configurations is a function of its arguments: two nodes that do the same to the same one get the same.
-//! Whoever keeps a configuration writes it only over the one that it was made from, so of two administrators at once
-//! the second learns that it must begin again.
+//! Configuration changes are deterministic: the same change to the same configuration gives the
+//! same result on every node. A configuration is stored by compare-and-set against its predecessor,
+//! so the second of two concurrent changes must retry.
 
 mod across;
 mod balance;

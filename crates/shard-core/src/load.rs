@@ -1,4 +1,4 @@
-//! Slots spread by what is asked of them and how much is in them, not by their number.
+//! Balances slots by request rate and data size rather than by count.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
-//! Which nodes have which group's replicas: no two of a group in one zone, as many on each node as on the others, and few
-//! that move.
+//! Replica placement: a group's replicas in distinct zones, equal counts per node, and few moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! How far a group is with the slots that it gives away.
+//! Progress of a group's outgoing slot migrations.
 //!
-//! Its leader counts, in a [`Journey`], and writes down what that comes to, a [`Progress`]: so every node can tell.
+//! The leader counts in a [`Journey`] and stores the resulting [`Progress`], so that every node can
+//! report it.
 
 use core::time::Duration;
 use std::collections::VecDeque;

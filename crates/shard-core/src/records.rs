@@ -1,6 +1,7 @@
-//! Where configurations are kept: in records of the system of [group 0](crate::CONTROLLER), which every node has.
+//! Storage of configurations, as system records of [group 0](crate::CONTROLLER), which every node
+//! replicates.
 //!
-//! `shards` is the latest one, and `shards/7` number 7, once another has replaced it.
+//! `shards` holds the latest configuration, and `shards/7` holds number 7 once it is superseded.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::SystemRecords;

@@ -1,8 +1,9 @@
-//! How many groups there are, where their number follows the load.
+//! Autoscaling of the number of groups.
 //!
-//! A group is *full* at so many requests a second, at so much data, or at half of both. When all are full, another one takes
-//! part. When the others would be less than half full without it, one leaves. Between the two a load has to double or to
-//! halve, so one that stays as it is never has groups come and go.
+//! A group is *full* at a given request rate, at a given data size, or at half of both. A group is
+//! added when all are full, and removed when the others would be less than half full without it.
+//! The load must double or halve between the two thresholds, so a steady load never causes
+//! flapping.
 
 use std::collections::BTreeSet;
 
