@@ -119,7 +119,7 @@ impl FjallEngine {
     }
 
     /// Opens the LSM again if that does it good.
-    fn tidy_up(&self, state: &mut CheckpointState) -> Result<(), EngineError> {
+    pub(crate) fn tidy_up(&self, state: &mut CheckpointState) -> Result<(), EngineError> {
         let is_lame = self.state.read().store.disk.is_lame();
         if !is_lame && !state.has_leftovers {
             return Ok(());
@@ -179,7 +179,7 @@ impl FjallEngine {
     }
 
     /// Refuses to begin what there is no room for.
-    fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
+    pub(crate) fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
         let wanted = bytes + bytes / 8 + ROOM_LEAST;
         // If it can't be found out, writing will tell.
         let Ok(stat) = rustix::fs::statvfs(&self.dir) else {

@@ -59,6 +59,18 @@ pub trait Engine: Send + Sync {
     /// As [`Self::checkpoint`].
     fn persist(&self) -> Result<LogIndex, EngineError>;
 
+    /// Frees the disk space of records that were deleted or overwritten before the last checkpoint,
+    /// by rewriting the others. For a background thread: applying and checkpoints continue.
+    /// Returns false if an open snapshot still holds that space; try again later.
+    ///
+    /// # Errors
+    ///
+    /// [`EngineError::DiskFull`] when there is no room for a copy of the live records, and when
+    /// storage fails. No record is lost.
+    fn compact(&self) -> Result<bool, EngineError> {
+        Ok(true)
+    }
+
     /// A consistent copy of everything at some applied entry, to be read as a stream
     /// while applying goes on.
     ///

@@ -46,7 +46,7 @@ pub struct FjallEngine {
     pub(crate) options: Options,
     /// Held while an entry is applied. Locks are taken in the order of these fields:
     /// `checkpoint`, `apply_lock`, `state`.
-    checkpoint: Mutex<CheckpointState>,
+    pub(crate) checkpoint: Mutex<CheckpointState>,
     pub(crate) apply_lock: Mutex<Applier>,
     /// Shared with the snapshot that is read from it.
     pub(crate) state: Arc<RwLock<State>>,
@@ -183,14 +183,17 @@ impl FjallEngine {
         }
     }
 
-    fn check_poisoned(&self) -> Result<(), EngineError> {
+    pub(crate) fn check_poisoned(&self) -> Result<(), EngineError> {
         if self.poisoned.load(Ordering::Acquire) {
             return Err(EngineError::Poisoned);
         }
         Ok(())
     }
 
-    fn poison_on_error<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
+    pub(crate) fn poison_on_error<T>(
+        &self,
+        result: Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
         if result.as_ref().is_err_and(|error| !error.is_disk_full()) {
             self.poisoned.store(true, Ordering::Release);
         }
@@ -486,6 +489,10 @@ impl Engine for FjallEngine {
     fn persist(&self) -> Result<LogIndex, EngineError> {
         // Every checkpoint is fsynced; see `disk`.
         self.checkpoint_now()
+    }
+
+    fn compact(&self) -> Result<bool, EngineError> {
+        self.compact_fully()
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, EngineError> {

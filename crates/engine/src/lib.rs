@@ -35,6 +35,7 @@
 
 mod appointment;
 mod checkpoint;
+mod compaction;
 mod copies;
 mod courtesy;
 mod cursor;

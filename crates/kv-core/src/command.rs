@@ -250,6 +250,9 @@ impl<'a> Command<'a> {
             | Self::Clear
             | Self::Lock(LockCommand::Renew { .. } | LockCommand::Release { .. }) => true,
             Self::Fenced(fenced) => fenced.command.adds_nothing(),
+            // Its saved reply expires.
+            Self::Once(once) => once.command.adds_nothing(),
+            Self::Transaction(it) => it.then.iter().chain(&it.otherwise).all(Self::adds_nothing),
             Self::Shift(shift) => !matches!(
                 shift.step,
                 ShiftStep::Open { .. } | ShiftStep::Records { .. }

@@ -27,6 +27,7 @@ pub(crate) mod locks;
 mod log_keep;
 pub(crate) mod log_writer;
 mod publish;
+mod reclaim;
 pub(crate) mod recovery;
 mod renewing;
 mod repair;

@@ -21,7 +21,7 @@ fn fill(engine: &FjallEngine, round: u64, keys: u64) {
     apply(engine, &batch);
 }
 
-fn apply(engine: &FjallEngine, batch: &Batch) {
+pub(crate) fn apply(engine: &FjallEngine, batch: &Batch) {
     let mut payload = BytesMut::new();
     begin_payload(&mut payload, 1);
     payload.extend_from_slice(batch.bytes());
@@ -39,7 +39,7 @@ fn check(engine: &FjallEngine, round: u64, keys: u64) {
 }
 
 /// Everything below a directory.
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

@@ -25,6 +25,7 @@ use crate::node::handle::Shared;
 use crate::node::inbox::Control;
 use crate::node::log_keep::log_max;
 use crate::node::log_writer::describe;
+use crate::node::reclaim::Reclaimer;
 use crate::node::repair;
 use crate::node::replica::Replica;
 use crate::node::start::HOME_GROUP;
@@ -142,7 +143,7 @@ impl Default for Past {
 
 impl KeeperThread {
     pub(crate) fn run(self) -> Result<(), String> {
-        let mut pasts = BTreeMap::new();
+        let (mut pasts, mut reclaimer) = (BTreeMap::new(), Reclaimer::default());
         self.watch_disk();
         loop {
             let end = self.keeper.wait();
@@ -163,8 +164,13 @@ impl KeeperThread {
             for (replica, stats) in replicas.iter().zip(&stats) {
                 replica.engine.set_budget(shares.engine);
                 let past = pasts.entry(replica.group).or_insert_with(Past::default);
-                if past.failed.is_none_or(|at| at.elapsed() >= DISK_FULL_PAUSE) {
-                    self.write_down(replica, stats, shares, past)?;
+                let reclaims = reclaimer.is_due(replica.group, stats);
+                if past.failed.is_some_and(|at| at.elapsed() < DISK_FULL_PAUSE) {
+                    continue;
+                }
+                self.write_down(replica, stats, shares, reclaims, past)?;
+                if reclaims && past.failed.is_none() {
+                    reclaimer.start(replica, stats);
                 }
             }
         }
@@ -176,6 +182,7 @@ impl KeeperThread {
         shared: &Replica,
         stats: &EngineStats,
         shares: Shares,
+        reclaims: bool,
         past: &mut Past,
     ) -> Result<(), String> {
         let applied_bytes = shared.applied_bytes.load(Ordering::Relaxed);
@@ -195,6 +202,7 @@ impl KeeperThread {
         let logged = applied_bytes.saturating_sub(past.persisted_bytes);
         let has_changed = stats.dirty_bytes > 0 || logged >= LOGGED_BYTES_MIN;
         let is_due = wants_room
+            || reclaims
             || logged >= log_max
             || stats.dirty_bytes >= self.dirty_max(past)
             || stats.dirty_bytes > shares.dirty_bytes
@@ -205,7 +213,7 @@ impl KeeperThread {
             return Ok(());
         }
         // Without data there is little to log.
-        let spares = if is_full || stats.cleared {
+        let spares = if is_full || reclaims || stats.cleared {
             Spares::Drop
         } else {
             Spares::Keep
