@@ -1,5 +1,7 @@
 //! `kontiki member`: who belongs to the cluster, and who leads it.
 
+mod replace;
+
 use std::process::ExitCode;
 
 use anyhow::Result;
@@ -38,6 +40,12 @@ enum Change {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Replace a node that has lost its data, and restore its replicas.
+    ///
+    /// Takes the node out of every group, adds it again as a learner, and waits until it has caught
+    /// up and votes again. Start the node with an empty data directory and its usual arguments,
+    /// before or while this runs. If this command is interrupted, run it again.
+    Replace(replace::ReplaceArgs),
     /// Hand the leadership to another node.
     Transfer {
         /// To this voter; without it, to the one that is the furthest.
@@ -67,6 +75,7 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
                 "node {id} is no member any longer; it may come back with an empty data directory"
             );
         }
+        Change::Replace(args) => replace::run(args).await?,
         Change::Transfer { id, client } => {
             let leader = committed(client.connect()?.transfer_leadership(id).await)?;
             println!("node {leader} leads now");

@@ -1,5 +1,7 @@
 //! `kontiki status`: every node at a glance.
 
+mod health;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -23,7 +25,8 @@ const GROUPS_SHOWN_MAX: usize = 8;
 
 /// Show every node: role, term, indexes, lag, disk.
 ///
-/// Exit code 1: the cluster has no leader, or a node does not answer.
+/// Exit code 1: the cluster has no leader, a group is unavailable, or a node does not answer or has
+/// lost its data.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct StatusArgs {
     /// Print JSON, for programs
@@ -70,6 +73,8 @@ struct Cluster {
     unreachable: BTreeMap<u64, String>,
     /// Members that answer, and don't hear the leader.
     cut_off: Vec<u64>,
+    #[serde(flatten)]
+    health: health::Health,
 }
 
 /// What is known about a node.
@@ -139,7 +144,8 @@ pub(crate) async fn run(args: StatusArgs) -> Result<ExitCode> {
     } else {
         out.write_all(cluster.table().as_bytes())?;
     }
-    let healthy = cluster.leader != 0 && cluster.unreachable.is_empty();
+    let healthy =
+        cluster.leader != 0 && cluster.unreachable.is_empty() && !cluster.health.is_failure();
     Ok(if healthy {
         ExitCode::SUCCESS
     } else {
@@ -257,6 +263,7 @@ fn summarise(
         trouble: leader
             .map(|status| status.trouble.clone())
             .unwrap_or_default(),
+        health: source.map(health::Health::of).unwrap_or_default(),
         ..Cluster::default()
     };
     for (id, (address, status)) in statuses {
@@ -267,7 +274,8 @@ fn summarise(
             &member.cloned().unwrap_or_default(),
         ));
         // Who has just started or voted is a follower, and about to hear.
-        if leader.is_some() && member.is_some() && status.role() == Role::PreCandidate {
+        let has_data = member.is_some_and(|member| !member.lost_data);
+        if leader.is_some() && has_data && status.role() == Role::PreCandidate {
             cluster.cut_off.push(*id);
         }
     }
@@ -403,10 +411,17 @@ impl Cluster {
         text.push_str(&self.clients());
         text.push_str(&self.lines());
         text.push_str(&self.zones());
+        text + &self.problems()
+    }
+
+    /// Everything that needs an operator's attention.
+    fn problems(&self) -> String {
+        let mut text = String::new();
         for node in self.nodes.iter().filter(|node| !node.trouble.is_empty()) {
             text.push_str(&format!("\n{}\n", node.trouble));
         }
         text.push_str(&self.clocks());
+        text.push_str(&self.health.lines());
         for id in &self.cut_off {
             let leader = self.leader;
             text.push_str(&format!(

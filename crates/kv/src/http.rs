@@ -23,7 +23,7 @@ use thiserror::Error;
 use crate::accounts::{Bounds, Place};
 use crate::grpc::{GrpcMetrics, Visitor, let_in};
 use crate::node::Handle;
-use crate::readiness::is_ready;
+use crate::readiness::check_ready;
 use crate::resp_server::{RespDoor, RespServer};
 use crate::visitors::{Door, Visiting, Visitors};
 
@@ -343,9 +343,8 @@ async fn healthz() -> &'static str {
 }
 
 async fn readyz(State(page): State<Arc<Page>>) -> Response {
-    if is_ready(&page.sources.handle) {
-        (StatusCode::OK, "ok\n").into_response()
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "no leader is known\n").into_response()
+    match check_ready(&page.sources.handle) {
+        Ok(()) => (StatusCode::OK, "ok\n").into_response(),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),
     }
 }

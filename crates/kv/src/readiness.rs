@@ -1,12 +1,19 @@
-//! Whether a node can serve, for those who ask from outside.
+//! Readiness of a node, for `/readyz` and the gRPC health service.
 
 use crate::node::Handle;
 
-/// Whether a leader is known and, if it is this node, has taken up its work.
-pub(crate) fn is_ready(handle: &Handle) -> bool {
+/// Checks that a leader is known and serves, and that every slot is available. The error says why
+/// not. A group that is merely under-replicated still serves.
+pub(crate) fn check_ready(handle: &Handle) -> Result<(), String> {
     let leadership = handle.shared.published.leadership();
-    match leadership.leader {
-        Some(leader) => leader != handle.shared.identity.node || leadership.serves,
-        None => false,
+    let serves = |leader| leader != handle.shared.identity.node || leadership.serves;
+    if !leadership.leader.is_some_and(serves) {
+        return Err("no leader is known".to_owned());
+    }
+    match handle.health().slots_unavailable() {
+        0 => Ok(()),
+        slots => Err(format!(
+            "{slots} slots are unavailable: see `kontiki status`"
+        )),
     }
 }

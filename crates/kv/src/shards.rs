@@ -14,6 +14,7 @@
 //! * [`halt`] has all groups stand still for a moment, and [`supply`] gets their snapshots of it: a backup;
 //! * [`restore`] fills all groups from one;
 //! * [`follow`] tells the changes of all groups;
+//! * [`health`] reports under-replicated and unavailable groups;
 //! * [`change`] is what administrators may do.
 //!
 //! `docs/sharding.md` has the protocol.
@@ -25,6 +26,7 @@ pub(crate) mod follow;
 mod giver;
 mod halt;
 mod hand;
+mod health;
 mod leaders;
 mod load;
 mod members;
@@ -51,6 +53,7 @@ use stdx::{GroupId, NodeId};
 use tokio::sync::watch;
 
 pub use change::ShardError;
+pub use health::{DegradedGroup, Health};
 pub use progress::Departure;
 pub use shard_core::{CONTROLLER, ChangeError, Configuration, Group, Handover, Progress, Sizing};
 pub(crate) use shard_core::{Known, is_moving};

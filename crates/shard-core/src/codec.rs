@@ -7,12 +7,13 @@
 //! hand-overs u32| each: id u64, slots, from u64, to u64; with PASSING whether it passes, u8
 //! with SIZED    | fewest groups u32, most u32, a full one's requests a second u64, its bytes u64
 //! with EMPTY    | the newcomers, and the nodes that are drained
+//! with TARGETS  | groups u32, each: group u64, the replicas that it should have u32
 //! nodes         | count u32, each u64
 //! ```
 //!
 //! The version is 1, and PASSING more while slots are passing, CHANGED more once a group has other nodes than it began
 //! with, `BY_LOAD` more if slots are spread by load, SIZED more if the number of groups follows it, EMPTY more while nodes
-//! are new or drained. A node that doesn't know it keeps to what it knew before.
+//! are new or drained, TARGETS more while groups lack replicas. A node that doesn't know it keeps to what it knew before.
 //! Integers are little-endian, slots as `kv_core::SlotSet::encode` writes them.
 
 use std::collections::BTreeMap;
@@ -41,6 +42,9 @@ const SIZED: u8 = 8;
 /// What is added while nodes are new or drained.
 const EMPTY: u8 = 16;
 
+/// Added while groups have fewer replicas than they should.
+const TARGETS: u8 = 32;
+
 impl Configuration {
     /// Appends the binary form.
     ///
@@ -57,7 +61,8 @@ impl Configuration {
             + u8::from(is_changed) * CHANGED
             + u8::from(self.by_load) * BY_LOAD
             + u8::from(self.sizing.is_some()) * SIZED
-            + u8::from(has_empty) * EMPTY;
+            + u8::from(has_empty) * EMPTY
+            + u8::from(!self.replica_targets.is_empty()) * TARGETS;
         buf.put_u8(VERSION + more);
         buf.put_u64_le(self.number);
         buf.put_u64_le(self.last_handover);
@@ -103,6 +108,13 @@ impl Configuration {
                 nodes.iter().for_each(|node| buf.put_u64_le(node.get()));
             }
         }
+        if more & TARGETS != 0 {
+            buf.put_u32_le(count(self.replica_targets.len()));
+            for (id, replicas) in &self.replica_targets {
+                buf.put_u64_le(id.get());
+                buf.put_u32_le(count(*replicas));
+            }
+        }
     }
 
     /// Reads what [`Self::encode`] wrote, all of it.
@@ -113,7 +125,7 @@ impl Configuration {
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut input;
         let version = input.try_get_u8().map_err(truncated)?;
-        if !(VERSION..=VERSION + PASSING + CHANGED + BY_LOAD + SIZED + EMPTY).contains(&version) {
+        if !(VERSION..VERSION + 2 * TARGETS).contains(&version) {
             return Err(DecodeError::Unknown {
                 what: "version of a configuration",
                 value: u64::from(version),
@@ -151,6 +163,7 @@ impl Configuration {
             0 => (Vec::new(), Vec::new()),
             _ => (take_nodes(input)?, take_nodes(input)?),
         };
+        let replica_targets = take_targets(input, more)?;
         if !input.is_empty() {
             return Err(DecodeError::Trailing { count: input.len() });
         }
@@ -163,6 +176,7 @@ impl Configuration {
             sizing,
             newcomers: newcomers.into_iter().collect(),
             drained: drained.into_iter().collect(),
+            replica_targets,
             wanted: all_of(wanted)?,
             held: all_of(held)?,
         })
@@ -198,6 +212,18 @@ fn take_groups(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, Group>, 
         groups.insert(id, group);
     }
     Ok(groups)
+}
+
+fn take_targets(input: &mut &[u8], more: u8) -> Result<BTreeMap<GroupId, usize>, DecodeError> {
+    if more & TARGETS == 0 {
+        return Ok(BTreeMap::new());
+    }
+    let count = input.try_get_u32_le().map_err(truncated)?;
+    let targets = (0..count).map(|_| {
+        let id = GroupId::new(take(input)?);
+        Ok((id, input.try_get_u32_le().map_err(truncated)? as usize))
+    });
+    targets.collect()
 }
 
 fn take_sizing(input: &mut &[u8]) -> Result<Sizing, DecodeError> {

@@ -104,6 +104,8 @@ pub struct Configuration {
     pub newcomers: BTreeSet<NodeId>,
     /// Members that get no replica unless an administrator gives them one.
     pub drained: BTreeSet<NodeId>,
+    /// The replica counts of groups that have fewer for lack of nodes.
+    pub(crate) replica_targets: BTreeMap<GroupId, usize>,
     // Invariant of both: SLOT_COUNT groups that are in `groups`.
     pub(crate) wanted: Vec<GroupId>,
     pub(crate) held: Vec<GroupId>,
@@ -123,6 +125,7 @@ impl Configuration {
             sizing: None,
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
+            replica_targets: BTreeMap::new(),
             wanted: vec![HOME; usize::from(SLOT_COUNT)],
             held: vec![HOME; usize::from(SLOT_COUNT)],
         }
@@ -315,6 +318,9 @@ impl Configuration {
         let mut before: Vec<_> = known.hosts().collect();
         before.sort_unstable();
         known.before = before;
+        if known.nodes.len() != nodes.len() {
+            next.replica_targets.remove(&group);
+        }
         next.drained.retain(|node| !nodes.contains(node));
         known.nodes = nodes;
         Ok(next)

@@ -48,7 +48,7 @@ pub enum ChangeError {
         group: GroupId,
     },
     /// A node can't go.
-    #[error("node {} has a replica of group {}: first `kontiki shard drain {}`, or `kontiki shard leave {}`", node.get(), group.get(), node.get(), group.get())]
+    #[error("node {} has a replica of group {}: first `kontiki shard drain {}`, or `kontiki shard leave {}`; if it has lost its data, `kontiki member replace {}`", node.get(), group.get(), node.get(), group.get(), node.get())]
     Needed {
         /// The node.
         node: NodeId,

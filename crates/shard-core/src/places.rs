@@ -210,15 +210,22 @@ impl Configuration {
         for wish in wishes.values_mut() {
             wish.replicas = replicas.unwrap_or(wish.replicas);
         }
-        Ok(Self {
+        let next = Self {
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
             ..self.place_all(&wishes, self.members(), homes, Aim::Even)?
+        };
+        Ok(match replicas {
+            Some(_) => next.without_replica_targets(),
+            None => next,
         })
     }
 
     /// Has other nodes take over all groups that a node has, but for the first. All other replicas stay. With `replicas` those
     /// groups get so many. The node stays empty afterwards. The number stays if it has none.
+    ///
+    /// A group that shrinks because too few nodes are left grows again later: see
+    /// [`Self::restore_replicas`].
     ///
     /// # Errors
     ///
@@ -229,16 +236,100 @@ impl Configuration {
         homes: &Homes,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        if !self.members().contains(&node) {
-            return Err(ChangeError::NoMember { node });
+        self.drain_with(node, homes, |present, _| replicas.unwrap_or(present))
+    }
+
+    /// Like [`Self::drain`], but groups make do with the nodes that are left.
+    ///
+    /// # Errors
+    ///
+    /// When the node is no member, or the only one.
+    pub fn evacuate(&self, node: NodeId, homes: &Homes) -> Result<Self, ChangeError> {
+        self.drain_with(node, homes, |present, nodes| present.min(nodes).max(1))
+    }
+
+    /// Treats a member as a newcomer, also if it was drained.
+    ///
+    /// # Errors
+    ///
+    /// When the node is no member.
+    pub fn refill(&self, node: NodeId) -> Result<Self, ChangeError> {
+        self.check_member(node)?;
+        let mut next = self.clone();
+        next.drained.remove(&node);
+        next.newcomers.insert(node);
+        Ok(next)
+    }
+
+    /// The number of replicas that a group should have. It has fewer while nodes are lacking.
+    #[must_use]
+    pub fn replicas_wanted(&self, group: GroupId) -> usize {
+        let present = self.groups.get(&group).map_or(0, |it| it.nodes.len());
+        let target = self.replica_targets.get(&group);
+        let target = target.filter(|_| self.needs_nodes(group));
+        target.copied().unwrap_or(present)
+    }
+
+    /// The same, with every group content with the replicas that it has.
+    #[must_use]
+    pub fn without_replica_targets(mut self) -> Self {
+        self.replica_targets.clear();
+        self
+    }
+
+    /// Whether any group has fewer replicas than it should.
+    #[must_use]
+    pub fn lacks_replicas(&self) -> bool {
+        self.replica_targets.keys().any(|id| self.needs_nodes(*id))
+    }
+
+    /// Adds replicas on `ready` nodes to the groups that lack some. `None` if none can be added.
+    #[must_use]
+    pub fn restore_replicas(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
+        let mut next = self.clone();
+        let targets = self.replica_targets.iter();
+        for (&id, &target) in targets.filter(|(id, _)| self.needs_nodes(**id)) {
+            let group = self.groups.get(&id)?;
+            let mut spare = self.candidates();
+            spare.retain(|node| ready.contains(node) && group.hosts().all(|it| it != *node));
+            let nodes = next.add_nodes(group.nodes.clone(), spare, target, homes);
+            let count = nodes.len();
+            if count == group.nodes.len() {
+                continue;
+            }
+            next = next.place(id, nodes).ok()?;
+            next.number = self.number + 1;
+            next.replica_targets
+                .extend((count < target).then_some((id, target)));
         }
+        (next.number != self.number).then_some(next)
+    }
+
+    fn check_member(&self, node: NodeId) -> Result<(), ChangeError> {
+        let is_member = self.members().contains(&node);
+        is_member
+            .then_some(())
+            .ok_or(ChangeError::NoMember { node })
+    }
+
+    /// `replicas` maps a group's replica count and the number of nodes left to its new count.
+    fn drain_with(
+        &self,
+        node: NodeId,
+        homes: &Homes,
+        replicas: impl Fn(usize, usize) -> usize,
+    ) -> Result<Self, ChangeError> {
+        self.check_member(node)?;
         let mut others = self.candidates();
         others.retain(|it| *it != node);
         let mut wishes = self.wishes();
         for wish in wishes.values_mut().filter(|it| it.nodes.contains(&node)) {
-            wish.replicas = replicas.unwrap_or(wish.replicas);
+            wish.replicas = replicas(wish.replicas, others.len());
         }
         let mut next = self.place_all(&wishes, &others, homes, Aim::Still)?;
+        let targets = wishes.keys().map(|id| (*id, self.replicas_wanted(*id)));
+        next.replica_targets
+            .extend(targets.filter(|(_, target)| *target > others.len()));
         next.newcomers.remove(&node);
         next.drained.insert(node);
         Ok(next)
@@ -280,6 +371,17 @@ impl Configuration {
         if replicas > members.len() {
             return Err(self.few_nodes(group, replicas, members.len()));
         }
+        Ok(self.add_nodes(Vec::new(), members, replicas, homes))
+    }
+
+    /// Adds the best of the `spare` nodes to the `chosen` ones, up to `replicas` in all.
+    fn add_nodes(
+        &self,
+        mut chosen: Vec<NodeId>,
+        spare: Vec<NodeId>,
+        replicas: usize,
+        homes: &Homes,
+    ) -> Vec<NodeId> {
         // All others stay where they are, so the best node each time makes the best choice.
         let wishes = self.wishes();
         let load = |node| {
@@ -288,9 +390,8 @@ impl Configuration {
                 .filter(|it| it.nodes.contains(&node))
                 .count()
         };
-        let mut left: Vec<_> = members.into_iter().map(|it| (load(it), it)).collect();
-        let mut chosen = Vec::new();
-        for _ in 0..replicas {
+        let mut left: Vec<_> = spare.into_iter().map(|it| (load(it), it)).collect();
+        while chosen.len() < replicas && !left.is_empty() {
             let neighbours = |node: &NodeId| {
                 let zones = chosen.iter().filter_map(|it| homes.get(it));
                 zones.filter(|zone| Some(*zone) == homes.get(node)).count()
@@ -299,6 +400,6 @@ impl Configuration {
             chosen.push(left.remove(0).1);
         }
         chosen.sort_unstable();
-        Ok(chosen)
+        chosen
     }
 }

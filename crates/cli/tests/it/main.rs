@@ -38,6 +38,7 @@ mod python;
 mod real_files;
 mod real_input;
 mod released;
+mod replace;
 mod shards;
 mod shop;
 mod tls;

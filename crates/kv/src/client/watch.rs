@@ -21,6 +21,8 @@ pub struct Watch {
     prefix: Bytes,
     /// How far each group is, by its number; none: with whatever comes next.
     places: BTreeMap<u64, Place>,
+    /// Identifies the cluster that `places` belong to; empty before the first answer.
+    origin: Bytes,
     call: Option<(Target, Streaming<WatchResponse>)>,
     /// Nodes without the history that is needed, one after the other.
     gone: usize,
@@ -68,6 +70,7 @@ impl Client {
             places: places
                 .map(|(group, from)| (group, Place::new(from)))
                 .collect(),
+            origin: Bytes::new(),
             call: None,
             gone: 0,
         }
@@ -80,8 +83,9 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// [`Code::OutOfRange`] when no node has the history from that revision on. Otherwise when no node
-    /// answers for as long as [`super::Options::timeout`] says.
+    /// [`Code::OutOfRange`] when no node has the history from that revision on, or the cluster was
+    /// replaced by another one. Otherwise when no node answers
+    /// for as long as [`super::Options::timeout`] says.
     pub async fn next(&mut self) -> Result<WatchResponse, Failed> {
         let deadline = Instant::now() + self.client.timeout;
         let mut pause = PAUSE_MIN;
@@ -148,6 +152,7 @@ impl Watch {
             prefix: self.prefix.clone(),
             from_revision: self.places.get(&HOME).map_or(0, |place| place.from),
             several_groups: true,
+            origin: self.origin.clone(),
             places: others
                 .map(|(group, place)| kv_proto::kv::v1::Place {
                     group: *group,
@@ -166,6 +171,9 @@ impl Watch {
 
     /// Leaves out what an earlier call told, and notes how far this one is.
     fn take(&mut self, mut answer: WatchResponse) -> WatchResponse {
+        if !answer.origin.is_empty() {
+            self.origin = answer.origin.clone();
+        }
         for begun in &answer.places {
             let place = self.places.entry(begun.group);
             place.or_insert_with(|| Place::new(begun.revision));

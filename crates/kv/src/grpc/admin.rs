@@ -12,6 +12,7 @@ use super::lease;
 use super::status;
 use crate::node::{AdminError, Handle, LineStatus, MemberStatus, Role};
 use crate::resp_server::ADMINISTRATION;
+use crate::shards::DegradedGroup;
 use crate::visitors::{Door, Doors, Visits};
 
 /// Serves operators.
@@ -193,7 +194,11 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         committed: status.committed.get(),
         applied: status.applied.get(),
         first_index: status.first_index.get(),
-        members: status.members.into_iter().map(member).collect(),
+        members: status
+            .members
+            .into_iter()
+            .map(|it| member(it, handle))
+            .collect(),
         disk: Some(pb::Disk {
             wal_bytes: status.disk.wal_bytes,
             wal_segments: status.disk.wal_segments,
@@ -213,6 +218,7 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         doors: doors(&status.doors),
         feature_level: levels.enabled,
         feature_level_supported: levels.supported,
+        degraded_groups: handle.health().degraded.iter().map(degraded).collect(),
     }
 }
 
@@ -235,7 +241,17 @@ fn line(line: LineStatus) -> Option<pb::LineDoor> {
     })
 }
 
-fn member(member: MemberStatus) -> pb::Member {
+fn degraded(group: &DegradedGroup) -> pb::DegradedGroup {
+    pb::DegradedGroup {
+        group: group.group.get(),
+        slots: group.slots as u64,
+        replicas_wanted: group.replicas_wanted as u64,
+        replicas_live: group.replicas_live as u64,
+        available: group.is_available,
+    }
+}
+
+fn member(member: MemberStatus, handle: &Handle) -> pb::Member {
     pb::Member {
         node_id: member.node_id.get(),
         address: member
@@ -248,5 +264,6 @@ fn member(member: MemberStatus) -> pb::Member {
         state: member.state.to_owned(),
         zone: member.zone.map(|zone| zone.to_string()).unwrap_or_default(),
         clock_ahead_ms: member.clock_ahead_ms,
+        lost_data: handle.transport.has_lost_data(member.node_id),
     }
 }

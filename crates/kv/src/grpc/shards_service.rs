@@ -87,6 +87,8 @@ fn apply(
         Change::Drain(drain) => {
             present.drain(NodeId::new(drain.node), homes, replicas(drain.replicas))
         }
+        Change::Evacuate(it) => present.evacuate(NodeId::new(it.node), homes),
+        Change::Refill(it) => present.refill(NodeId::new(it.node)),
         Change::Leave(leave) => present.leave(GroupId::new(leave.group)),
         Change::Move(to) => present.assign(moved, GroupId::new(to.group)),
         Change::Balance(balance) => match &balance.sizing {
@@ -157,6 +159,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
         wanted: ranges(wanted.get(id)),
         leader: handle.leader_of(*id).map_or(0, NodeId::get),
         before: group.before.iter().map(|node| node.get()).collect(),
+        replicas_wanted: u32::try_from(configuration.replicas_wanted(*id)).unwrap_or(u32::MAX),
     });
     let departures = handle.departures(configuration).into_iter();
     let departures = departures.map(|(group, departure)| {

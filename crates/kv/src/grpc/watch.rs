@@ -61,6 +61,7 @@ pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Res
         .read_barrier()
         .await
         .map_err(|error| status::of_read(error, handle))?;
+    check_origin(&request.origin, handle)?;
     let several_groups = request.several_groups;
     let changes = if several_groups && handle.was_sharded() {
         let followed = Following::begin(handle.clone(), prefix.clone(), places(&request)).await;
@@ -76,6 +77,29 @@ pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Res
     };
     let changes = changes.map_err(|error| refused(&error, handle))?;
     Ok(Begun { changes, prefix })
+}
+
+/// Identifies this cluster's history by the random ids of its members' data directories. The cluster
+/// id would not do: it comes from a name, which a restored cluster often shares.
+fn origin(handle: &Handle) -> Bytes {
+    let stores = handle.transport.stores();
+    stores.into_iter().flat_map(u64::to_le_bytes).collect()
+}
+
+/// Members come and go, so one common directory is enough.
+fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
+    let own = handle.transport.stores();
+    let (stores, _) = theirs.as_chunks();
+    if theirs.is_empty()
+        || stores
+            .iter()
+            .any(|it| own.contains(&u64::from_le_bytes(*it)))
+    {
+        return Ok(());
+    }
+    let text = "the watch began in another cluster, which this one has replaced: list the keys, and \
+                watch from there";
+    Err(failed(Code::OutOfRange, text, "HISTORY_GONE"))
 }
 
 /// The places that a client goes on from, if it names any.
@@ -204,7 +228,12 @@ impl Begun {
 
     /// `None` when the client is gone.
     async fn tell(mut self, handle: &Handle, answers: &Answers) -> Option<Status> {
-        answers.send(Ok(self.changes.begun())).await.ok()?;
+        let mut sent = origin(handle);
+        let begun = pb::WatchResponse {
+            origin: sent.clone(),
+            ..self.changes.begun()
+        };
+        answers.send(Ok(begun)).await.ok()?;
         loop {
             let (group, piece) = match self.changes.next().await {
                 Ok(told) => told,
@@ -226,7 +255,11 @@ impl Begun {
                     answer.push(revision, &change);
                 }
             }
-            let last = answer.take(piece.through.get());
+            let (mut last, current) = (answer.take(piece.through.get()), origin(handle));
+            if current != sent {
+                sent = current;
+                last.origin = sent.clone();
+            }
             answers.send(Ok(last)).await.ok()?;
         }
     }
@@ -284,7 +317,7 @@ impl Answer {
             revision,
             changes: core::mem::replace(self, Self::new(group)).changes,
             group,
-            places: Vec::new(),
+            ..pb::WatchResponse::default()
         }
     }
 }

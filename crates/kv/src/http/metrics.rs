@@ -9,6 +9,7 @@ use crate::grpc::Method;
 use crate::http::Sources;
 use crate::node::{LineStatus, NodeStatus, lease_policy_name};
 use crate::resp_server::{BUCKETS, HistogramTotals, RespDoor};
+use crate::shards::Health;
 use crate::visitors::{Door, Doors, Visits};
 
 /// Text in the making.
@@ -54,6 +55,7 @@ pub(super) fn render(sources: &Sources) -> String {
         line(&status.line, &mut text);
     }
     node(&status, &mut text);
+    health(&sources.handle.health(), &mut text);
     let levels = sources.handle.feature_levels();
     let help = "The feature level that the cluster uses.";
     text.one("kontiki_feature_level", "gauge", help, levels.enabled);
@@ -74,6 +76,28 @@ pub(super) fn render(sources: &Sources) -> String {
         );
     }
     text.0
+}
+
+fn health(health: &Health, text: &mut Exposition) {
+    for (name, help, value) in [
+        (
+            "kontiki_groups_under_replicated",
+            "Groups that serve with fewer live replicas than they should have.",
+            health.groups_under_replicated(),
+        ),
+        (
+            "kontiki_groups_unavailable",
+            "Groups without a leader or a live majority.",
+            health.groups_unavailable(),
+        ),
+        (
+            "kontiki_slots_unavailable",
+            "Slots of unavailable groups.",
+            health.slots_unavailable(),
+        ),
+    ] {
+        text.one(name, "gauge", help, value);
+    }
 }
 
 fn resp(door: &RespDoor, text: &mut Exposition) {

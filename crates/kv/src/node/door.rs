@@ -140,7 +140,8 @@ impl Owner for Door {
                     let result = if members.contains(node) && handle.transport.knows_store(node) {
                         let reason = format!(
                             "{node} is a member already, with another data directory; if that is lost, \
-                             remove it (`kontiki member remove {}`) and try again",
+                             run `kontiki member replace {0}` (or `kontiki member remove {0}`) and \
+                             try again",
                             node.get()
                         );
                         Err(AdminError::Refused {

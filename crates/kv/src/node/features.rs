@@ -22,13 +22,13 @@ use negotiation::Negotiation;
 pub(crate) use negotiation::{Advertisement, Levels};
 
 /// A log command, peer message or stored format that older releases do not understand.
-///
-/// The discriminant is the feature level that introduces it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Feature {
     /// Idempotency tokens scoped by user, and whole-keyspace commands in cross-shard transactions.
-    ScopedRequests = 2,
+    ScopedRequests,
+    /// Shard configurations that record how many replicas a group should get back.
+    ReplicaTargets,
 }
 
 impl Feature {
@@ -41,7 +41,9 @@ impl Feature {
     /// The feature level that introduces it.
     #[must_use]
     pub const fn level(self) -> u32 {
-        self as u32
+        match self {
+            Self::ScopedRequests | Self::ReplicaTargets => 2,
+        }
     }
 }
 

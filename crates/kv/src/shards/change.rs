@@ -6,7 +6,7 @@ use stdx::NodeId;
 use thiserror::Error;
 
 use super::{Known, RECORD, read};
-use crate::node::{AdminError, ExecuteError, HOME_GROUP, Handle, ReadError};
+use crate::node::{AdminError, ExecuteError, Feature, HOME_GROUP, Handle, ReadError};
 
 /// Attempts of a change while others make theirs.
 const ATTEMPTS: usize = 100;
@@ -82,7 +82,10 @@ impl Handle {
     ) -> Result<Configuration, ShardError> {
         for _ in 0..ATTEMPTS {
             let (_, present) = self.present().await?;
-            let next = change(&present.configuration)?.recall();
+            let mut next = change(&present.configuration)?.recall();
+            if !self.supports(Feature::ReplicaTargets) {
+                next = next.without_replica_targets();
+            }
             self.check_nodes(&next)?;
             if present.version == 0 {
                 self.found_controller().await?;

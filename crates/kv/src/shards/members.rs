@@ -60,7 +60,7 @@ pub(super) async fn change_members(handle: &Handle) -> Result<bool, ShardError> 
     }
 }
 
-/// Writes down who has come and gone, and fills new nodes; whether anything changed.
+/// Records membership changes, restores replica counts and fills new nodes. True if anything changed.
 async fn welcome(home: &Handle) -> Result<bool, ShardError> {
     let Some(known) = home.shared.shards.known() else {
         return Ok(false);
@@ -68,21 +68,25 @@ async fn welcome(home: &Handle) -> Result<bool, ShardError> {
     let membership = home.shared.published.snapshot().membership;
     let members: Vec<_> = membership.members().into_iter().collect();
     let stored = &known.configuration;
-    if stored.newcomers.is_empty() && stored.members() == members {
+    if stored.newcomers.is_empty() && stored.members() == members && !stored.lacks_replicas() {
         return Ok(false);
     }
     let present = stored.clone().with_members(&members);
     // A learner is still busy with the home group, or is meant to have nothing else.
     let mut ready = ready(home);
     ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
-    let next = present.fill(&home.homes(), &ready).unwrap_or(present);
+    let homes = home.homes();
+    let restored = present.restore_replicas(&homes, &ready);
+    let next = restored
+        .or_else(|| present.fill(&homes, &ready))
+        .unwrap_or(present);
     if next == *stored || !home.write_shards(&known, &next).await? {
         return Ok(false);
     }
     if next.number != stored.number {
         let moving = next.groups.values().filter(|it| !it.before.is_empty());
         let count = moving.count();
-        tracing::info!("{count} groups move a replica, so that new nodes have their part");
+        tracing::info!("{count} groups get a replica on a new node");
     }
     Ok(true)
 }
@@ -91,8 +95,13 @@ async fn welcome(home: &Handle) -> Result<bool, ShardError> {
 pub(super) fn ready(home: &Handle) -> BTreeSet<NodeId> {
     let progress = home.shared.published.snapshot().progress;
     let (now, silence) = (clock::now(), home.shared.config.raft.election_timeout_max);
-    let others = progress.iter();
-    let others = others.filter(|it| !it.unfit && now.since(it.last_heard) <= silence);
+    // A quiesced leader exchanges no messages with its followers.
+    let quiet = match home.shared.published.leadership().dozes {
+        true => home.transport.live_nodes(),
+        false => BTreeSet::new(),
+    };
+    let others = progress.iter().filter(|it| !it.unfit);
+    let others = others.filter(|it| now.since(it.last_heard) <= silence || quiet.contains(&it.id));
     let own = home.shared.identity.node;
     others.map(|it| it.id).chain([own]).collect()
 }

@@ -246,7 +246,7 @@ impl Dialler {
     fn failed(&mut self, error: &FrameError, address: &str) {
         let (peer, owner) = (self.link.peer, self.transport.owner());
         let away = *self.away.get_or_insert_with(|| {
-            owner.unreachable(peer);
+            self.transport.lost(peer);
             Instant::now()
         });
         let trouble = error.to_string();

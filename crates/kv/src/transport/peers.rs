@@ -2,6 +2,7 @@
 
 use core::future::Future;
 use core::pin::Pin;
+use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +13,7 @@ use kv_core::{Batch, ClockReport};
 use listen::{Demand, Tls};
 use parking_lot::{Mutex, RwLock};
 use raft::{Pulse, Zone};
-use stdx::{GroupId, NodeId};
+use stdx::{GroupId, Instant, NodeId};
 use tokio::runtime;
 use tokio::sync::watch;
 
@@ -29,6 +30,9 @@ use crate::transport::frame::{
 use crate::transport::link::{Link, WantedLink};
 use crate::transport::stores::{StoreError, Stores};
 use crate::transport::{Book, Identity};
+
+/// A peer counts as down after this much silence. It sends its clocks every second.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
 
 /// What another node, not necessarily a member yet, may ask for.
 #[derive(Clone, Debug)]
@@ -75,6 +79,8 @@ struct Inner {
     book_file: PathBuf,
     book: Mutex<Book>,
     stores: Mutex<Stores>,
+    /// When each connected peer was last heard.
+    heard: Mutex<BTreeMap<NodeId, Instant>>,
     links: RwLock<BTreeMap<NodeId, WantedLink>>,
     /// Set when all tasks are to end.
     closed: watch::Sender<bool>,
@@ -141,6 +147,7 @@ impl Transport {
                 book_file,
                 book: Mutex::new(book),
                 stores: Mutex::new(stores),
+                heard: Mutex::default(),
                 links: RwLock::default(),
                 closed: watch::Sender::new(false),
                 owner,
@@ -233,20 +240,9 @@ impl Transport {
 
     /// Connects to these nodes from now on, and to no others.
     pub(crate) fn set_members(&self, members: &BTreeSet<NodeId>) {
-        let (changed, met) = {
-            let mut stores = self.inner.stores.lock();
-            let changed = stores.set_members(members);
-            let met = |node: &NodeId| stores.of(*node).is_some();
-            (
-                changed,
-                members.iter().copied().filter(met).collect::<BTreeSet<_>>(),
-            )
-        };
-        if changed {
-            // Not here: the Raft thread doesn't wait for a disk.
-            let transport = self.clone();
-            self.spawn(async move { transport.save_stores() });
-        }
+        self.forget_others(members);
+        let met = members.iter().filter(|node| self.knows_store(**node));
+        let met: BTreeSet<_> = met.collect();
         // Who became a member says again which directory it has, on a new connection.
         self.inner
             .links
@@ -256,6 +252,45 @@ impl Transport {
             // The link is kept in the map; making it starts the connection.
             drop(self.link(*member));
         }
+    }
+
+    /// Forgets the data directories of all but these nodes, so that they may return with new ones.
+    pub(crate) fn forget_others(&self, members: &BTreeSet<NodeId>) {
+        let changed = self.inner.stores.lock().set_members(members);
+        if changed {
+            // Not here: the Raft thread doesn't wait for a disk.
+            let transport = self.clone();
+            self.spawn(async move { transport.save_stores() });
+        }
+    }
+
+    /// This node and the peers that it hears from.
+    pub(crate) fn live_nodes(&self) -> BTreeSet<NodeId> {
+        let (heard, now) = (self.inner.heard.lock(), clock::now());
+        let live = heard
+            .iter()
+            .filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
+        live.map(|(node, _)| *node)
+            .chain([self.inner.identity.node])
+            .collect()
+    }
+
+    /// The connection to a peer has failed.
+    pub(super) fn lost(&self, peer: NodeId) {
+        self.inner.heard.lock().remove(&peer);
+        self.owner().unreachable(peer);
+    }
+
+    /// Whether a member is refused because it came back without its data.
+    pub(crate) fn has_lost_data(&self, node: NodeId) -> bool {
+        self.inner.stores.lock().is_replaced(node)
+    }
+
+    /// The ids of this node's data directory and of those of the members that it has met.
+    pub(crate) fn stores(&self) -> Vec<u64> {
+        let mut stores = self.inner.stores.lock().all();
+        stores.push(self.inner.identity.store);
+        stores
     }
 
     fn save_stores(&self) {
@@ -348,6 +383,7 @@ impl Transport {
         let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
         let heard = self.owner().features().heard(from, take_levels(body)?);
         heard.map_err(|reason| FrameError::Refused(reason.into()))?;
+        self.inner.heard.lock().insert(from, clock::now());
         self.merge_book(&book);
         self.owner().heard_clocks(from, clocks);
         Proofs::shared().learn(&take_proofs(body));
@@ -427,8 +463,8 @@ impl Transport {
         match met {
             Ok(()) => None,
             Err(StoreError::Replaced) => Some(format!(
-                "{from} has lost its data: it had another directory when it was met by {}; remove it \
-                 (`kontiki member remove {}`), then add it again",
+                "{from} has lost its data: it had another directory when it was met by {}; run \
+                 `kontiki member replace {}`",
                 self.inner.identity.node,
                 from.get()
             )),

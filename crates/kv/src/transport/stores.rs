@@ -24,6 +24,8 @@ pub(crate) struct Stores {
     file: PathBuf,
     known: BTreeMap<NodeId, u64>,
     members: BTreeSet<NodeId>,
+    /// Members that last connected with another directory.
+    replaced: BTreeSet<NodeId>,
 }
 
 /// Why a node isn't talked to.
@@ -69,14 +71,19 @@ impl Stores {
             file: file.to_path_buf(),
             known,
             members: BTreeSet::new(),
+            replaced: BTreeSet::new(),
         })
     }
 
     /// A node says which directory it has.
     pub(crate) fn meet(&mut self, node: NodeId, store: u64) -> Result<(), StoreError> {
+        self.replaced.remove(&node);
         match self.known.get(&node) {
             Some(known) if *known == store => Ok(()),
-            Some(_) => Err(StoreError::Replaced),
+            Some(_) => {
+                self.replaced.insert(node);
+                Err(StoreError::Replaced)
+            }
             None if self.members.contains(&node) => {
                 self.known.insert(node, store);
                 self.save().map_err(|error| {
@@ -96,6 +103,16 @@ impl Stores {
         self.members.clone_from(members);
         self.known.retain(|node, _| members.contains(node));
         self.known.len() != before
+    }
+
+    /// Whether a member is refused because it has another directory.
+    pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
+        self.replaced.contains(&node) && self.known.contains_key(&node)
+    }
+
+    /// The directories of all other members that this node has met.
+    pub(crate) fn all(&self) -> Vec<u64> {
+        self.known.values().copied().collect()
     }
 
     /// This member's directory, if it is known.

@@ -19,6 +19,7 @@ mod locks;
 mod lossy;
 mod members;
 mod once;
+mod operations;
 mod people;
 mod pipeline;
 mod redirects;

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 use kv_core::SLOT_COUNT;
-use shard_core::{Configuration, Sizing};
+use shard_core::{Configuration, Homes, Sizing};
 use stdx::NodeId;
 
 use super::controller::group;
@@ -43,9 +43,19 @@ fn what_the_first_release_wrote_is_read_and_written_as_ever() {
 fn every_addition_has_its_bit_and_damage_is_no_disaster() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
     let sizing = Sizing::new(2, 9, Some(5_000), Some(1 << 30)).unwrap();
-    for bits in 0..32_u8 {
+    for bits in 0..64_u8 {
         let mut configuration = Configuration::first(nodes(&[1, 2, 3]));
         configuration = configuration.join(group(2), nodes(&[1, 2])).unwrap();
+        if bits & 32 != 0 {
+            // A group that lacks a replica, and nothing else that has a bit.
+            configuration = configuration.join(group(3), nodes(&[1, 2, 3])).unwrap();
+            configuration = configuration
+                .evacuate(NodeId::new(3), &Homes::new())
+                .unwrap();
+            configuration.drained.clear();
+            let reduced = configuration.groups.get_mut(&group(3)).unwrap();
+            (reduced.founders, reduced.before) = (reduced.nodes.clone(), Vec::new());
+        }
         if bits & 1 != 0 {
             let (begun, handover) = configuration.begin_handover(group(1), 100).unwrap();
             configuration = begun.pass_handover(handover.id).unwrap();
@@ -71,7 +81,7 @@ fn every_addition_has_its_bit_and_damage_is_no_disaster() {
             assert!(Configuration::decode(&bytes[..end]).is_err());
         }
         // All additions at once are enough for this. What isn't refused may be nonsense, but doesn't end the program.
-        for at in 0..bytes.len() * usize::from(bits / 31) {
+        for at in 0..bytes.len() * usize::from(bits / 63) {
             for flipped in [1, 0x80] {
                 bytes[at] ^= flipped;
                 let read = Configuration::decode(&bytes);

@@ -10,4 +10,5 @@ mod load;
 mod moving;
 mod places;
 mod progress;
+mod replacement;
 mod sizing;

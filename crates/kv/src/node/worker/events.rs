@@ -66,6 +66,10 @@ impl Worker {
             Event::TermChanged { .. } | Event::MembershipCommitted { .. } => {}
             Event::MembershipChanged { index, membership } => {
                 tracing::info!("members of {} at {index}: {membership:?}", group.id);
+                if group.id == HOME_GROUP {
+                    // A node may be removed and added again within one batch of entries.
+                    self.transport.forget_others(&membership.members());
+                }
                 self.connect(group);
             }
             Event::TransferEnded { to, outcome } => {

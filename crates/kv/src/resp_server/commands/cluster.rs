@@ -65,7 +65,14 @@ fn seen(session: &Session<'_>) -> Topology {
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let status = session.door.handle.status();
-    let state = if status.leader.is_some() {
+    let health = session.door.handle.health();
+    let (short, unavailable) = (
+        health.groups_under_replicated(),
+        health.groups_unavailable(),
+    );
+    let slots_fail = health.slots_unavailable();
+    let slots_ok = usize::from(SLOT_COUNT) - slots_fail;
+    let state = if status.leader.is_some() && slots_fail == 0 {
         "ok"
     } else {
         "fail"
@@ -74,10 +81,11 @@ fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
     let (term, nodes, size) = (seen.number, seen.places.len(), seen.groups.len());
     let text = format!(
         "cluster_enabled:0\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOT_COUNT}\r\n\
-         cluster_slots_ok:{SLOT_COUNT}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
+         cluster_slots_ok:{slots_ok}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:{slots_fail}\r\n\
          cluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{term}\r\n\
          cluster_my_epoch:{term}\r\ncluster_stats_messages_sent:0\r\n\
-         cluster_stats_messages_received:0\r\n"
+         cluster_stats_messages_received:0\r\ncluster_groups_under_replicated:{short}\r\n\
+         cluster_groups_unavailable:{unavailable}\r\n"
     );
     out.verbatim(*b"txt", text.as_bytes());
     Ok(Flow::Continue)

@@ -1,0 +1,131 @@
+//! `kontiki member replace`: gives a node that lost its data its place in the cluster back.
+//!
+//! Raft does not allow a voter to forget its log and votes, so the node leaves every group and is
+//! added again as a learner. Every step can be repeated.
+
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use kv::client::shard_change::Change;
+use kv::client::{Client, Configuration, Outcome, StatusResponse};
+use kv_proto::shard::v1 as pb;
+use tokio::time::sleep;
+use tonic::Code;
+
+use crate::client::{ClientArgs, committed};
+use crate::error::Hint;
+
+const POLL_PERIOD: Duration = Duration::from_millis(200);
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct ReplaceArgs {
+    /// The node.
+    id: u64,
+    /// `host:port` of its gRPC listener [default: its current address]
+    address: Option<String>,
+    /// Leave it without a vote
+    #[arg(long)]
+    learner: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+pub(super) async fn run(args: ReplaceArgs) -> Result<()> {
+    let (id, client) = (args.id, args.client.connect()?);
+    // Waits for a leader, and makes the client learn its address.
+    let is_sharded = committed(client.shards(None).await)?.controller.is_some();
+    let status = cluster_status(&client).await;
+    let status = status.ok_or_else(|| anyhow!("no node knows a leader: see `kontiki status`"))?;
+    if let Some(lost) = status.degraded_groups.iter().find(|it| !it.available) {
+        bail!(Hint::new(
+            format!(
+                "group {} has no majority, so its members cannot change",
+                lost.group
+            ),
+            "start its other nodes; if they are lost too, see `kontiki recover --help`"
+        ));
+    }
+    let member = status.members.iter().find(|member| member.node_id == id);
+    let address = args.address.or_else(|| Some(member?.address.clone()));
+    let Some(address) = address.filter(|address| is_address(address)) else {
+        bail!(Hint::new(
+            format!("node {id} has no valid address"),
+            format!("name one: `kontiki member replace {id} HOST:PORT`")
+        ));
+    };
+    if member.is_some() {
+        if is_sharded {
+            let evacuate = Change::Evacuate(pb::Evacuate { node: id });
+            committed(client.change_shards(evacuate, false).await)?;
+            let has_left = |it: &pb::Group| it.id == 1 || !it.before.contains(&id);
+            wait_for_groups(&client, has_left).await?;
+        }
+        committed(client.remove_member(id).await)?;
+    }
+    committed(client.add_member(id, &address).await)?;
+    if is_sharded {
+        let refill = Change::Refill(pb::Refill { node: id });
+        committed(client.change_shards(refill, false).await)?;
+    }
+    if args.learner {
+        println!("node {id} at {address} is a learner now; start it with an empty data directory");
+        return Ok(());
+    }
+    eprintln!(
+        "waiting for node {id} at {address} to catch up; if it is not running, start it with an \
+         empty data directory"
+    );
+    promote(&client, id).await?;
+    let is_restored = |it: &pb::Group| {
+        let is_short = it.nodes.len() < it.replicas_wanted as usize;
+        it.before.is_empty() && (!is_short || it.nodes.contains(&id))
+    };
+    wait_for_groups(&client, is_restored).await?;
+    println!("node {id} is replaced: it has caught up and votes again");
+    Ok(())
+}
+
+/// Checked before the node is removed, because adding it would fail only afterwards.
+fn is_address(text: &str) -> bool {
+    let parts = text.rsplit_once(':');
+    parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+}
+
+/// The status of the leader, or else of a node that follows one. The lost node knows nothing.
+async fn cluster_status(client: &Client) -> Option<StatusResponse> {
+    let answers = client.status_of_all().await.into_iter();
+    let statuses = answers.filter_map(|(_, status)| status.ok());
+    let led = statuses.filter(|status| status.leader != 0);
+    led.max_by_key(|status| (status.term, status.leader == status.node_id, status.applied))
+}
+
+/// Gives a learner a vote once it has caught up. A node started with `--join` asks for one itself.
+async fn promote(client: &Client, id: u64) -> Result<()> {
+    loop {
+        match client.promote(id).await {
+            Outcome::Rejected(failed) if failed.code == Code::FailedPrecondition => {}
+            Outcome::Unknown(_) => {}
+            outcome => return committed(outcome),
+        }
+        // A follower that is asked may still know the node as the voter that it was.
+        let status = cluster_status(client).await;
+        let status = status.filter(|status| status.leader == status.node_id);
+        if let Some(status) = status {
+            match status.members.iter().find(|member| member.node_id == id) {
+                Some(member) if member.voter => return Ok(()),
+                Some(_) => {}
+                None => bail!("node {id} was removed from the cluster in the meantime"),
+            }
+        }
+        sleep(POLL_PERIOD).await;
+    }
+}
+
+async fn wait_for_groups(client: &Client, is_done: impl Fn(&pb::Group) -> bool) -> Result<()> {
+    let are_done = |configuration: Configuration| configuration.groups.iter().all(&is_done);
+    while !are_done(committed(client.shards(None).await)?) {
+        sleep(POLL_PERIOD).await;
+    }
+    Ok(())
+}

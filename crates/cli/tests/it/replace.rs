@@ -1,0 +1,128 @@
+//! Replacing a node that lost its data, and what operators see in the meantime.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Output;
+
+use crate::cluster::{Cluster, Process, free_ports, run, wait_until};
+use crate::line::read_metrics;
+use crate::shards::shard;
+
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+fn command(cluster: &Cluster, args: &[&str]) -> Output {
+    run(&[
+        args,
+        &["--endpoint", &cluster.endpoints(), "--timeout", "60"],
+    ]
+    .concat())
+}
+
+fn printed(cluster: &Cluster, args: &[&str]) -> String {
+    let ran = command(cluster, args);
+    assert!(ran.status.success(), "{args:?}: {ran:?}");
+    String::from_utf8(ran.stdout).unwrap()
+}
+
+fn wait_for_status(cluster: &Cluster, is_wanted: impl Fn(&str) -> bool) -> Output {
+    let mut last = None;
+    wait_until("the status", || {
+        let ran = last.insert(command(cluster, &["status"]));
+        is_wanted(&String::from_utf8_lossy(&ran.stdout))
+    });
+    last.unwrap()
+}
+
+/// The reply of the first node to `GET /readyz`.
+fn readyz(cluster: &Cluster) -> String {
+    let mut stream = TcpStream::connect(cluster.address(0, 2)).unwrap();
+    stream
+        .write_all(b"GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        .unwrap();
+    let mut reply = String::new();
+    stream.read_to_string(&mut reply).unwrap();
+    reply
+}
+
+fn cluster_info(cluster: &Cluster) -> String {
+    let mut client = redis::Client::open(cluster.resp_url(0)).unwrap();
+    redis::cmd("CLUSTER")
+        .arg("INFO")
+        .query(&mut client)
+        .unwrap()
+}
+
+fn sharded(directory: &std::path::Path, nodes: &str) -> Cluster {
+    let cluster = Cluster::start(directory, 3);
+    shard(&cluster, &["join", "2", "--nodes", nodes, "--count", "2"]);
+    for key in KEYS {
+        printed(&cluster, &["put", key, key]);
+    }
+    cluster
+}
+
+#[test]
+fn one_command_replaces_a_wiped_node_and_restores_every_replica() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = sharded(directory.path(), "1,2,3");
+    cluster.kill_node(2);
+    std::fs::remove_dir_all(cluster.data_dir(2)).unwrap();
+    cluster.start_node(2);
+    wait_for_status(&cluster, |status| {
+        status.contains("node 3 has lost its data: run `kontiki member replace 3`")
+            && status.contains("under-replicated (2 of 3 replicas): groups 1, 2, 3")
+    });
+    let replaced = printed(&cluster, &["member", "replace", "3"]);
+    assert!(replaced.starts_with("node 3 is replaced"), "{replaced}");
+    wait_for_status(&cluster, |status| !status.contains("under-replicated"));
+    // Every group now needs the new node for its majority.
+    cluster.kill_node(0);
+    for key in KEYS {
+        assert_eq!(printed(&cluster, &["get", key]).trim_end(), key);
+        printed(&cluster, &["put", key, "new"]);
+    }
+}
+
+#[test]
+fn unavailable_groups_show_everywhere() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = sharded(directory.path(), "1,3");
+    wait_until("readiness", || readyz(&cluster).contains(" 200 "));
+    assert!(cluster_info(&cluster).contains("cluster_state:ok"));
+    cluster.kill_node(2);
+    let line = "unavailable (1 of 2 replicas): groups 2, 3 with 10922 slots";
+    let status = wait_for_status(&cluster, |status| status.contains(line));
+    assert_eq!(status.status.code(), Some(1));
+    wait_until("no readiness", || {
+        readyz(&cluster).contains("10922 slots are unavailable")
+    });
+    assert!(readyz(&cluster).contains(" 503 "));
+    let info = cluster_info(&cluster);
+    assert!(info.contains("cluster_state:fail"), "{info}");
+    assert!(info.contains("cluster_slots_fail:10922"), "{info}");
+    assert!(info.contains("cluster_groups_under_replicated:1"), "{info}");
+    let metrics = read_metrics(cluster.port(0, 2));
+    assert!(
+        metrics.contains("\nkontiki_groups_unavailable 2\n"),
+        "{metrics}"
+    );
+    let refused = command(&cluster, &["member", "replace", "3"]);
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("group 2 has no majority"), "{error}");
+}
+
+#[test]
+fn up_is_ready_only_when_slots_have_settled() {
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_ports(9);
+    let args = crate::up::command(directory.path(), port, &["--groups", "3"]);
+    let mut up = Process::start(&args, &directory.path().join("log"));
+    up.wait_for_line("ready").unwrap();
+    let endpoint = format!("127.0.0.1:{}", port + 3);
+    let query = run(&["shard", "query", "--json", "--endpoint", &endpoint]);
+    let query: serde_json::Value = serde_json::from_slice(&query.stdout).unwrap();
+    assert_eq!(query["groups"].as_array().unwrap().len(), 3);
+    assert_eq!(query["unsettled"], 0);
+    up.signal(rustix::process::Signal::TERM);
+    assert_eq!(up.wait(), Some(0));
+}

@@ -1,0 +1,72 @@
+//! A group that loses a replica for lack of nodes gets it back when a node is available.
+
+use std::collections::BTreeSet;
+
+use shard_core::{Configuration, Homes};
+use stdx::NodeId;
+
+use super::controller::group;
+
+fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId::new).collect()
+}
+
+/// Group 2 is on three nodes, and group 3 on one by choice.
+fn cluster(members: &[u64]) -> Configuration {
+    let first = Configuration::first(nodes(members));
+    let two = first.join(group(2), nodes(&[1, 2, 3])).unwrap();
+    two.join(group(3), nodes(&[1])).unwrap()
+}
+
+fn placed(configuration: &Configuration) -> Configuration {
+    let nodes = &configuration.groups[&group(2)].nodes;
+    configuration.placed(group(2), nodes).unwrap()
+}
+
+fn restored(configuration: &Configuration, ready: &[u64]) -> Option<Configuration> {
+    let ready = BTreeSet::from_iter(nodes(ready));
+    configuration.restore_replicas(&Homes::new(), &ready)
+}
+
+#[test]
+fn the_replica_count_is_restored_on_the_same_or_another_node() {
+    let (three, lost, homes) = (cluster(&[1, 2, 3]), NodeId::new(3), Homes::new());
+    for reduced in [
+        three.evacuate(lost, &homes),
+        three.drain(lost, &homes, Some(2)),
+    ] {
+        let reduced = placed(&reduced.unwrap());
+        assert_eq!(reduced.groups[&group(2)].nodes, nodes(&[1, 2]));
+        assert_eq!(reduced.replicas_wanted(group(2)), 3);
+        assert_eq!(restored(&reduced, &[1, 2, 3]), None, "node 3 is drained");
+        let same = reduced.refill(lost).unwrap();
+        let another = reduced.with_members(&nodes(&[1, 2, 4]));
+        for (joined, all) in [(same, [1, 2, 3]), (another, [1, 2, 4])] {
+            assert_eq!(restored(&joined, &[1, 2]), None, "it is not ready");
+            let whole = restored(&joined, &all).unwrap();
+            assert_eq!(whole.groups[&group(2)].nodes, nodes(&all));
+            assert_eq!(whole.groups[&group(3)].nodes, nodes(&[1]));
+            assert_eq!(whole.clone().without_replica_targets(), whole);
+        }
+    }
+}
+
+#[test]
+fn a_spare_node_takes_over_at_once() {
+    let moved = cluster(&[1, 2, 3, 4]).evacuate(NodeId::new(3), &Homes::new());
+    assert_eq!(moved.unwrap().groups[&group(2)].nodes, nodes(&[1, 2, 4]));
+}
+
+#[test]
+fn a_count_that_an_operator_chose_stays() {
+    let (lost, homes) = (NodeId::new(3), Homes::new());
+    let reduced = cluster(&[1, 2, 3]).evacuate(lost, &homes).unwrap();
+    let chosen = [
+        (cluster(&[1, 2, 3, 4]).drain(lost, &homes, Some(2)), 2),
+        (reduced.spread_nodes(&homes, Some(2)), 2),
+        (reduced.place(group(2), nodes(&[2])), 1),
+    ];
+    for (configuration, count) in chosen {
+        assert_eq!(configuration.unwrap().replicas_wanted(group(2)), count);
+    }
+}
