@@ -576,6 +576,10 @@ pub(crate) async fn begin_with(client: &Client, groups: u64) -> Result<()> {
                 "`kontiki shard join` and `leave` change that"
             ));
         }
+        // The first start may have been interrupted.
+        if present.number == 2 {
+            watch(client, &present).await?;
+        }
         return Ok(());
     }
     let nodes = present.groups.first().map(|group| group.nodes.clone());
@@ -586,7 +590,8 @@ pub(crate) async fn begin_with(client: &Client, groups: u64) -> Result<()> {
             replicas: 0,
             count: u32::try_from(groups - 1)?,
         });
-        committed(client.change_shards(join, false).await)?;
+        let next = committed(client.change_shards(join, false).await)?;
+        watch(client, &next).await?;
     }
     Ok(())
 }

@@ -178,12 +178,14 @@ impl Cluster {
             let all_serve = alive > 0 && self.ready.len() >= alive;
             if !announced && (is_late || all_serve) {
                 announced = true;
+                let prepared = async {
+                    let led = lead_from_first(plan.client()).await;
+                    begin_groups(plan).await;
+                    led
+                };
                 tokio::select! {
                     () = signals.asked() => return Ended::Asked,
-                    led = lead_from_first(plan.client()) => {
-                        begin_groups(plan).await;
-                        self.announce(plan, led);
-                    }
+                    led = prepared => self.announce(plan, led),
                 }
             }
         }
@@ -273,7 +275,7 @@ impl Cluster {
     }
 }
 
-/// Makes the groups that were asked for, if the cluster is new.
+/// Creates the requested groups in a new cluster, and waits until their slots have migrated.
 async fn begin_groups(plan: &Plan) {
     let Some(groups) = plan.groups else { return };
     let begun = async { shard::begin_with(&Client::new(&plan.client()?)?, groups).await };
