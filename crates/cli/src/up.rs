@@ -280,7 +280,7 @@ async fn begin_groups(plan: &Plan) {
     let Some(groups) = plan.groups else { return };
     let begun = async { shard::begin_with(&Client::new(&plan.client()?)?, groups).await };
     if let Err(error) = begun.await {
-        eprintln!("--groups had no effect: {error:#}");
+        eprintln!("could not apply --groups: {error:#}");
     }
 }
 

@@ -151,8 +151,10 @@ impl Handle {
         let own = self.shared.identity.node;
         let mut patience = Patience::new(self.shared.config.leader_wait);
         while self.shared.published.leadership().leader == Some(own) {
+            // A new leader refuses membership changes until it has committed an entry.
+            let serves = |group: &Self| group.shared.published.leadership().serves;
             let controller = self.of_group(CONTROLLER);
-            if let Some(controller) = controller.filter(|it| it.shared.published.is_leading()) {
+            if let Some(controller) = controller.filter(|it| serves(it) && serves(self)) {
                 return Ok(controller);
             }
             if !patience.wait().await {
