@@ -1,4 +1,4 @@
-//! `kontiki member`: who belongs to the cluster, and who leads it.
+//! `kontiki member`: membership changes and leadership transfer.
 
 mod replace;
 
@@ -21,12 +21,12 @@ enum Change {
     Add {
         /// An id that no member has.
         id: u64,
-        /// `host:port` of the node's gRPC door.
+        /// `host:port` of the node's gRPC listener.
         address: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Give a learner that has caught up a vote.
+    /// Promote a learner that has caught up to a voter.
     Promote {
         /// The learner.
         id: u64,
@@ -46,9 +46,9 @@ enum Change {
     /// up and votes again. Start the node with an empty data directory and its usual arguments,
     /// before or while this runs. If this command is interrupted, run it again.
     Replace(replace::ReplaceArgs),
-    /// Hand the leadership to another node.
+    /// Transfer leadership to another node.
     Transfer {
-        /// To this voter; without it, to the one that is the furthest.
+        /// The new leader [default: the most up-to-date voter]
         id: Option<u64>,
         #[command(flatten)]
         client: ClientArgs,

@@ -18,22 +18,21 @@ use crate::error::Hint;
 
 /// Print every change of keys, as it happens.
 ///
-/// One line a change: its revision, what happened (put, delete, expire or clear), the key and the
-/// value, with tabs between them. When a node fails, another one goes on, without a gap or a
-/// repetition. Ctrl-C ends it.
+/// One tab-separated line per change: revision, type (put, delete, expire or clear), key and value.
+/// When a node fails, the watch resumes on another without gaps or duplicates. Ctrl-C ends it.
 ///
-/// Where the data is in several groups, each has revisions of its own: 2:1207 is revision 1207 of group 2.
+/// In a sharded cluster each group has its own revisions: 2:1207 is revision 1207 of group 2.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct WatchArgs {
-    /// What the keys begin with; nothing watches all of them
+    /// The key prefix; without one, all keys are watched
     #[arg(default_value = "")]
     prefix: String,
-    /// Begin with this revision, as an earlier watch printed it, instead of now; with several groups one of
-    /// each: 1:1207,2:88
+    /// Start at this revision, as printed by an earlier watch of the same cluster. In a sharded
+    /// cluster, one per group: 1:1207,2:88
     #[arg(long, value_name = "REVISION")]
     from: Option<Start>,
-    /// Print an object a line: revision, type, key, value; with several groups the group, and what --from takes to
-    /// go on there
+    /// Print one JSON object per line: revision, type, key, value. In a sharded cluster also the
+    /// group, and the --from value to resume at
     #[arg(long)]
     json: bool,
     #[command(flatten)]

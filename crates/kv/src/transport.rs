@@ -1,12 +1,12 @@
-//! What nodes say to each other, and how it gets there.
+//! The peer protocol and its connections.
 //!
 //! Each node dials every other one, so a pair of nodes has two connections. On the one that it
 //! dialled, a node sends its Raft messages and the writes it forwards; back come only the outcomes
-//! of those writes, so that whoever waits for one learns at once when the connection is gone.
+//! of those writes, so that a waiting client learns at once when the connection is gone.
 //!
 //! Frames are our own, on TCP, rather than a gRPC stream: measured on two shared cores, a stream of
-//! 4 KiB frames costs 2.2 us of processor time per round trip this way and 4.9 us through tonic
-//! (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is the gRPC door's:
+//! 4 KiB frames costs 2.2 us of CPU time per round trip this way and 4.9 us through tonic
+//! (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is shared with gRPC:
 //! the first byte of a connection tells which it is.
 //!
 //! Nothing here is reliable, and nothing needs to be: Raft repeats what is lost. What is dropped is
@@ -37,7 +37,7 @@ pub(crate) use stores::Stores;
 
 use stdx::NodeId;
 
-/// Who speaks.
+/// The identity that a node presents to its peers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Identity {
     pub(crate) cluster: u64,

@@ -1,5 +1,5 @@
-//! The doors' counters and the node's state in Prometheus's text format. What the node itself
-//! counts comes from the process's recorder.
+//! The frontends' counters and the node's state in Prometheus's text format. The node's own
+//! counters come from the process's recorder.
 
 use core::fmt::{Display, Write as _};
 
@@ -71,7 +71,7 @@ pub(super) fn render(sources: &Sources) -> String {
         text.one(
             "kontiki_certificate_ends_seconds",
             "gauge",
-            "When this node's certificate ends, in seconds since 1970.",
+            "Expiry of this node's certificate, as Unix time.",
             ends_at,
         );
     }
@@ -242,19 +242,19 @@ fn line(line: &LineStatus, text: &mut Exposition) {
         (
             "kontiki_line_connections",
             "gauge",
-            "Clients of the line door that are connected.",
+            "Connected line protocol clients.",
             line.active,
         ),
         (
             "kontiki_line_connections_dropped_total",
             "counter",
-            "Clients of the line door whose connection ended.",
+            "Line protocol connections closed.",
             line.dropped,
         ),
         (
             "kontiki_line_connections_refused_total",
             "counter",
-            "Clients of the line door refused because there were too many.",
+            "Line protocol connections refused over the limit.",
             line.refused,
         ),
         (
@@ -312,14 +312,14 @@ fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 15] {
         ),
         (
             "raft_has_lease",
-            "Whether reads need not ask.",
+            "Whether this node holds a read lease.",
             u64::from(status.has_lease),
         ),
         ("wal_bytes", "Bytes of the log on disk.", disk.wal_bytes),
         ("wal_segments", "Files of the log.", disk.wal_segments),
         (
             "disk_full",
-            "Whether this node takes no writes for want of space.",
+            "Whether this node refuses writes because its disk is full.",
             u64::from(disk.full),
         ),
         (
@@ -354,18 +354,14 @@ fn node(status: &NodeStatus, text: &mut Exposition) {
     );
     text.sample(name, &format!("role=\"{}\"", status.role.name()), 1);
     let name = "kontiki_raft_lease_policy";
-    text.head(
-        name,
-        "gauge",
-        "How leaders serve reads by themselves: 1 for the policy in force.",
-    );
+    text.head(name, "gauge", "1 for the lease policy in force.");
     let policy = lease_policy_name(status.lease_policy);
     text.sample(name, &format!("policy=\"{policy}\""), 1);
     let name = "kontiki_clock_ahead_seconds";
     text.head(
         name,
         "gauge",
-        "How far a member's time of day is ahead of the cluster's; behind if below zero.",
+        "Offset of a member's wall clock from the cluster's; negative if behind.",
     );
     for member in &status.members {
         if let Some(ahead_ms) = member.clock_ahead_ms {
