@@ -216,20 +216,20 @@ mod tests {
             let mut prng = Prng::from_seed(seed);
             let mut nodes: Vec<_> = (1..=3).map(|id| node(id, 3, 1, Levels::OLDEST)).collect();
             let mut in_flight = Vec::new();
-            for _ in 0..300 {
+            for _ in 0..1_000 {
                 let (id, at) = (prng.below(3) + 1, prng.index(3));
                 let before = nodes[at].advertisement().levels;
-                match prng.below(8) {
+                match prng.below(20) {
                     0 => {
                         let release = u32::try_from(prng.below(3)).unwrap() + 1;
                         let release = release.max(before.pledged);
                         nodes[at] = node(nodes[at].node.get(), 3, release, before);
                     }
-                    1 | 2 => {
+                    1..=4 => {
                         let next = nodes[at].advance(&members(3));
                         nodes[at].stored(next);
                     }
-                    3..=5 => in_flight.push((nodes[at].node, nodes[at].advertisement(), id)),
+                    5..=12 => in_flight.push((nodes[at].node, nodes[at].advertisement(), id)),
                     _ if in_flight.is_empty() => {}
                     _ => {
                         let (from, theirs, to) = in_flight.swap_remove(prng.index(in_flight.len()));
