@@ -1,4 +1,6 @@
-//! `kontiki member`: who belongs to the cluster, and who leads it.
+//! `kontiki member`: membership changes and leadership transfer.
+
+mod replace;
 
 use std::process::ExitCode;
 
@@ -19,12 +21,12 @@ enum Change {
     Add {
         /// An id that no member has.
         id: u64,
-        /// `host:port` of the node's gRPC door.
+        /// `host:port` of the node's gRPC listener.
         address: String,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Give a learner that has caught up a vote.
+    /// Promote a learner that has caught up to a voter.
     Promote {
         /// The learner.
         id: u64,
@@ -38,9 +40,15 @@ enum Change {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Hand the leadership to another node.
+    /// Replace a node that has lost its data, and restore its replicas.
+    ///
+    /// Takes the node out of every group, adds it again as a learner, and waits until it has caught
+    /// up and votes again. Start the node with an empty data directory and its usual arguments,
+    /// before or while this runs. If this command is interrupted, run it again.
+    Replace(replace::ReplaceArgs),
+    /// Transfer leadership to another node.
     Transfer {
-        /// To this voter; without it, to the one that is the furthest.
+        /// The new leader [default: the most up-to-date voter]
         id: Option<u64>,
         #[command(flatten)]
         client: ClientArgs,
@@ -67,6 +75,7 @@ pub(crate) async fn run(args: MemberArgs) -> Result<ExitCode> {
                 "node {id} is no member any longer; it may come back with an empty data directory"
             );
         }
+        Change::Replace(args) => replace::run(args).await?,
         Change::Transfer { id, client } => {
             let leader = committed(client.connect()?.transfer_leadership(id).await)?;
             println!("node {leader} leads now");

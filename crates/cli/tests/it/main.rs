@@ -42,6 +42,7 @@ mod python;
 mod real_files;
 mod real_input;
 mod released;
+mod replace;
 mod shards;
 mod shop;
 mod three_machines;

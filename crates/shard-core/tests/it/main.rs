@@ -11,4 +11,5 @@ mod moving;
 mod places;
 mod progress;
 mod router;
+mod replacement;
 mod sizing;
