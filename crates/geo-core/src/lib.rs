@@ -15,7 +15,9 @@ mod change;
 mod codec;
 mod feed;
 mod fuzz;
+mod marks;
 mod message;
+mod meta;
 mod names;
 mod planted;
 mod region;
@@ -34,8 +36,14 @@ pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
-pub use region::{AHEAD_MAX_MS, Config, GAP, Moment, PeerStatus, Region, Status};
-pub use replica::{AccountError, Balance, Identity, Overflow, Replica, member, set_of};
+pub use region::{
+    AHEAD_MAX_MS, Access, CONTACT_WAIT, Config, GAP, LostWrites, Moment, PeerStatus, Region,
+    Status, Warning,
+};
+pub use replica::{
+    AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
+    member, set_of,
+};
 pub use shift::Shift;
 pub use stamp::{Clock, Life, Origin, Stamp, Time};
 pub use state::State;

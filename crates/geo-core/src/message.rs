@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::change::{Change, Entry, KEY_BYTES_MAX, Key, VALUE_BYTES_MAX};
 use crate::codec::{Malformed, Reader, Writer};
+use crate::marks::Marks;
 use crate::shift::Shift;
 use crate::stamp::{Life, Origin, Stamp, Time};
 use crate::vector::Vector;
@@ -169,6 +170,10 @@ impl Packet {
     /// The packet as bytes.
     #[must_use]
     pub fn encode(&self) -> Bytes {
+        self.encode_marked(None)
+    }
+
+    pub(crate) fn encode_marked(&self, marks: Option<Marks>) -> Bytes {
         let mut writer = Writer::framed(PACKET_VERSION);
         writer.bytes(self.from.as_bytes());
         writer.fixed(self.life.raw());
@@ -188,7 +193,8 @@ impl Packet {
         }
         let flags = u64::from(self.asks)
             | u64::from(self.hello.is_some()) << 1
-            | u64::from(self.data.is_some()) << 2;
+            | u64::from(self.data.is_some()) << 2
+            | marks.map_or(0, Marks::flags);
         writer.number(flags);
         if let Some(hello) = &self.hello {
             writer.bytes(hello.address.as_bytes());
@@ -208,6 +214,10 @@ impl Packet {
     ///
     /// Where they are something else.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        Self::decode_marked(bytes).map(|(packet, _)| packet)
+    }
+
+    pub(crate) fn decode_marked(bytes: &[u8]) -> Result<(Self, Option<Marks>), Malformed> {
         let mut reader = Reader::framed(bytes, PACKET_VERSION)?;
         let from = reader.text(NAME_BYTES_MAX, "a region's name")?;
         let life = Life::new(reader.fixed("a life")?);
@@ -236,7 +246,7 @@ impl Packet {
             Some(Data::read(&mut reader)?)
         };
         reader.end()?;
-        Ok(Self {
+        let packet = Self {
             from,
             life,
             to,
@@ -249,7 +259,8 @@ impl Packet {
             behind,
             root,
             data,
-        })
+        };
+        Ok((packet, Marks::of_flags(flags)))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::codec::{Malformed, Record};
 use crate::feed::Feed;
 use crate::message::{Down, Note, PACKET_BYTES_MAX, Up};
 use crate::planted::planted;
+use crate::replica::is_idempotency_record;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Life, Origin, Stamp, Time};
 use crate::state::{State, is_forgotten};
@@ -23,18 +24,30 @@ use crate::table::{Applied, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
+mod actors;
+mod admission;
+mod barrier;
 mod claims;
 mod clocks;
 mod exchange;
+mod members;
 mod packets;
 mod peer;
 mod repair;
+mod sessions;
+mod standing;
 mod status;
 mod upkeep;
 
 use clocks::Clocks;
+use members::Estates;
 use peer::{Peer, Seed};
-pub use status::{PeerStatus, Status};
+use sessions::Inquiry;
+pub(crate) use sessions::LOST_WRITERS_MAX;
+pub use sessions::LostWrites;
+use standing::Membership;
+pub use standing::{Access, CONTACT_WAIT};
+pub use status::{PeerStatus, Status, Warning};
 
 /// Between two messages from one actor to another, and from one region to another: so there are never more than
 /// ten in a second.
@@ -45,11 +58,6 @@ pub const AHEAD_MAX_MS: u64 = 10_000;
 
 /// Other regions that one region knows.
 pub(crate) const REGIONS_MAX: usize = 64;
-
-/// Changes in one message to an actor.
-const DOWN_CHANGES_MAX: usize = 1 << 16;
-/// The same while it starts: nobody waits for it to answer in between.
-const FIRST_CHANGES_MAX: usize = 1 << 20;
 
 /// Conflicts that are remembered.
 const NOTES_MAX: usize = 1_000;
@@ -136,9 +144,16 @@ pub struct Region {
     notes: VecDeque<Note>,
     /// Old copies of own parts, until the owner has stamped them anew.
     claims: BTreeMap<Key, Change>,
-    /// Somebody else calls itself as we do.
-    namesake: bool,
-    /// Nobody knows more about this region than itself.
+    membership: Membership,
+    estates: Estates,
+    inquiry: Inquiry,
+    /// Idempotency records, oldest first, with the time at which this process got them.
+    receipts: VecDeque<(Instant, Change)>,
+    /// Timestamps that this region's writes may depend on: see `exchange`.
+    exposed: Vector,
+    /// The earliest time for the next attempt to correct timestamps.
+    exchange_at: Instant,
+    /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
     /// Stamps that were put right.
     exchanged: u64,
@@ -237,7 +252,12 @@ impl Region {
             peers: BTreeMap::new(),
             notes: VecDeque::new(),
             claims: BTreeMap::new(),
-            namesake: false,
+            membership: Membership::default(),
+            estates: Estates::default(),
+            inquiry: Inquiry::default(),
+            receipts: VecDeque::new(),
+            exposed: Vector::default(),
+            exchange_at: moment.now,
             confirmed: false,
             exchanged: 0,
             told_bytes: (0, 0),
@@ -253,46 +273,43 @@ impl Region {
             known,
             collected,
         };
-        region.load(table);
+        region.load(table, moment);
         region.writers = region
             .writers
             .max(u16::try_from(region.config.actors).unwrap_or(u16::MAX));
+        region.resume_standing(moment);
         region.enrol(moment);
         region
     }
 
     /// Puts everything that there was into the feed.
-    fn load(&mut self, mut table: Table) {
+    fn load(&mut self, mut table: Table, moment: Moment) {
+        let mut members = Vec::new();
         for change in table.all().cloned().collect::<Vec<_>>() {
             let (key, stamp) = (&change.key, change.entry.stamp);
             if change.entry.value.is_some() {
                 self.tree.toggle(hash_of(key), stamp);
             }
             self.clocks.see(stamp.time);
+            self.exposed.raise(stamp.origin, stamp.time);
             table.mark(key, self.feed.push(table.place(key)));
-            if change.entry.value.is_none() {
+            if key.space == Space::Region {
+                members.push(key.name.clone());
+            } else if change.entry.value.is_none() {
                 self.graves.push_back(change);
+            } else if is_idempotency_record(key) {
+                self.receipts.push_back((moment.now, change));
             }
         }
         let graves = self.graves.make_contiguous();
         graves.sort_unstable_by_key(|grave| grave.entry.stamp);
+        let receipts = self.receipts.make_contiguous();
+        receipts.sort_unstable_by_key(|(_, record)| record.entry.stamp);
         self.table = table;
-        self.meet_members();
-    }
-
-    /// Says in the table where this region is, for all the others.
-    fn enrol(&mut self, moment: Moment) {
-        let key = Key {
-            space: Space::Region,
-            name: Bytes::copy_from_slice(self.config.region.as_bytes()),
-        };
-        let address = Bytes::copy_from_slice(self.config.address.as_bytes());
-        let present = self.table.get(key.space, &key.name);
-        if present.is_some_and(|entry| entry.value.as_ref() == Some(&address)) {
-            return;
+        self.clocks.note_loaded();
+        for name in members {
+            self.meet_member(&name);
         }
-        let change = self.write(moment, key, Some(address));
-        self.land(vec![change], None);
     }
 
     /// A write of the region itself.
@@ -429,6 +446,10 @@ impl Region {
     fn take_in(&mut self, change: Change) {
         let stamp = change.entry.stamp;
         self.clocks.see(stamp.time);
+        let is_own = stamp.origin.life() == self.config.life;
+        if is_own {
+            self.exposed.raise(stamp.origin, stamp.time);
+        }
         let (place, mark) = (self.table.place(&change.key), self.feed.last() + 1);
         let (applied, winner) = self.table.apply_at(place, change, mark);
         let key = &winner.key;
@@ -438,6 +459,9 @@ impl Region {
                 let hash = hash_of(key);
                 if winner.entry.value.is_some() {
                     self.tree.toggle(hash, stamp);
+                    if is_idempotency_record(key) {
+                        self.receipts.push_back((self.upkept, winner.clone()));
+                    }
                 } else if key.space != Space::Region {
                     self.graves.push_back(winner.clone());
                 }
@@ -449,11 +473,18 @@ impl Region {
                     if hidden.origin.life() != stamp.origin.life() {
                         let all = self.hidden.entry(key.clone()).or_default();
                         all.raise(hidden.origin, hidden.time);
+                        // After a jump, `Clocks` limits the correction to the size of the jump.
+                        if is_own && !self.clocks.has_jumped() {
+                            self.exposed.raise(hidden.origin, hidden.time);
+                        }
                     }
                 }
                 let note = before.and_then(|before| judge(winner, &before));
                 if key.space == Space::Region {
-                    self.meet_members();
+                    let name = key.name.clone();
+                    self.meet_member(&name);
+                } else if key.space == Space::Account {
+                    self.estates.on_account(&key.name);
                 }
                 note
             }
@@ -482,97 +513,10 @@ impl Region {
     /// Time has passed: to be called at least every [`GAP`].
     pub fn on_tick(&mut self, moment: Moment) {
         self.clocks.on_tick(moment, self.peers.values());
+        self.advance_standing(moment);
         self.upkeep(moment);
         self.speak(moment);
         self.inform(moment);
-    }
-
-    /// Tells the region's actors what is new.
-    fn inform(&mut self, moment: Moment) {
-        let known = Arc::new(self.known.clone());
-        let confirmed = self.is_confirmed();
-        for at in 0..self.actors.len() {
-            if let Some(down) = self.down_for(at, moment, &known, confirmed) {
-                self.downs.push_back((at, down));
-            }
-        }
-    }
-
-    fn down_for(
-        &mut self,
-        at: usize,
-        moment: Moment,
-        known: &Arc<Vector>,
-        confirmed: bool,
-    ) -> Option<Down> {
-        let local = self.actors.get_mut(at)?;
-        let is_early = local
-            .sent_at
-            .is_some_and(|sent| moment.now.since(sent) < GAP);
-        if !local.has_joined || is_early || local.taken != local.number {
-            return None;
-        }
-        let max = if local.number == 0 {
-            FIRST_CHANGES_MAX
-        } else {
-            DOWN_CHANGES_MAX
-        };
-        let mut changes = Vec::new();
-        let mut through = self.feed.last();
-        for (position, change) in self.feed.after(local.sent_through, &self.table) {
-            if changes.len() == max {
-                through = position - 1;
-                break;
-            }
-            changes.extend(
-                change
-                    .filter(|change| change.entry.stamp.origin != local.origin)
-                    .cloned(),
-            );
-        }
-        let is_all = through == self.feed.last();
-        let has_news = !changes.is_empty()
-            || !local.drops.is_empty()
-            || local.number == 0
-            || *local.told != **known
-            || local.shift.is_some()
-            || local.was_confirmed != confirmed
-            || local.asked;
-        local.sent_through = through;
-        if !has_news {
-            local.taken_through = through;
-            return None;
-        }
-        if local.judges_from.is_some_and(|from| local.taken >= from) {
-            changes.extend(self.claims.values().cloned());
-        }
-        local.number += 1;
-        if is_all && confirmed {
-            local.judges_from = local.judges_from.or(Some(local.number));
-        }
-        local.sent_at = Some(moment.now);
-        local.was_confirmed = confirmed;
-        local.asked = false;
-        if is_all {
-            local.told = Arc::clone(known);
-        }
-        self.told_bytes.0 += changes.iter().map(Change::bytes).sum::<usize>() as u64;
-        let shift = local.shift.take();
-        if let Some(shift) = &shift
-            && let Some(&origin) = shift.writers.get(&local.origin)
-        {
-            local.origin = origin;
-        }
-        Some(Down {
-            start: local.start,
-            number: local.number,
-            changes,
-            drops: core::mem::take(&mut local.drops),
-            known: is_all.then(|| Arc::clone(known)),
-            correction_ms: self.clocks.correction_ms(),
-            shift,
-            confirmed,
-        })
     }
 
     /// Has every actor report all that is durable now; [`have_answered`](Self::have_answered) says when they did.

@@ -11,16 +11,20 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Reader, Writer};
 use crate::message::{Down, Session};
 use crate::planted::planted;
-use crate::region::AHEAD_MAX_MS;
+use crate::region::{AHEAD_MAX_MS, LOST_WRITERS_MAX, LostWrites};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::table::{Applied, TOGETHER, Table};
 use crate::vector::Vector;
 
 mod account;
+mod idempotency;
 mod own;
 
 pub use account::{AccountError, Balance};
+pub(crate) use account::{Parts, account_of};
+pub(crate) use idempotency::is_idempotency_record;
+pub use idempotency::{IDEMPOTENCY_KEY_BYTES_MAX, KeyReused};
 pub(crate) use own::is_own;
 
 /// Whose replica it is.
@@ -68,6 +72,8 @@ pub struct Replica {
     table: Table,
     clock: Clock,
     known: Arc<Vector>,
+    /// Writes that will never arrive, so sessions do not wait for them.
+    lost: Vector,
     /// What came from the region and isn't merged yet, each with the changes that remain, and how many are merged of the
     /// first one.
     coming: VecDeque<(vec::IntoIter<Change>, Down)>,
@@ -105,6 +111,7 @@ impl Replica {
             identity,
             clock: Clock::default(),
             known: Arc::default(),
+            lost: Vector::default(),
             coming: VecDeque::new(),
             merged: 0,
             taken: 0,
@@ -191,6 +198,7 @@ impl Replica {
 
     /// Takes something from the region, to be merged step by step.
     pub fn take(&mut self, mut down: Down) {
+        self.confirmed &= down.confirmed;
         let changes = core::mem::take(&mut down.changes);
         self.coming.push_back((changes.into_iter(), down));
     }
@@ -247,10 +255,7 @@ impl Replica {
             self.is_ready = true;
         }
         self.correction_ms = down.correction_ms;
-        if down.confirmed && is_all && !self.confirmed {
-            self.confirmed = true;
-            self.accounts = account::Accounts::default();
-        }
+        self.confirmed |= down.confirmed && is_all;
         self.taken = down.number;
     }
 
@@ -276,11 +281,28 @@ impl Replica {
     /// Whether everything that a session has seen is here.
     #[must_use]
     pub fn covers(&self, session: &Session) -> bool {
-        session.seen.iter().all(|(origin, time)| {
+        self.missing(session).next().is_none()
+    }
+
+    /// The writes that a session has seen and this replica is waiting for.
+    pub fn missing(&self, session: &Session) -> impl Iterator<Item = (Origin, Time)> {
+        session.seen.iter().filter(|&(origin, time)| {
             let mine = origin == self.identity.origin && time <= self.clock.last();
-            let was_mine = || self.formers.contains(&origin);
-            mine || self.known.time(origin) >= time || was_mine()
+            !(mine
+                || self.known.time(origin) >= time
+                || self.formers.contains(&origin)
+                || self.lost.time(origin) >= time)
         })
+    }
+
+    /// Stops waiting for lost writes. Has no effect until those that survived have been merged.
+    pub fn write_off(&mut self, lost: &LostWrites) {
+        if self.lost.iter().len() > LOST_WRITERS_MAX {
+            self.lost = Vector::default();
+        }
+        if self.known.dominates(&lost.survived) {
+            self.lost.join(&lost.seen);
+        }
     }
 
     /// A time that all writes to come are later than.
@@ -366,6 +388,19 @@ impl Replica {
         let prefix = joined(counter, b"");
         let parts = self.table.range(Space::Count, &prefix, None);
         parts.map(|(_, entry)| i128::from(part_of(entry))).sum()
+    }
+
+    /// The distinct names of the counters, sets or accounts in a space that follow `after`. The
+    /// order is stable, but not lexicographic.
+    pub fn names(&self, space: Space, after: Option<&[u8]>) -> impl Iterator<Item = Bytes> {
+        let start = after.map(|name| joined(name, b""));
+        let mut last = after.map(Bytes::copy_from_slice);
+        let parts = self.table.after(space, start.as_deref());
+        let live = parts.filter(|part| part.entry.value.is_some());
+        live.filter_map(move |part| {
+            let (name, _) = set_of(&part.key.name)?;
+            (last.replace(name.clone()).as_ref() != Some(&name)).then_some(name)
+        })
     }
 
     /// The members of a set that come after `after`, in order.

@@ -239,6 +239,17 @@ impl Table {
         })
     }
 
+    /// The keys of a kind that follow `after`, in order, including deleted ones.
+    pub(crate) fn after<'a>(
+        &'a self,
+        space: Space,
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = &'a Change> + use<'a> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let names = self.kinds[space.number()].names.listed(start);
+        names.filter_map(move |name| Some(&self.slot(space, name)?.change))
+    }
+
     /// Every key of every kind, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Entry)> {
         self.all()

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use batch::{Answer, Answers, Batch, Event, Operation, Refusal};
-pub use hub::{Hub, HubMessage};
+pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
+pub use hub::{Health, Hub, HubMessage};
 pub use query::{Query, QueryMessage, Unsent, WISH_AGAIN};
 
 /// What to do when a record is durable, or can't be.

@@ -7,11 +7,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 
 use crate::proto as pb;
 use crate::proto::query_client::QueryClient;
+
+/// The gRPC metadata entry that makes `Add`, `Deposit`, `Spend` and `Transfer` safe to retry.
+pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The longest answer: a page of a list.
 const ANSWER_BYTES: usize = 16 << 20;
@@ -184,6 +187,19 @@ impl Client {
             .map(|entry| (entry.key, entry.value));
         Ok((entries.collect(), response.more))
     }
+}
+
+/// Attaches an idempotency key to an `Add`, `Deposit`, `Spend` or `Transfer` request. A region
+/// executes requests with the same key once, and answers retries with the first result.
+///
+/// # Errors
+///
+/// If the key contains control characters.
+pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
+    let invalid = |_| Status::invalid_argument("an idempotency key has no control characters");
+    let mut request = Request::new(message);
+    (request.metadata_mut()).insert(IDEMPOTENCY_KEY, key.parse().map_err(invalid)?);
+    Ok(request)
 }
 
 /// What either session has seen.

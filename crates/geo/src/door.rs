@@ -5,11 +5,14 @@ mod watch;
 
 use actors::{ActorRef, AskError};
 use bytes::Bytes;
-use geo_core::{AccountError, KEY_BYTES_MAX, Space, VALUE_BYTES_MAX};
+use geo_core::{
+    Access, AccountError, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, Space, VALUE_BYTES_MAX,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::actors::{Answer, HubMessage, Operation, QueryMessage, Refusal};
+use crate::actors::{Answer, Collection, HubMessage, Operation, QueryMessage, Refusal};
+use crate::client::IDEMPOTENCY_KEY;
 use crate::local::{Local, RESERVED, ask};
 use crate::proto as pb;
 use crate::proto::query_server::Query;
@@ -38,7 +41,8 @@ impl Door {
         session: &[u8],
         operations: Vec<Operation>,
     ) -> Result<(Vec<Answer>, Bytes), Status> {
-        let answered = ask(&self.actor, session_of(session)?, operations).await;
+        let serve = |batch| QueryMessage::Serve(batch, None);
+        let answered = ask(&self.actor, session_of(session)?, operations, serve).await;
         let (answers, session) = answered.map_err(|refusal| status_of(&refusal))?;
         Ok((answers, session.encode()))
     }
@@ -49,14 +53,24 @@ impl Door {
         Ok((answer.ok_or_else(nonsense)?, session))
     }
 
-    /// Has the purser do something. What is short here may be on its way from other regions.
+    /// Runs an operation on the actor that owns the region's accounts and idempotency keys.
+    async fn run_once(
+        &self,
+        once: Option<Bytes>,
+        operation: impl Fn(bool) -> Operation,
+    ) -> Result<Answer, Status> {
+        let serve = |batch| QueryMessage::Serve(batch, once.clone());
+        let paid = self.purser.pay_with(|asks| vec![operation(asks)], serve);
+        let answers = paid.await.map_err(|refusal| status_of(&refusal))?;
+        answers.into_iter().next().ok_or_else(nonsense)
+    }
+
     async fn pay(
         &self,
+        once: Option<Bytes>,
         operation: impl Fn(bool) -> Operation,
     ) -> Result<Response<pb::AccountResponse>, Status> {
-        let paid = self.purser.pay(|asks| vec![operation(asks)]).await;
-        let answers = paid.map_err(|refusal| status_of(&refusal))?;
-        let Some(Answer::Balance(balance)) = answers.into_iter().next() else {
+        let Answer::Balance(balance) = self.run_once(once, operation).await? else {
             return Err(nonsense());
         };
         let (total, here) = (balance.total, balance.here);
@@ -67,6 +81,20 @@ impl Door {
 fn session_of(bytes: &[u8]) -> Result<geo_core::Session, Status> {
     let session = geo_core::Session::decode(bytes);
     session.map_err(|error| Status::invalid_argument(format!("this is no session: {error}")))
+}
+
+fn idempotency_key<T>(request: &Request<T>) -> Result<Option<Bytes>, Status> {
+    let Some(key) = request.metadata().get(IDEMPOTENCY_KEY) else {
+        return Ok(None);
+    };
+    let key = key.as_encoded_bytes();
+    if key.is_empty() || key.len() > IDEMPOTENCY_KEY_BYTES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "an idempotency key has 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes, not {}",
+            key.len()
+        )));
+    }
+    Ok(Some(Bytes::copy_from_slice(key)))
 }
 
 fn gone(error: AskError) -> Status {
@@ -83,7 +111,12 @@ fn nonsense() -> Status {
 fn status_of(refusal: &Refusal) -> Status {
     let text = refusal.to_string();
     match refusal {
-        Refusal::Starting | Refusal::Behind | Refusal::Gone => Status::unavailable(text),
+        Refusal::Starting
+        | Refusal::Behind
+        | Refusal::Gone
+        | Refusal::Loading
+        | Refusal::NameTaken => Status::unavailable(text),
+        Refusal::KeyReused(_) => Status::invalid_argument(text),
         Refusal::Busy => Status::resource_exhausted(text),
         Refusal::Disk(_) | Refusal::Unknown => Status::aborted(text),
         Refusal::Overflow(_) => Status::failed_precondition(text),
@@ -224,10 +257,14 @@ impl Query for Door {
         &self,
         request: Request<pb::AddRequest>,
     ) -> Result<Response<pb::AddResponse>, Status> {
-        let request = request.into_inner();
+        let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let operation = Operation::Add(key(request.counter)?, request.amount);
-        match self.one(b"", operation).await? {
-            (Answer::Number(total), _) => Ok(Response::new(pb::AddResponse { total })),
+        let answer = match once {
+            Some(_) => self.run_once(once, |_| operation.clone()).await?,
+            None => self.one(b"", operation).await?.0,
+        };
+        match answer {
+            Answer::Number(total) => Ok(Response::new(pb::AddResponse { total })),
             _ => Err(nonsense()),
         }
     }
@@ -280,31 +317,37 @@ impl Query for Door {
         &self,
         request: Request<pb::DepositRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
-        let request = request.into_inner();
+        let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
-        self.pay(|_| Operation::Deposit(account.clone(), request.amount))
-            .await
+        self.pay(once, |_| {
+            Operation::Deposit(account.clone(), request.amount)
+        })
+        .await
     }
 
     async fn spend(
         &self,
         request: Request<pb::SpendRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
-        let request = request.into_inner();
+        let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
-        self.pay(|asks| Operation::Spend(account.clone(), request.amount, asks))
-            .await
+        self.pay(once, |asks| {
+            Operation::Spend(account.clone(), request.amount, asks)
+        })
+        .await
     }
 
     async fn transfer(
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
-        let request = request.into_inner();
+        let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let (source, target) = (key(request.source)?, key(request.target)?);
         let amount = request.amount;
-        self.pay(|asks| Operation::Transfer(source.clone(), target.clone(), amount, asks))
-            .await
+        self.pay(once, |asks| {
+            Operation::Transfer(source.clone(), target.clone(), amount, asks)
+        })
+        .await
     }
 
     async fn balance(
@@ -312,7 +355,29 @@ impl Query for Door {
         request: Request<pb::BalanceRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
         let account = request.into_inner().account;
-        self.pay(|_| Operation::Balance(account.clone())).await
+        self.pay(None, |_| Operation::Balance(account.clone()))
+            .await
+    }
+
+    async fn list_names(
+        &self,
+        request: Request<pb::ListNamesRequest>,
+    ) -> Result<Response<pb::ListNamesResponse>, Status> {
+        let request = request.into_inner();
+        let collection = match request.kind() {
+            pb::Kind::Counter => Collection::Counters,
+            pb::Kind::Set => Collection::Sets,
+            pb::Kind::Account => Collection::Accounts,
+            pb::Kind::Unspecified => return Err(Status::invalid_argument("`kind` is required")),
+        };
+        let (answer, _) = self
+            .one(b"", Operation::Names(collection, request.after))
+            .await?;
+        let Answer::Entries(entries, more) = answer else {
+            return Err(nonsense());
+        };
+        let names = entries.into_iter().map(|(name, _)| name).collect();
+        Ok(Response::new(pb::ListNamesResponse { names, more }))
     }
 
     async fn conflicts(
@@ -345,7 +410,8 @@ impl Query for Door {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        let (status, set_aside) = self.hub.ask(HubMessage::Status).await.map_err(gone)?;
+        let health = self.hub.ask(HubMessage::Health).await.map_err(gone)?;
+        let status = health.status;
         let regions = status.peers.into_iter().map(|peer| pb::Region {
             name: peer.region.into(),
             address: peer.address.into(),
@@ -366,7 +432,9 @@ impl Query for Door {
             conflicts: status.conflicts,
             regions: regions.collect(),
             name_taken: status.namesake,
-            set_aside,
+            set_aside: health.set_aside,
+            loading: health.access == Access::Loading,
+            warnings: health.warnings.iter().map(ToString::to_string).collect(),
             sent_bytes: status.told_bytes.1,
             silent: status.silent.into_iter().map(Into::into).collect(),
         }))

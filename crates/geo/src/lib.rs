@@ -39,7 +39,7 @@ pub mod proto {
     tonic::include_proto!("kontiki.geo.v1");
 }
 
-pub use client::{Always, Client, Router, Session};
+pub use client::{Always, Client, IDEMPOTENCY_KEY, Router, Session, idempotent};
 pub use geo_core::AccountError;
 pub use journal::JournalError;
 pub use local::{Local, RESERVED};

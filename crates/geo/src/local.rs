@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use actors::{ActorRef, AskError};
 use bytes::Bytes;
-use geo_core::{AccountError, Session};
+use geo_core::{AccountError, CONTACT_WAIT, Session};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -21,11 +21,13 @@ const COINS_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct Local {
     purser: ActorRef<QueryMessage>,
+    /// When the region started.
+    started: Instant,
 }
 
 impl Local {
-    pub(crate) const fn new(purser: ActorRef<QueryMessage>) -> Self {
-        Self { purser }
+    pub(crate) const fn new(purser: ActorRef<QueryMessage>, started: Instant) -> Self {
+        Self { purser, started }
     }
 
     /// Runs some operations, all or none. Writes are durable when this returns.
@@ -34,7 +36,13 @@ impl Local {
     ///
     /// Why none was run.
     pub async fn run(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, Refusal> {
-        let (answers, _) = ask(&self.purser, Session::default(), operations).await?;
+        let (answers, _) = ask(
+            &self.purser,
+            Session::default(),
+            operations,
+            QueryMessage::Run,
+        )
+        .await?;
         Ok(answers)
     }
 
@@ -45,6 +53,15 @@ impl Local {
     ///
     /// Why none was run.
     pub async fn pay(&self, make: impl Fn(bool) -> Vec<Operation>) -> Result<Vec<Answer>, Refusal> {
+        self.pay_with(make, QueryMessage::Run).await
+    }
+
+    /// As [`pay`](Self::pay), in messages made by `wrap`.
+    pub(crate) async fn pay_with(
+        &self,
+        make: impl Fn(bool) -> Vec<Operation>,
+        wrap: impl Fn(Batch) -> QueryMessage,
+    ) -> Result<Vec<Answer>, Refusal> {
         let started = Instant::now();
         let mut asked: Option<Instant> = None;
         loop {
@@ -52,13 +69,19 @@ impl Local {
             if asks {
                 asked = Some(Instant::now());
             }
-            match self.run(make(asks)).await {
+            match ask(&self.purser, Session::default(), make(asks), &wrap).await {
                 Err(Refusal::Account(AccountError::Elsewhere(_)))
                     if started.elapsed() < COINS_PATIENCE =>
                 {
                     sleep(COINS_PAUSE).await;
                 }
-                outcome => return outcome,
+                // Just after a start this usually ends by itself.
+                Err(Refusal::Account(AccountError::Unconfirmed))
+                    if self.started.elapsed() < CONTACT_WAIT + COINS_PATIENCE =>
+                {
+                    sleep(COINS_PAUSE).await;
+                }
+                outcome => return outcome.map(|(answers, _)| answers),
             }
         }
     }
@@ -85,9 +108,10 @@ pub(crate) async fn ask(
     actor: &ActorRef<QueryMessage>,
     session: Session,
     operations: Vec<Operation>,
+    wrap: impl FnOnce(Batch) -> QueryMessage,
 ) -> Result<(Vec<Answer>, Session), Refusal> {
     let make = |reply| {
-        QueryMessage::Run(Batch {
+        wrap(Batch {
             session,
             operations,
             reply,

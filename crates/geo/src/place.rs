@@ -16,7 +16,10 @@ use crate::journal::JournalError;
 
 const NAME: &str = "GEO";
 const PROOF_NAME: &str = "place";
-const FIRST_LINE: &str = "kontiki geo 1";
+/// A program that wrote version 1 would miss spending that is recorded in per-writer parts of
+/// accounts, so opening a directory raises its version.
+const FIRST_LINE: &str = "kontiki geo 2";
+const FIRST_LINE_1: &str = "kontiki geo 1";
 
 /// Why a directory can't be used.
 #[derive(Debug, Error)]
@@ -72,7 +75,8 @@ impl Place {
             Err(error) => return Err(JournalError::io("read", &path)(error)),
         };
         let mut lines = text.lines();
-        let is_known = lines.next() == Some(FIRST_LINE);
+        let version = lines.next();
+        let is_known = matches!(version, Some(FIRST_LINE | FIRST_LINE_1));
         let mut field = |name| lines.next().and_then(|line| line.strip_prefix(name));
         let (Some(found), Some(writer), Some(proof)) =
             (field("region "), field("writer "), field("place "))
@@ -89,6 +93,9 @@ impl Place {
         place.is_proven = place.proof().is_ok_and(|now| now == proof);
         if place.is_proven {
             place.writer = writer;
+            if version != Some(FIRST_LINE) {
+                place.write(proof)?;
+            }
         } else {
             // Until others have confirmed what it knows.
             place.write("none")?;
@@ -143,6 +150,11 @@ mod tests {
         place.prove().unwrap();
         let again = open(&one, "eu", 4);
         assert_eq!((again.is_proven, again.writer), (true, 3));
+
+        let text = fs::read_to_string(one.join(NAME)).unwrap();
+        fs::write(one.join(NAME), text.replace(FIRST_LINE, FIRST_LINE_1)).unwrap();
+        assert!(open(&one, "eu", 4).is_proven, "an upgrade keeps the proof");
+        assert_eq!(fs::read_to_string(one.join(NAME)).unwrap(), text);
 
         fs::create_dir(&two).unwrap();
         for name in [NAME, PROOF_NAME] {

@@ -143,6 +143,7 @@ pub struct Server {
     stop: watch::Sender<bool>,
     doors: JoinSet<()>,
     node: Node,
+    started: tokio::time::Instant,
 }
 
 impl Server {
@@ -207,6 +208,7 @@ impl Server {
                 stop: watch::Sender::new(false),
                 doors: JoinSet::new(),
                 node,
+                started: tokio::time::Instant::now(),
             };
             server.open(sockets, &actors, options.services.as_ref())?;
             for actor in &actors {
@@ -277,7 +279,7 @@ impl Server {
     /// The store, for a program that has the region inside itself.
     #[must_use]
     pub fn local(&self) -> Local {
-        Local::new(self.queries[0].clone())
+        Local::new(self.queries[0].clone(), self.started)
     }
 
     /// An actor that answers clients, for a program that has the region inside itself.

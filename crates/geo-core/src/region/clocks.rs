@@ -4,6 +4,9 @@
 //! the others' clocks are from its own. It follows the one that is furthest ahead, among those that are plausible:
 //! not more than ten seconds ahead of the middle one. Of two the earlier is the middle one, as a stamp from the future
 //! does harm, and one from the past doesn't.
+//!
+//! A clock that is far behind timestamps that its own region holds is suspect: it has stepped back.
+//! It gets no vote as long as there is a clock that is not suspect.
 
 use std::collections::VecDeque;
 
@@ -42,6 +45,8 @@ pub(super) struct Clocks {
     ticked: (Instant, Time),
     /// The latest stamp of all.
     latest: Time,
+    /// The latest stamp at startup. Until a member has introduced itself, it may hold any of these.
+    loaded: Time,
 }
 
 /// What is known of another region's clock.
@@ -72,11 +77,36 @@ impl Clocks {
             jump_ms: None,
             ticked: (moment.now, Time::ZERO),
             latest: Time::ZERO,
+            loaded: Time::ZERO,
         }
     }
 
     pub(super) fn see(&mut self, time: Time) {
         self.latest = self.latest.max(time);
+    }
+
+    pub(super) const fn note_loaded(&mut self) {
+        self.loaded = self.latest;
+    }
+
+    pub(super) const fn loaded(&self) -> Time {
+        self.loaded
+    }
+
+    /// Whether the wall clock has jumped forward, and no other clock has confirmed the new time.
+    pub(super) const fn has_jumped(&self) -> bool {
+        self.jump_ms.is_some()
+    }
+
+    /// Whether the wall clock is far behind this region's timestamps.
+    pub(super) const fn is_suspect(&self, moment: Moment) -> bool {
+        self.latest.millis() > moment.wall_ms.saturating_add(WRONG_MS)
+    }
+
+    /// How far a peer's clock is ahead of the wall clock, if the measurement is current.
+    pub(super) fn offset_ms(&self, moment: Moment, peer: &Peer) -> Option<i64> {
+        let is_current = peer.is_heard(moment.now) && peer.distance.measured_at >= self.set_at;
+        peer.distance.ahead_ms().filter(|_| is_current)
     }
 
     pub(super) const fn correction_ms(&self) -> i64 {
@@ -107,13 +137,17 @@ impl Clocks {
             (self.set_at, self.correction_ms) = (moment.now, 0);
         }
         self.base_ms = base;
-        let heard = peers.filter(|peer| peer.is_heard(moment.now));
-        let measured = heard.filter(|peer| peer.distance.measured_at >= self.set_at);
-        let mut ahead: Vec<i64> = measured
-            .filter_map(|peer| peer.distance.ahead_ms())
-            .collect();
-        self.is_compared |= !ahead.is_empty();
-        ahead.push(0);
+        let vote = |peer: &Peer| Some((self.offset_ms(moment, peer)?, peer.is_clock_suspect));
+        let mut votes: Vec<(i64, bool)> = peers.filter_map(vote).collect();
+        self.is_compared |= !votes.is_empty();
+        if !votes.is_empty() && votes.iter().all(|(ms, _)| ms.abs() <= signed(AHEAD_MAX_MS)) {
+            self.jump_ms = None;
+        }
+        votes.push((0, self.is_suspect(moment)));
+        if votes.iter().any(|(_, is_suspect)| !is_suspect) {
+            votes.retain(|(_, is_suspect)| !is_suspect);
+        }
+        let mut ahead: Vec<i64> = votes.into_iter().map(|(ms, _)| ms).collect();
         ahead.sort_unstable();
         let middle = ahead[(ahead.len() - 1) / 2];
         let plausible = |ahead: &&i64| **ahead <= middle + signed(AHEAD_MAX_MS);
@@ -155,8 +189,9 @@ impl Clocks {
     }
 
     /// All stamps were put right; this is the latest now.
-    pub(super) const fn settle(&mut self, latest: Time) {
+    pub(super) fn settle(&mut self, latest: Time) {
         self.latest = latest;
+        self.loaded = self.loaded.min(latest);
         self.stepped_back_ms = 0;
         self.jump_ms = None;
     }

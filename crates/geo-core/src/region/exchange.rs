@@ -1,31 +1,59 @@
-//! A clock that was far ahead: what it has stamped is put right, here and by every actor.
+//! Corrects timestamps from a clock that was far ahead, in the region and in all its actors.
+//!
+//! A clock that was ahead looks the same as one that has stepped back wrongly, so a correction must
+//! be harmless in both cases. It moves only timestamps that no other region holds, keeps their
+//! order, and leaves them after every replicated write that they may have replaced: it closes a gap
+//! such as a forward jump leaves. Without a gap, the timestamps stay until the clocks catch up.
 
+use core::time::Duration;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::change::Space;
 use crate::codec::Record;
 use crate::region::clocks::WRONG_MS;
-use crate::region::{Landing, Local, Moment, Region};
+use crate::region::{AHEAD_MAX_MS, Landing, Local, Moment, Region};
 use crate::shift::Shift;
-use crate::stamp::{Clock, Origin, Time};
+use crate::stamp::{Clock, Origin, Stamp, Time};
 use crate::tree::hash_of;
 use crate::vector::Vector;
+
+/// Replicated timestamps that are further ahead of every clock in the store are moved after all,
+/// by each region separately: waiting for them would stall replication for too long.
+const WAIT_MAX_MS: u64 = 5 * 60_000;
+
+/// An attempt scans the table, so the pause after a futile one grows by 1 s for this many keys.
+const KEYS_PER_PAUSE: u64 = 100_000;
+
+/// A planned correction.
+struct Cut {
+    from: Time,
+    by_ms: u64,
+    writers: BTreeSet<Origin>,
+}
 
 impl Region {
     /// Puts stamps right that can't have been made yet.
     pub(super) fn exchange(&mut self, moment: Moment) {
         // One at a time, and not before all actors have done the last one.
-        if !self.landings.is_empty() || !self.actors.iter().all(Local::is_settled) {
+        let is_busy = !self.landings.is_empty() || !self.actors.iter().all(Local::is_settled);
+        if is_busy || moment.now < self.exchange_at {
             return;
         }
         let Some(by_ms) = self.clocks.ahead_ms(moment) else {
             return;
         };
+        let Some(Cut {
+            from,
+            by_ms,
+            mut writers,
+        }) = self.plan(moment, by_ms)
+        else {
+            let pause = Duration::from_secs(1 + self.table.len() as u64 / KEYS_PER_PAUSE);
+            self.exchange_at = moment.now.after(pause);
+            return;
+        };
         let reference = self.clocks.reference_ms(moment);
-        let from = Time::of_millis(reference.saturating_add(WRONG_MS + 1));
-        let entries = self.table.iter().map(|(_, _, entry)| entry.stamp);
-        let wrong = entries.filter(|stamp| stamp.time >= from);
-        let mut writers: BTreeSet<Origin> = wrong.map(|stamp| stamp.origin).collect();
         let joined = self.actors.iter().filter(|actor| actor.has_joined);
         writers.extend(joined.map(|actor| actor.origin));
         writers.insert(self.origin);
@@ -54,6 +82,55 @@ impl Region {
         });
     }
 
+    /// Chooses the timestamps to move back, by up to `by_ms`.
+    fn plan(&self, moment: Moment, by_ms: u64) -> Option<Cut> {
+        let reference = self.clocks.reference_ms(moment);
+        let wrong = Time::of_millis(reference.saturating_add(WRONG_MS + 1));
+        let mut shared = Vector::default();
+        let mut floor = Time::ZERO;
+        for peer in self.peers.values() {
+            shared.join(&peer.known);
+            floor = floor.max(peer.offered);
+            if peer.life.is_none() {
+                floor = floor.max(self.clocks.loaded());
+            }
+        }
+        let exposed = self.exposed.iter();
+        let exposed = exposed.map(|(origin, time)| time.min(shared.time(origin)));
+        let stamps = self.table.iter().map(|(_, _, entry)| entry.stamp);
+        let (pinned, mut stamps): (Vec<Stamp>, Vec<Stamp>) =
+            stamps.partition(|stamp| shared.covers(*stamp));
+        let pinned_wrong = pinned.iter().map(|it| it.time).filter(|it| *it >= wrong);
+        let floor = exposed.chain(pinned_wrong).fold(floor, Time::max);
+        let (from, by_ms) = if self.is_beyond_all_clocks(moment, floor) {
+            stamps.extend(pinned);
+            (wrong, by_ms)
+        } else {
+            let mut times: Vec<Time> = stamps.iter().map(|stamp| stamp.time).collect();
+            times.retain(|time| *time > floor);
+            times.push(floor);
+            times.sort_unstable();
+            find_gap(&times, wrong, by_ms)?
+        };
+        let moved = stamps.iter().filter(|stamp| stamp.time >= from);
+        let writers = moved.map(|stamp| stamp.origin).collect();
+        Some(Cut {
+            from,
+            by_ms,
+            writers,
+        })
+    }
+
+    /// Whether every member is present, and all their clocks are far behind a timestamp.
+    fn is_beyond_all_clocks(&self, moment: Moment, time: Time) -> bool {
+        let is_behind = |offset| {
+            let clock = moment.wall_ms.saturating_add_signed(offset);
+            clock.saturating_add(WAIT_MAX_MS) < time.millis()
+        };
+        let mut offsets = (self.peers.values()).map(|peer| self.clocks.offset_ms(moment, peer));
+        is_behind(0) && offsets.all(|offset| offset.is_some_and(is_behind))
+    }
+
     /// The disk has it: now everything is put right. Other regions are told all of it, as something new.
     pub(super) fn shift(&mut self, shift: Shift) {
         let (moved, latest) = self.table.shift(&shift);
@@ -67,11 +144,19 @@ impl Region {
                 let hash = hash_of(&change.key);
                 self.tree.toggle(hash, before);
                 self.tree.toggle(hash, stamp);
-            } else {
+            } else if change.key.space != Space::Region {
                 self.graves.push_back(change);
             }
         }
         self.clocks.settle(latest);
+        let exposed = self
+            .exposed
+            .iter()
+            .map(|(origin, time)| shift.stamp(Stamp { time, origin }));
+        self.exposed = exposed.map(|it| (it.origin, it.time.min(latest))).collect();
+        for peer in self.peers.values_mut() {
+            peer.offered = peer.offered.min(latest);
+        }
         self.clock = Clock::after(latest.max(shift.resume));
         if let Some(&origin) = shift.writers.get(&self.origin) {
             self.origin = origin;
@@ -105,6 +190,29 @@ impl Region {
             .expect("a clock isn't put right thousands of times");
         Origin::new(self.config.life, self.writers)
     }
+}
+
+/// Finds the gap in sorted `times` to close: the time from which timestamps move, and by how much.
+///
+/// The best gap is the last one before `wrong` that is about `by_ms` wide. Otherwise the widest one
+/// is closed, if that gains anything.
+fn find_gap(times: &[Time], wrong: Time, by_ms: u64) -> Option<(Time, u64)> {
+    let gaps = times
+        .iter()
+        .zip(times.iter().skip(1))
+        .map(|(before, after)| {
+            let width = (after.millis() - before.millis()).saturating_sub(1);
+            (width, *before, *after)
+        });
+    let gaps = gaps.filter(|(width, ..)| *width > 0);
+    let fitting =
+        (gaps.clone()).rfind(|(width, before, _)| *before < wrong && width + AHEAD_MAX_MS >= by_ms);
+    let widest = || gaps.max().filter(|(width, ..)| *width >= AHEAD_MAX_MS);
+    let (width, before, after) = fitting.or_else(widest)?;
+    let by_ms = by_ms.min(width);
+    // Writes that are still in flight must land after `before`, too.
+    let from = Time::of_millis(before.millis() + by_ms + 1);
+    Some((from.max(wrong.min(after)), by_ms))
 }
 
 impl Local {

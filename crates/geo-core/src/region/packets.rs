@@ -17,10 +17,11 @@ use stdx::Instant;
 use crate::change::{Change, Key};
 use crate::codec::Malformed;
 use crate::feed::Feed;
+use crate::marks::{Marks, addressee};
 use crate::message::{Data, Hello, Packet};
 use crate::planted::planted;
 use crate::region::peer::{Arrival, End, Flight, Peer};
-use crate::region::{GAP, Moment, REGIONS_MAX, Region};
+use crate::region::{AHEAD_MAX_MS, GAP, Moment, Region};
 use crate::stamp::{Life, Origin, Stamp, Time};
 use crate::table::Table;
 use crate::vector::Vector;
@@ -36,45 +37,23 @@ const SCAN_MAX: usize = 1 << 18;
 
 impl Region {
     pub(super) fn receive(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
-        let mut packet = Packet::decode(bytes)?;
-        if packet.from == self.config.region {
-            // It may be ourselves, if we were told to join our own address.
-            self.namesake |= packet.life != self.config.life;
-            if let Some(hello) = packet.hello.filter(|_| packet.life == self.config.life) {
-                for seed in &mut self.seeds {
-                    seed.is_found |= seed.address == hello.dialed;
-                }
-            }
+        let (mut packet, marks) = Packet::decode_marked(bytes)?;
+        if !self.admit(moment, &packet, marks) {
             return Ok(());
         }
         // What it hears from us it doesn't hear from others.
         packet.hears.retain(|life| *life != self.config.life);
-        if !self.peers.contains_key(&packet.from) && self.peers.len() >= REGIONS_MAX {
-            return Ok(());
-        }
         let peer = self.peers.entry(packet.from.clone()).or_default();
+        peer.on_admitted(moment.now, &packet, marks);
         if let Some(hello) = &packet.hello {
-            if peer.life == Some(packet.life) {
-                peer.known.join(&hello.known);
-            } else {
-                peer.begin(packet.life, &hello.known);
-            }
-            if !hello.dialed.is_empty() {
-                peer.reached = hello.dialed.clone();
-            }
-            peer.address = Some(hello.address.clone());
             for seed in &mut self.seeds {
-                seed.is_found |= [&hello.address, &hello.reached].contains(&&seed.address);
+                seed.is_found |= seed.is_answered_by(hello);
             }
         }
         peer.observe(moment.now, &packet);
-        if peer.life != Some(packet.life) {
-            // It has started anew; our next packet asks who it is.
-            peer.life = None;
-            return Ok(());
-        }
+        peer.knows_us = packet.to == self.config.life;
         peer.distance.measure(moment, packet.wall_ms, packet.echo);
-        if packet.to != self.config.life {
+        if !peer.knows_us {
             peer.greet = true;
             return Ok(());
         }
@@ -192,7 +171,12 @@ impl Region {
         let hears: Vec<Life> = heard.filter_map(|peer| peer.life).collect();
         for name in self.peers.keys().cloned().collect::<Vec<_>>() {
             if let Some((address, packet)) = self.compose(&name, moment, &hears) {
-                let packet = packet.encode();
+                let marks = Marks {
+                    is_contested: self.peers[&name].is_contested(moment.now),
+                    addressee: addressee(&name),
+                    ..self.marks(moment)
+                };
+                let packet = packet.encode_marked(Some(marks));
                 self.told_bytes.1 += packet.len() as u64;
                 self.packets_sent += 1;
                 self.packets.push_back((address, packet));
@@ -217,8 +201,17 @@ impl Region {
                 hello: Some(self.hello(address.clone(), "".into())),
                 ..Packet::default()
             };
-            self.packets.push_back((address, packet.encode()));
+            let packet = packet.encode_marked(Some(self.marks(moment)));
+            self.packets.push_back((address, packet));
             self.seeds[at].dialed_at = Some(moment.now);
+        }
+    }
+
+    fn marks(&self, moment: Moment) -> Marks {
+        Marks {
+            stage: self.membership.stage,
+            is_clock_suspect: self.clocks.is_suspect(moment),
+            ..Marks::default()
         }
     }
 
@@ -247,7 +240,9 @@ impl Region {
         if data.is_none() && !is_due && !peer.sent_at.is_none_or(is_quiet) {
             return None;
         }
-        let greets = peer.greet || peer.life.is_none();
+        // A silent peer may have lost its data, and with it this region's address.
+        let asks = peer.life.is_none() || peer.is_stale;
+        let greets = peer.greet || asks || !peer.knows_us || !peer.is_heard(moment.now);
         let held = |at: Instant| u64::try_from(moment.now.since(at).as_millis()).unwrap_or(0);
         let packet = Packet {
             from: self.config.region.clone(),
@@ -256,7 +251,7 @@ impl Region {
             wall_ms: moment.wall_ms,
             echo: peer.echo.map(|(clock, at)| (clock, held(at))),
             ack: (peer.coming.session, peer.coming.durable),
-            asks: peer.life.is_none(),
+            asks,
             hello: greets.then(|| self.hello("".into(), peer.reached.clone())),
             hears: hears.to_vec(),
             behind,
@@ -266,6 +261,14 @@ impl Region {
         let peer = self.peers.get_mut(name)?;
         (peer.owes, peer.greet) = (false, false);
         peer.sent_at = Some(moment.now);
+        if let (Some(data), Some((clock, waited))) = (&packet.data, packet.echo) {
+            let times = data.changes.iter().chain(&data.repairs);
+            let latest = times.map(|change| change.entry.stamp.time).max();
+            // It may follow a clock that is ahead of its own, and accepts as much again.
+            let limit = clock.saturating_add(waited + 2 * AHEAD_MAX_MS);
+            let accepted = latest.filter(|latest| latest.millis() <= limit);
+            peer.offered = peer.offered.max(accepted.unwrap_or_default());
+        }
         Some((address, packet))
     }
 

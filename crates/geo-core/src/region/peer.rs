@@ -6,13 +6,15 @@ use std::collections::{BTreeSet, VecDeque};
 use stdx::Instant;
 
 use crate::change::Key;
-use crate::message::{Data, Listing, Note, Packet};
+use crate::marks::{Marks, Stage};
+use crate::message::{Data, Hello, Listing, Note, Packet};
+use crate::region::admission::Rival;
 use crate::region::clocks::Distance;
-use crate::stamp::Life;
+use crate::stamp::{Life, Time};
 use crate::vector::Vector;
 
 /// Who is silent for so long isn't heard any more.
-const SILENCE: Duration = Duration::from_secs(3);
+pub(super) const SILENCE: Duration = Duration::from_secs(3);
 
 /// A packet without a receipt for so long is lost, and so is everything after it. At least: a region with much to do
 /// takes its time.
@@ -28,6 +30,8 @@ pub(super) struct Seed {
     pub(super) address: Box<str>,
     pub(super) dialed_at: Option<Instant>,
     pub(super) is_found: bool,
+    /// A region of a different store has answered.
+    pub(super) is_other_store: bool,
 }
 
 impl Seed {
@@ -36,12 +40,21 @@ impl Seed {
             address: address.into(),
             dialed_at: None,
             is_found: false,
+            is_other_store: false,
         }
+    }
+
+    pub(super) fn is_answered_by(&self, hello: &Hello) -> bool {
+        [&hello.address, &hello.reached].contains(&&self.address)
     }
 }
 
 /// Another region.
 #[derive(Debug, Default)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts about one peer"
+)]
 pub(super) struct Peer {
     /// Where it is reached. Unknown until it has said so.
     pub(super) address: Option<Box<str>>,
@@ -51,6 +64,19 @@ pub(super) struct Peer {
     pub(super) known: Vector,
     /// What it knew when it introduced itself.
     pub(super) knew: Vector,
+    /// Its stage in that greeting.
+    pub(super) stage: Stage,
+    /// `knew` is too old to rely on, so packets ask for a new greeting.
+    pub(super) is_stale: bool,
+    /// Its last packet was addressed to this process, so it has our greeting.
+    pub(super) knows_us: bool,
+    /// It suspects that another process runs under this region's name.
+    pub(super) contests_us: bool,
+    pub(super) rival: Option<Rival>,
+    /// Its clock is behind its own timestamps.
+    pub(super) is_clock_suspect: bool,
+    /// The latest timestamp that it may have accepted from us without saying so yet.
+    pub(super) offered: Time,
     /// The lives that it hears by itself.
     pub(super) hears: Vec<Life>,
     pub(super) heard_at: Option<Instant>,
@@ -154,8 +180,42 @@ impl Peer {
         self.heard_at.is_some_and(|at| now.since(at) < SILENCE)
     }
 
-    /// It has started anew, or was never heard before.
-    pub(super) fn begin(&mut self, life: Life, known: &Vector) {
+    /// Requests a new greeting.
+    pub(super) const fn ask(&mut self) {
+        (self.is_stale, self.owes) = (true, true);
+    }
+
+    /// Takes the greeting and the marks of an admitted packet.
+    pub(super) fn on_admitted(&mut self, now: Instant, packet: &Packet, marks: Option<Marks>) {
+        let stage = marks.map_or(Stage::Established, |marks| marks.stage);
+        let marks = marks.unwrap_or_default();
+        // The predecessor's last writes may have arrived since the greeting.
+        if self.contests_us && !marks.is_contested || stage != self.stage {
+            self.ask();
+        }
+        self.contests_us = marks.is_contested;
+        self.is_clock_suspect = marks.is_clock_suspect;
+        let Some(hello) = &packet.hello else {
+            return;
+        };
+        if self.life == Some(packet.life) {
+            self.known.join(&hello.known);
+        } else {
+            self.replace(now, &hello.address);
+            self.begin(packet.life, &hello.known);
+        }
+        if core::mem::take(&mut self.is_stale) {
+            self.knew = hello.known.clone();
+        }
+        self.stage = stage;
+        if !hello.dialed.is_empty() {
+            self.reached = hello.dialed.clone();
+        }
+        self.address = Some(hello.address.clone());
+    }
+
+    /// It has restarted, or was never heard before.
+    fn begin(&mut self, life: Life, known: &Vector) {
         self.life = Some(life);
         // Less than before, if it was restored from an old copy.
         self.known = known.clone();

@@ -1,6 +1,10 @@
 //! What a region says about itself and the others.
 
+use core::fmt;
+
 use crate::change::Space;
+use crate::region::admission::Ignored;
+use crate::region::standing::Standing;
 use crate::region::{Moment, Region};
 
 /// A region and those that it knows.
@@ -55,7 +59,99 @@ pub struct PeerStatus {
     pub is_refused: bool,
 }
 
+/// A condition that an operator should know about.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[non_exhaustive]
+pub enum Warning {
+    /// This region has not loaded the store yet.
+    Loading,
+    /// This region may not spend yet.
+    Unconfirmed,
+    /// This region was rejected because its name is in use.
+    NameTaken,
+    /// A second process with this name was rejected.
+    Namesake(Box<str>),
+    /// The named region belongs to a different store.
+    OtherStore(Box<str>),
+    /// The named region treats this one as a member, but has not sent its address.
+    Unintroduced(Box<str>),
+    /// The named member is not heard.
+    Away(Box<str>),
+    /// The named member's timestamps are in the future.
+    ClockAhead(Box<str>),
+    /// No region has answered at this `--join` address.
+    Silent(Box<str>),
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loading => f.write_str("this region is still loading the store"),
+            Self::Unconfirmed => f.write_str(
+                "this region cannot spend until it has synchronized with every other region",
+            ),
+            Self::NameTaken => f.write_str(
+                "another running region has this name, so writes are refused: stop one of them, \
+                 or choose another --region and an empty --data-dir",
+            ),
+            Self::Namesake(name) => {
+                write!(
+                    f,
+                    "a second region named {name} is running and was rejected"
+                )
+            }
+            Self::OtherStore(name) => write!(
+                f,
+                "region {name} belongs to a different store, so nothing is replicated with it: \
+                 check --join; a new region must start with an empty --data-dir"
+            ),
+            Self::Unintroduced(name) => write!(
+                f,
+                "region {name} lists this one as a member but has not sent its address: \
+                 if this persists, restart this region with --join"
+            ),
+            Self::Away(name) => write!(f, "region {name} is unreachable"),
+            Self::ClockAhead(name) => write!(
+                f,
+                "changes from region {name} are refused because their timestamps are in the \
+                 future: check the clocks of both regions"
+            ),
+            Self::Silent(address) => write!(
+                f,
+                "no region has answered at {address} yet: is it the --port of a `kontiki geo serve`?"
+            ),
+        }
+    }
+}
+
 impl Region {
+    /// Everything that is wrong at the moment.
+    #[must_use]
+    pub fn warnings(&self, moment: Moment) -> Vec<Warning> {
+        let membership = &self.membership;
+        let mut warnings = Vec::from_iter(match membership.standing {
+            _ if membership.rejected_at.is_some() => Some(Warning::NameTaken),
+            Standing::Joining => Some(Warning::Loading),
+            Standing::Recovering => Some(Warning::Unconfirmed),
+            Standing::Member => None,
+        });
+        warnings.extend(membership.ignored.keys().map(|(name, why)| match why {
+            Ignored::OtherStore => Warning::OtherStore(name.clone()),
+            Ignored::Namesake => Warning::Namesake(name.clone()),
+            Ignored::Unintroduced => Warning::Unintroduced(name.clone()),
+        }));
+        for (name, peer) in &self.peers {
+            if !peer.is_heard(moment.now) {
+                warnings.push(Warning::Away(name.clone()));
+            } else if peer.refused {
+                warnings.push(Warning::ClockAhead(name.clone()));
+            }
+        }
+        let silent = self.seeds.iter().filter(|seed| self.awaits(seed));
+        warnings.extend(silent.map(|seed| Warning::Silent(seed.address.clone())));
+        warnings
+    }
+
     /// How this region and the others are.
     #[must_use]
     pub fn status(&self, moment: Moment) -> Status {
@@ -80,13 +176,15 @@ impl Region {
             correction_ms: self.clocks.correction_ms(),
             exchanged: self.exchanged,
             conflicts: self.notes.len() as u64,
-            namesake: self.namesake,
+            namesake: self.membership.rejected_at.is_some()
+                || (self.membership.ignored)
+                    .contains_key(&(self.config.region.clone(), Ignored::Namesake)),
             told_bytes: self.told_bytes,
             packets: self.packets_sent,
             is_confirmed: self.confirmed,
             peers: peers.collect(),
             silent: {
-                let seeds = self.seeds.iter().filter(|seed| !seed.is_found);
+                let seeds = self.seeds.iter().filter(|seed| self.awaits(seed));
                 seeds.map(|seed| seed.address.clone()).collect()
             },
         }

@@ -4,7 +4,6 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-use crate::change::{Key, Space};
 use crate::codec::Record;
 use crate::planted::planted;
 use crate::region::peer::{Peer, Seed};
@@ -17,6 +16,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Deletions that are forgotten in one round.
 const COLLECTED_MAX: usize = 100_000;
+
+/// An idempotency record is kept this long, unless there are more than [`RECEIPTS_MAX`].
+const RECEIPT_LASTS: Duration = Duration::from_hours(24);
+const RECEIPTS_MAX: usize = 1_000_000;
+/// Idempotency records that expire in one tick.
+const EXPIRED_MAX: usize = 20_000;
 
 /// Moments whose position in the feed is remembered.
 const MARKS_MAX: usize = 4_096;
@@ -36,19 +41,43 @@ impl Region {
         }
         self.exchange(moment);
         self.settle();
+        self.inquire(moment);
+        self.expire(moment);
         if moment.now.since(self.upkept) < PAUSE {
             return;
         }
         self.upkept = moment.now;
-        self.collect();
+        if moment.now >= self.membership.keeps_until || !self.is_solitary() {
+            self.collect();
+        }
+        self.inherit(moment);
         self.suspect(moment);
         let peers = &self.peers;
         self.hidden
             .retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
         self.feed.tidy(&self.table);
-        if self.landings.is_empty() {
+        if self.landings.is_empty() && self.membership.rejected_at.is_none() {
             // Somebody may have forgotten this region while it was away.
             self.enrol(moment);
+        }
+    }
+
+    /// Deletes old idempotency records. Their age is measured on the monotonic clock, so a wrong
+    /// wall clock expires none early.
+    fn expire(&mut self, moment: Moment) {
+        let mut deletions = Vec::new();
+        while deletions.len() < EXPIRED_MAX
+            && let Some((since, _)) = self.receipts.front()
+            && (self.receipts.len() > RECEIPTS_MAX || moment.now.since(*since) >= RECEIPT_LASTS)
+            && let Some((_, record)) = self.receipts.pop_front()
+        {
+            let entry = self.table.get(record.key.space, &record.key.name);
+            if entry.is_some_and(|entry| entry.value == record.entry.value) {
+                deletions.push(self.write(moment, record.key.clone(), None));
+            }
+        }
+        if !deletions.is_empty() {
+            self.land(deletions, None);
         }
     }
 
@@ -59,7 +88,7 @@ impl Region {
     fn collect(&mut self) {
         // What is on its way to the disk has arrived, and doesn't count yet. And a region that was never met may have
         // something older.
-        if !self.landings.is_empty() || !self.seeds.iter().all(|seed| self.has_met(seed)) {
+        if !self.landings.is_empty() || !self.seeds.iter().all(|seed| self.is_tracked(seed)) {
             return;
         }
         let mut collected = Vector::default();
@@ -97,9 +126,9 @@ impl Region {
     }
 
     /// Whether a region that is at an address to begin with is among those that are waited for.
-    fn has_met(&self, seed: &Seed) -> bool {
+    fn is_tracked(&self, seed: &Seed) -> bool {
         let address = Some(&seed.address);
-        seed.is_found || (self.peers.values()).any(|peer| peer.address.as_ref() == address)
+        !self.awaits(seed) || (self.peers.values()).any(|peer| peer.address.as_ref() == address)
     }
 
     fn is_everywhere(&self, stamp: Stamp, position: u64) -> bool {
@@ -108,56 +137,6 @@ impl Region {
             actor.has_joined && actor.taken_through >= position && actor.clear >= stamp.time
         });
         here && (planted!(self.config, EarlyCollection) || self.peers.values().all(has))
-    }
-
-    /// Looks at who belongs to the store, after that has changed.
-    pub(super) fn meet_members(&mut self) {
-        let members: Vec<_> = self
-            .table
-            .range(Space::Region, b"", None)
-            .map(|(name, entry)| (name.clone(), entry.value.clone()))
-            .collect();
-        for (name, address) in members {
-            let Ok(name) = core::str::from_utf8(&name) else {
-                continue;
-            };
-            if *name == *self.config.region {
-                continue;
-            }
-            let Some(address) = address else {
-                self.peers.remove(name);
-                continue;
-            };
-            let peer = self.peers.entry(name.into()).or_default();
-            // Who has introduced itself knows better where it is.
-            if peer.life.is_none()
-                && let Ok(address) = core::str::from_utf8(&address)
-            {
-                peer.address = Some(address.into());
-            }
-        }
-    }
-
-    /// Strikes a region off, for good: nobody waits for it any more. If it ever returns it gets everything anew.
-    /// False when there is none of that name.
-    pub fn forget(&mut self, moment: Moment, region: &str) -> bool {
-        let name = bytes::Bytes::copy_from_slice(region.as_bytes());
-        let space = Space::Region;
-        let entry = self.table.get(space, &name);
-        if *region == *self.config.region || entry.is_none_or(|entry| entry.value.is_none()) {
-            return self.peers.remove(region).is_some();
-        }
-        let change = self.write(moment, Key { space, name }, None);
-        self.land(vec![change], None);
-        true
-    }
-
-    /// Whether this region knows as much of itself as anybody else does.
-    pub(super) fn is_confirmed(&mut self) -> bool {
-        let is_met = |peer: &Peer| peer.life.is_some() && self.known.dominates(&peer.knew);
-        self.confirmed |= self.config.proven
-            || self.seeds.iter().all(|seed| seed.is_found) && self.peers.values().all(is_met);
-        self.confirmed
     }
 
     /// How many changes a region has yet to confirm, and how old the oldest is, in milliseconds.

@@ -1,13 +1,17 @@
-//! Accounts: coins that several regions can spend at once, and nobody twice.
+//! Accounts: escrow (bounded) counters that several regions spend from without overdrawing them.
 //!
-//! Every region has a part of an account that only it writes: what it took in, what it spent, and what it gave to
-//! other regions. It can spend what its part and the gifts to it come to, by itself, even when it is cut off. A
-//! region that lacks something says so with a wish, and the others give of what they can do without. (Balegas et
-//! al., "Extending eventually consistent cloud databases for enforcing numeric invariants", 2015.)
+//! A region holds an escrow share of each account: its deposits and the grants to it, less its
+//! spending and its grants to others. It spends from that share without coordination. If the share
+//! is too small it publishes a request (a wish), and the other regions grant from theirs. (Balegas
+//! et al., "Extending eventually consistent cloud databases for enforcing numeric invariants",
+//! 2015.)
 //!
-//! All of a region's accounts are with one of its actors, so that two of them can't spend the same coin.
+//! Each data directory writes its own grow-only part, and a region's share is the sum of all parts
+//! under its name. A region that starts empty or from a copy therefore never overwrites its past,
+//! and can always take deposits. It spends only once it has that past. One actor per region owns
+//! all accounts, so that two actors cannot spend the same coin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -15,12 +19,24 @@ use thiserror::Error;
 use crate::change::{Change, Key, Space};
 use crate::codec::{Malformed, Reader, Writer};
 use crate::message::NAME_BYTES_MAX;
+use crate::meta::is_forgotten_region;
 use crate::planted::planted;
 use crate::replica::{Replica, joined};
 use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
+use crate::table::Table;
 
-/// What one region has done with an account. It only grows.
+/// Separates region and writer in the name of a part. Region names have no control characters.
+const SEPARATOR: char = '\u{1}';
+
+/// All parts of one account, by [`holder`]. Earlier versions used the bare name of the region.
+#[derive(Debug)]
+pub(crate) struct Parts {
+    account: Bytes,
+    parts: BTreeMap<Box<str>, Part>,
+}
+
+/// One writer's operations on an account. Every field only grows.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 struct Part {
     earned: u64,
@@ -72,7 +88,7 @@ pub enum AccountError {
     #[error("an account holds no more than 64 bits")]
     Overflow,
     /// This region's data may be an old copy, and others have yet to say that it isn't.
-    #[error("this region waits until the others have confirmed what it knows of its accounts")]
+    #[error("this region cannot spend until it has synchronized with every other region")]
     Unconfirmed,
 }
 
@@ -114,14 +130,9 @@ impl Replica {
     #[must_use]
     pub fn balance(&self, account: &[u8]) -> Balance {
         let parts = self.parts(account);
-        let total: i128 = parts
-            .values()
-            .map(|part| i128::from(part.earned) - i128::from(part.spent))
-            .sum();
-        let here = available(&parts, &self.identity.region);
         Balance {
-            total: u64::try_from(total.max(0)).unwrap_or(u64::MAX),
-            here,
+            total: parts.total(),
+            here: parts.available(&self.identity.region),
         }
     }
 
@@ -131,7 +142,7 @@ impl Replica {
     ///
     /// Why not.
     pub fn can_earn(&self, account: &[u8], amount: u64) -> Result<(), AccountError> {
-        let part = self.own_part(account)?;
+        let part = self.own_part(account);
         let total = self.balance(account).total;
         let fits = |sum: u64| sum.checked_add(amount).is_some();
         if fits(total) && fits(part.earned) {
@@ -145,14 +156,14 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// When it would be too much, or this region isn't confirmed yet.
+    /// If the balance would overflow.
     pub fn earn(
         &mut self,
         wall_ms: u64,
         account: &[u8],
         amount: u64,
     ) -> Result<Change, AccountError> {
-        let mut part = self.own_part(account)?;
+        let mut part = self.own_part(account);
         let total = self.balance(account).total;
         total.checked_add(amount).ok_or(AccountError::Overflow)?;
         part.earned = part
@@ -173,7 +184,10 @@ impl Replica {
         account: &[u8],
         amount: u64,
     ) -> Result<Change, AccountError> {
-        let mut part = self.own_part(account)?;
+        if !self.confirmed {
+            return Err(AccountError::Unconfirmed);
+        }
+        let mut part = self.own_part(account);
         let balance = self.balance(account);
         if balance.total < amount {
             return Err(AccountError::TooLittle(balance.total));
@@ -210,13 +224,14 @@ impl Replica {
         if region == &*self.identity.region || answered.is_some_and(|answered| *answered >= stamp) {
             return None;
         }
-        let mut part = self.own_part(&account).ok()?;
+        if !self.confirmed || is_forgotten_region(&self.table, region.as_bytes()) {
+            return None;
+        }
+        let mut part = self.own_part(&account);
         let parts = self.parts(&account);
-        let mine = available(&parts, &self.identity.region);
-        let others = parts.keys().filter(|other| ***other != *region);
-        let all: u128 = others
-            .map(|other| u128::from(available(&parts, other)))
-            .sum();
+        let mine = parts.available(&self.identity.region);
+        let others = parts.regions().into_iter().filter(|other| *other != region);
+        let all: u128 = others.map(|other| u128::from(parts.available(other))).sum();
         if mine == 0 || all == 0 {
             return None;
         }
@@ -229,52 +244,112 @@ impl Replica {
         Some(self.write_part(wall_ms, &account, part))
     }
 
-    fn own_part(&self, account: &[u8]) -> Result<Part, AccountError> {
-        if !self.confirmed {
-            return Err(AccountError::Unconfirmed);
-        }
-        let mut parts = self.parts(account);
-        Ok(parts.remove(&self.identity.region).unwrap_or_default())
+    fn own_holder(&self) -> String {
+        holder(&self.identity.region, self.identity.writer)
+    }
+
+    fn own_part(&self, account: &[u8]) -> Part {
+        let own = self.parts(account).parts.remove(&*self.own_holder());
+        own.unwrap_or_default()
     }
 
     fn write_part(&mut self, wall_ms: u64, account: &[u8], part: Part) -> Change {
-        let name = joined(account, self.identity.region.as_bytes());
+        let key = part_key(account, &self.own_holder());
         let value = part.encode();
-        self.accounts.parts.insert(name.clone(), part);
-        let key = Key {
-            space: Space::Account,
-            name,
-        };
+        self.accounts.parts.insert(key.name.clone(), part);
         self.write(wall_ms, key, Some(value), Time::ZERO)
     }
 
-    /// Every region's part of an account.
-    fn parts(&self, account: &[u8]) -> BTreeMap<Box<str>, Part> {
-        let prefix = joined(account, b"");
-        let stored = self.table.range(Space::Account, &prefix, None);
-        let mut parts: BTreeMap<Box<str>, Part> = stored
-            .filter_map(|(name, entry)| {
-                let region = core::str::from_utf8(&name[prefix.len()..]).ok()?;
-                let part = Part::decode(entry.value.as_deref()?).ok()?;
-                Some((region.into(), part))
-            })
-            .collect();
-        let own = joined(account, self.identity.region.as_bytes());
-        let truth = || {
-            let value = self.overruled.value(Space::Account, &own)?;
-            Part::decode(value).ok()
-        };
-        if let Some(part) = self.accounts.parts.get(&own).cloned().or_else(truth) {
-            parts.insert(self.identity.region.clone(), part);
+    /// The parts of an account, including own writes that are not durable yet.
+    fn parts(&self, account: &[u8]) -> Parts {
+        let mut parts = Parts::read(&self.table, account);
+        for holder in [self.identity.region.clone(), self.own_holder().into()] {
+            let name = part_key(account, &holder).name;
+            let truth = || Part::decode(self.overruled.value(Space::Account, &name)?).ok();
+            if let Some(part) = self.accounts.parts.get(&name).cloned().or_else(truth) {
+                parts.parts.insert(holder, part);
+            }
         }
         parts
     }
 }
 
-/// What a region can spend at once.
-fn available(parts: &BTreeMap<Box<str>, Part>, region: &str) -> u64 {
-    let rest = parts.get(region).map_or(0, Part::rest);
-    let gifts = parts.values().filter_map(|part| part.given.get(region));
-    let gifts: i128 = gifts.map(|&amount| i128::from(amount)).sum();
-    u64::try_from((rest + gifts).max(0)).unwrap_or(u64::MAX)
+impl Parts {
+    pub(crate) fn read(table: &Table, account: &[u8]) -> Self {
+        let prefix = joined(account, b"");
+        let stored = table.range(Space::Account, &prefix, None);
+        let parts = stored.filter_map(|(name, entry)| {
+            let holder = str::from_utf8(&name[prefix.len()..]).ok()?;
+            Some((holder.into(), Part::decode(entry.value.as_deref()?).ok()?))
+        });
+        Self {
+            account: Bytes::copy_from_slice(account),
+            parts: parts.collect(),
+        }
+    }
+
+    /// A region's escrow share.
+    pub(crate) fn available(&self, region: &str) -> u64 {
+        let shares = self.parts.iter().map(|(holder, part)| {
+            let granted = part.given.get(region).copied().unwrap_or(0);
+            let is_own = region_of(holder) == region;
+            i128::from(granted) + if is_own { part.rest() } else { 0 }
+        });
+        clamp(shares.sum())
+    }
+
+    /// The part in which `writer` grants a forgotten region's whole share to its heir.
+    pub(crate) fn bequeath(
+        mut self,
+        region: &str,
+        writer: u64,
+        heir: &str,
+    ) -> Option<(Key, Bytes)> {
+        let share = Some(self.available(region)).filter(|share| *share > 0)?;
+        let holder = holder(region, writer);
+        let mut part = self.parts.remove(&*holder).unwrap_or_default();
+        let given = part.given.entry(heir.into()).or_default();
+        *given = given.checked_add(share)?;
+        Some((part_key(&self.account, &holder), part.encode()))
+    }
+
+    fn total(&self) -> u64 {
+        let parts = self.parts.values();
+        let nets = parts.map(|part| i128::from(part.earned) - i128::from(part.spent));
+        clamp(nets.sum())
+    }
+
+    /// The regions that may have a share.
+    fn regions(&self) -> BTreeSet<&str> {
+        let grantees = self.parts.values().flat_map(|part| part.given.keys());
+        let holders = self.parts.keys().chain(grantees);
+        holders.map(|holder| region_of(holder)).collect()
+    }
+}
+
+/// The name of one writer's part of a region's share.
+pub(super) fn holder(region: &str, writer: u64) -> String {
+    format!("{region}{SEPARATOR}{writer:x}")
+}
+
+/// The account that the key of a part belongs to.
+pub(crate) fn account_of(part: &[u8]) -> Option<Bytes> {
+    Reader::plain(part).bytes(usize::MAX, "an account").ok()
+}
+
+fn region_of(holder: &str) -> &str {
+    holder
+        .split_once(SEPARATOR)
+        .map_or(holder, |(region, _)| region)
+}
+
+fn part_key(account: &[u8], holder: &str) -> Key {
+    Key {
+        space: Space::Account,
+        name: joined(account, holder.as_bytes()),
+    }
+}
+
+fn clamp(coins: i128) -> u64 {
+    u64::try_from(coins.max(0)).unwrap_or(u64::MAX)
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::change::{Change, Key, Space};
 use crate::codec::Reader;
+use crate::replica::account::holder;
 use crate::replica::{Identity, Replica};
 use crate::stamp::Time;
 
@@ -90,7 +91,10 @@ pub(crate) fn is_own(key: &Key, region: &str, writers: &[u64]) -> bool {
         Space::Account => {
             let mut reader = Reader::plain(&key.name);
             let account = reader.bytes(usize::MAX, "an account");
-            account.is_ok() && reader.rest() == region.as_bytes()
+            let is_holder = |writer: &u64| reader.rest() == holder(region, *writer).as_bytes();
+            account.is_ok()
+                && reader.rest().starts_with(region.as_bytes())
+                && (reader.rest().len() == region.len() || writers.iter().any(is_holder))
         }
         _ => false,
     }

@@ -63,6 +63,7 @@ fn deletion() -> Change {
 fn region() -> Region {
     let mut config = Config::new("a", "a", Life::new(1));
     config.actors = 2;
+    config.proven = true;
     let mut region = Region::new(config, State::new(0), moment(0));
     write_down(&mut region);
     assert!(tick(&mut region, 0).is_empty(), "nobody is there");

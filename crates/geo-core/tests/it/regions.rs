@@ -178,21 +178,38 @@ impl World {
         self.pairs.insert(name.into(), pair);
     }
 
+    /// Starts a region with an empty disk at an address, replacing any region that was there.
+    pub(crate) fn add_at(&mut self, address: &str, name: &str, joins: &[&str]) {
+        self.restarts += 1;
+        let (life, moment) = (1_000 + self.restarts, self.moment_of(address));
+        let mut pair = Pair::new(name, joins, life, self.packet_bytes, moment);
+        let mut config = Config::new(name, address, Life::new(life));
+        config.joins = joins.iter().map(|address| (*address).into()).collect();
+        pair.restart(config, moment);
+        self.pairs.insert(address.into(), pair);
+    }
+
+    /// Restarts a region with other addresses in `--join`.
+    pub(crate) fn rejoin(&mut self, name: &str, joins: &[&str]) {
+        self.begin_again(name, true, joins);
+    }
+
     /// Has a region crash and start again.
     pub(crate) fn restart(&mut self, name: &str) {
-        self.begin_again(name, true);
+        self.begin_again(name, true, &[]);
     }
 
     /// Has a region start again with an old copy of what was on its disk.
     pub(crate) fn restore(&mut self, name: &str, copy: Vec<Record>) {
         self.pairs.get_mut(name).unwrap().log = copy;
-        self.begin_again(name, false);
+        self.begin_again(name, false, &[]);
     }
 
-    fn begin_again(&mut self, name: &str, proven: bool) {
+    fn begin_again(&mut self, name: &str, proven: bool, joins: &[&str]) {
         self.restarts += 1;
         let mut config = Config::new(name, name, Life::new(1_000 + self.restarts));
         (config.packet_bytes, config.proven) = (self.packet_bytes, proven);
+        config.joins = joins.iter().map(|address| (*address).into()).collect();
         let moment = self.moment_of(name);
         self.pairs.get_mut(name).unwrap().restart(config, moment);
     }

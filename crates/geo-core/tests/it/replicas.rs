@@ -229,10 +229,10 @@ fn an_account_holds_64_bits() {
 }
 
 #[test]
-fn a_region_that_may_be_an_old_copy_touches_no_account() {
+fn a_region_that_may_be_an_old_copy_takes_deposits_but_does_not_spend() {
     let mut eu = replica("eu", 1, false);
-    assert_eq!(eu.can_earn(b"ann", 1), Err(AccountError::Unconfirmed));
-    assert_eq!(eu.earn(NOW, b"ann", 1), Err(AccountError::Unconfirmed));
+    assert_eq!(eu.can_earn(b"ann", 1), Ok(()));
+    eu.earn(NOW, b"ann", 1).unwrap();
     assert_eq!(eu.spend(NOW, b"ann", 0), Err(AccountError::Unconfirmed));
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use actors::Reply;
 use bytes::Bytes;
-use geo_core::{AccountError, Balance, Session};
+use geo_core::{AccountError, Balance, KeyReused, Session};
 use thiserror::Error;
 
 /// A key that somebody watches has changed.
@@ -59,6 +59,19 @@ pub enum Operation {
     Transfer(Bytes, Bytes, u64, bool),
     /// What is on an account.
     Balance(Bytes),
+    /// One page of the names of counters, sets or accounts, after the given name.
+    Names(Collection, Option<Bytes>),
+}
+
+/// A kind of named value that consists of several keys.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Collection {
+    /// Counters that were ever added to.
+    Counters,
+    /// Sets with at least one member.
+    Sets,
+    /// Accounts that ever had a deposit.
+    Accounts,
 }
 
 /// What an operation came to.
@@ -103,6 +116,15 @@ pub enum Refusal {
     /// The actor has failed, and nobody knows whether it was done.
     #[error("the outcome is unknown: the actor failed meanwhile")]
     Unknown,
+    /// The region has not loaded the store, so the answer could be incomplete.
+    #[error("this region is still loading the store: try again, or ask another region")]
+    Loading,
+    /// Another running region has this region's name.
+    #[error("another running region has this region's name: see `kontiki geo status`")]
+    NameTaken,
+    /// The idempotency key belongs to a different request.
+    #[error(transparent)]
+    KeyReused(#[from] KeyReused),
 }
 
 impl Operation {
@@ -117,7 +139,12 @@ impl Operation {
     pub(crate) const fn writes(&self) -> bool {
         !matches!(
             self,
-            Self::Get(_) | Self::List(..) | Self::Count(_) | Self::Members(..) | Self::Balance(_)
+            Self::Get(_)
+                | Self::List(..)
+                | Self::Count(_)
+                | Self::Members(..)
+                | Self::Balance(_)
+                | Self::Names(..)
         )
     }
 }

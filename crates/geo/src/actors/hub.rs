@@ -1,18 +1,41 @@
 //! The actor that stands for its region towards the others.
 
-use std::collections::VecDeque;
+use core::time::Duration;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
-use geo_core::{Change, Config, Down, GAP, Moment, Note, Record, Region, Space, State, Status, Up};
+use geo_core::{
+    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Space, State, Status, Up,
+    Vector, Warning,
+};
 
 use crate::actors::{Journal, Net, QueryMessage, Wall};
 
 /// Keys written in one step of a checkpoint, and their bytes unless it is a single one.
 const STEP_KEYS: usize = 2_048;
 const STEP_BYTES: usize = 1 << 20;
+
+/// The interval at which warnings are logged. The first comes late enough for peers to connect.
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A region's condition, for monitoring.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Health {
+    /// Its statistics and peers.
+    pub status: Status,
+    /// The number of malformed packets.
+    pub set_aside: u64,
+    /// The requests that it can serve.
+    pub access: Access,
+    /// Everything that is wrong at the moment.
+    pub warnings: Vec<Warning>,
+    /// Its version vector.
+    pub known: Vector,
+}
 
 /// What the hub can be told.
 #[derive(Debug)]
@@ -31,6 +54,10 @@ pub enum HubMessage {
     Notes(Reply<Vec<Note>>),
     /// A region will never return.
     Forget(Box<str>, Reply<bool>),
+    /// Requests the region's condition.
+    Health(Reply<Health>),
+    /// Sessions at an actor are waiting for these writes.
+    Missing(usize, Vector),
 }
 
 /// Only packets travel.
@@ -52,7 +79,7 @@ pub struct Hub {
     region: Region,
     actors: Vec<ActorRef<QueryMessage>>,
     /// Messages that found a full mailbox; at most one for each actor.
-    stuck: Vec<Option<Down>>,
+    stuck: Vec<Option<(Down, Access)>>,
     journal: Option<Arc<dyn Journal>>,
     /// Records that wait for the disk to have room.
     unwritten: VecDeque<(u64, Bytes)>,
@@ -65,6 +92,8 @@ pub struct Hub {
     net: Arc<dyn Net>,
     wall: Wall,
     aside: u64,
+    /// The warnings that were logged last, and when.
+    warned: (BTreeSet<Warning>, stdx::Instant),
 }
 
 /// How far the present checkpoint is.
@@ -104,6 +133,7 @@ impl Hub {
             net,
             wall,
             aside: 0,
+            warned: (BTreeSet::new(), now),
         }
     }
 
@@ -118,6 +148,22 @@ impl Hub {
             now: context.now(),
             wall_ms: (self.wall)(),
         }
+    }
+
+    /// Logs each warning when it appears and when it ends.
+    fn warn(&mut self, moment: Moment) {
+        let (before, at) = &self.warned;
+        if moment.now.since(*at) < WARNING_INTERVAL {
+            return;
+        }
+        let warnings = BTreeSet::from_iter(self.region.warnings(moment));
+        for warning in warnings.difference(before) {
+            tracing::warn!("{warning}");
+        }
+        for warning in before.difference(&warnings) {
+            tracing::info!("resolved: {warning}");
+        }
+        self.warned = (warnings, moment.now);
     }
 
     /// Carries out what the region wants done.
@@ -140,14 +186,14 @@ impl Hub {
             }
         }
         while let Some((at, down)) = self.region.poll_down() {
-            self.stuck[at] = Some(down);
+            self.stuck[at] = Some((down, self.region.access()));
         }
         for (actor, stuck) in self.actors.iter().zip(&mut self.stuck) {
-            if let Some(down) = stuck.take()
-                && let Err(TellError::Full(QueryMessage::Down(down))) =
-                    context.tell(actor, QueryMessage::Down(down))
+            if let Some((down, access)) = stuck.take()
+                && let Err(TellError::Full(QueryMessage::Update(down, access))) =
+                    context.tell(actor, QueryMessage::Update(down, access))
             {
-                *stuck = Some(down);
+                *stuck = Some((down, access));
             }
         }
         while let Some((address, packet)) = self.region.poll_packet() {
@@ -272,10 +318,25 @@ impl Actor for Hub {
             HubMessage::Tick => {
                 self.pauses = false;
                 self.region.on_tick(moment);
+                self.warn(moment);
                 let myself = context.myself().clone();
                 context.tell_after(&myself, GAP, HubMessage::Tick)?;
             }
             HubMessage::Status(reply) => reply.send((self.region.status(moment), self.aside)),
+            HubMessage::Health(reply) => reply.send(Health {
+                status: self.region.status(moment),
+                set_aside: self.aside,
+                access: self.region.access(),
+                warnings: self.region.warnings(moment),
+                known: self.region.known().clone(),
+            }),
+            HubMessage::Missing(at, missing) => {
+                let lost = self.region.on_missing(&missing);
+                if let (Some(actor), Some(lost)) = (self.actors.get(at), lost) {
+                    // If its mailbox is full, the actor asks again.
+                    let _is_full = context.tell(actor, QueryMessage::Lost(lost)).is_err();
+                }
+            }
             HubMessage::Notes(reply) => reply.send(self.region.notes().cloned().collect()),
             HubMessage::Forget(region, reply) => reply.send(self.region.forget(moment, &region)),
         }

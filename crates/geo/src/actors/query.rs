@@ -1,5 +1,8 @@
 //! The actors that answer clients, each from its own replica.
 
+mod idempotency;
+mod waiting;
+
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,14 +10,18 @@ use std::sync::Arc;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    AccountError, Applied, Change, Down, Entry, GAP, Identity, Key, Record, Replica, Session,
-    Space, Time, Up, member,
+    Access, AccountError, Applied, Change, Down, Entry, GAP, Identity, Key, LostWrites, Record,
+    Replica, Session, Space, Time, Up, member,
 };
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
 
-use crate::actors::{Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Wall};
+use crate::actors::{
+    Answer, Answers, Batch, Collection, Event, HubMessage, Journal, Operation, Refusal, Wall,
+};
+use idempotency::outcome_of;
+use waiting::Call;
 
 /// Changes merged before clients have their turn again.
 const STEP_CHANGES: usize = 256;
@@ -24,9 +31,6 @@ const RECORD_BYTES: usize = 8 << 20;
 
 /// What may wait for room in the disk's queue.
 const GATHERED_BYTES_MAX: usize = 32 << 20;
-
-/// How long a call waits for what its session has seen.
-const SESSION_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Writes that wait to be told to the region; then new ones are refused.
 const UNSENT_MAX: usize = 1 << 21;
@@ -41,8 +45,15 @@ pub const WISH_AGAIN: Duration = Duration::from_secs(1);
 /// What an actor that answers clients can be told.
 #[derive(Debug)]
 pub enum QueryMessage {
-    /// Something that a client wants.
+    /// Operations of the program that embeds the region. They do not wait for the store to load.
     Run(Batch),
+    /// Operations of a client. An idempotency key applies if the batch is a single `Add`,
+    /// `Deposit`, `Spend` or `Transfer`.
+    Serve(Batch, Option<Bytes>),
+    /// Changes from the region, and what the actor may serve once it has merged them.
+    Update(Down, Access),
+    /// Writes that sessions need not wait for.
+    Lost(LostWrites),
     /// News of the region.
     Down(Down),
     /// A record is on the disk, or can't be written.
@@ -83,8 +94,13 @@ pub struct Query {
     tickets: u64,
     /// The disk has refused something, and what came after it has yet to fail, too.
     is_failing: bool,
-    /// Batches whose sessions have seen what isn't here yet.
-    early: Vec<(Instant, Batch)>,
+    waiting: Vec<Call>,
+    inquired_at: Instant,
+    /// Idempotency keys whose records are not durable yet.
+    keys_in_flight: BTreeSet<Bytes>,
+    access: Access,
+    /// The access that takes effect once the message with this number is merged.
+    next_access: Option<(u64, Access)>,
     watchers: Vec<(Bytes, mpsc::Sender<Event>)>,
     waiting_for_ready: Vec<Reply<()>>,
     /// Other regions' wishes that have come.
@@ -97,6 +113,8 @@ struct Pending {
     steps: Vec<Step>,
     session: Session,
     reply: Option<Reply<Answers>>,
+    /// If set, the last step writes its idempotency record.
+    idempotency_key: Option<Bytes>,
 }
 
 #[derive(Debug)]
@@ -140,51 +158,53 @@ impl Query {
             // Receipts of before a panic match no record of now.
             tickets: start << 32,
             is_failing: false,
-            early: Vec::new(),
+            waiting: Vec::new(),
+            inquired_at: Instant::EPOCH,
+            keys_in_flight: BTreeSet::new(),
+            access: Access::Full,
+            next_access: None,
             watchers: Vec::new(),
             waiting_for_ready: Vec::new(),
             wishes: BTreeSet::new(),
         }
     }
 
-    fn run(&mut self, context: &Context<'_, QueryMessage>, batch: Batch) {
-        if !self.replica.is_ready() {
-            return batch.reply.send(Err(Refusal::Starting));
+    /// Stamps and logs a batch. `once` is an idempotency key and the request to record under it.
+    fn execute(
+        &mut self,
+        context: &Context<'_, QueryMessage>,
+        batch: Batch,
+        once: Option<(Bytes, Vec<u8>)>,
+    ) {
+        let mut steps = match self.steps(batch.operations, batch.session.latest()) {
+            Ok(steps) => steps,
+            Err(refusal) => return batch.reply.send(Err(refusal)),
+        };
+        let mut idempotency_key = None;
+        if let (Some((key, request)), [Step::Write(_, _, answer)]) = (once, &steps[..]) {
+            let record = (self.replica).record((self.wall)(), &key, &request, outcome_of(answer));
+            steps.push(Step::Write(record, None, Answer::Done));
+            self.keys_in_flight.insert(key.clone());
+            idempotency_key = Some(key);
         }
-        if !self.is_served(&batch) {
-            if self.early.len() >= 1 << 16 {
-                return batch.reply.send(Err(Refusal::Busy));
-            }
-            let until = context.now().after(SESSION_PATIENCE);
-            return self.early.push((until, batch));
-        }
-        let Batch {
-            session,
-            operations,
-            reply,
-        } = batch;
-        match self.steps(operations, session.latest()) {
-            Ok(steps) => {
-                let pending = Pending {
-                    steps,
-                    session,
-                    reply: Some(reply),
-                };
-                self.gather(context, pending);
-            }
-            Err(refusal) => reply.send(Err(refusal)),
-        }
+        let pending = Pending {
+            steps,
+            session: batch.session,
+            reply: Some(batch.reply),
+            idempotency_key,
+        };
+        self.gather(context, pending);
     }
 
-    /// Whether this actor has what the batch's session has seen, or can do without it: a write only has to be later than
-    /// that, which its stamp sees to.
-    fn is_served(&self, batch: &Batch) -> bool {
-        let mut operations = batch.operations.iter();
-        let is_blind = operations
-            .all(|operation| matches!(operation, Operation::Put(..) | Operation::Member(..)));
-        let latest = batch.session.latest();
-        is_blind && self.replica.can_follow((self.wall)(), latest)
-            || self.replica.covers(&batch.session)
+    /// Takes changes from the region. A restriction applies at once, a relaxation only when the
+    /// replica has caught up.
+    fn update(&mut self, down: Down, access: Access) {
+        // A message for the actor that ran here before a panic is obsolete.
+        if down.start == self.start {
+            self.access = self.access.min(access);
+            self.next_access = down.known.is_some().then_some((down.number, access));
+            self.replica.take(down);
+        }
     }
 
     /// Answers at once what only reads, or has no disk to wait for.
@@ -290,6 +310,7 @@ impl Query {
             steps,
             mut session,
             reply,
+            idempotency_key,
         } = pending;
         self.unsent
             .lock()
@@ -307,6 +328,10 @@ impl Query {
                 }
                 Step::Read(operation) => self.read(operation, &mut session),
             });
+        }
+        if let Some(key) = idempotency_key {
+            self.keys_in_flight.remove(&key);
+            answers.pop();
         }
         if let Some(reply) = reply {
             reply.send(Ok((answers, session)));
@@ -365,6 +390,7 @@ impl Query {
                 }
                 Answer::Entries(page, false)
             }
+            Operation::Names(collection, after) => self.names(collection, after.as_deref()),
             Operation::Count(counter) => Answer::Number(replica.count(&counter)),
             Operation::Balance(account) => Answer::Balance(replica.balance(&account)),
             Operation::Put(..)
@@ -376,6 +402,23 @@ impl Query {
         }
     }
 
+    fn names(&self, collection: Collection, after: Option<&[u8]>) -> Answer {
+        let space = match collection {
+            Collection::Counters => Space::Count,
+            Collection::Sets => Space::Member,
+            Collection::Accounts => Space::Account,
+        };
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for name in self.replica.names(space, after) {
+            if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+                return Answer::Entries(page, true);
+            }
+            bytes += name.len();
+            page.push((name, Bytes::new()));
+        }
+        Answer::Entries(page, false)
+    }
+
     /// Hands the gathered writes to the disk as one record.
     fn write(&mut self, context: &Context<'_, QueryMessage>) {
         if self.gathered.is_empty() || self.is_failing {
@@ -385,6 +428,12 @@ impl Query {
             let batches = core::mem::take(&mut self.gathered);
             return batches.into_iter().for_each(|pending| self.finish(pending));
         };
+        // Parts of counters and accounts are running totals. If a record with an idempotency key
+        // failed while a later one succeeded, the request would take effect without its key.
+        let mut writing = self.writing.iter().flat_map(|(_, batches)| batches);
+        if !self.keys_in_flight.is_empty() && writing.any(|it| it.idempotency_key.is_some()) {
+            return;
+        }
         let steps = self.gathered.iter().flat_map(|pending| &pending.steps);
         let changes: Vec<Change> = steps.flat_map(Step::changes).cloned().collect();
         let stamps = changes.iter().map(|change| change.entry.stamp);
@@ -426,6 +475,7 @@ impl Query {
                 pending.refuse(&Refusal::Busy);
             }
             self.gathered_bytes = 0;
+            self.keys_in_flight.clear();
             self.replica.recount();
         }
     }
@@ -484,6 +534,10 @@ impl Query {
                 tell_watchers(watchers, key, entry.value.as_ref(), (false, true));
             }
         });
+        let taken = self.replica.taken();
+        if let Some((_, access)) = self.next_access.take_if(|(number, _)| *number <= taken) {
+            self.access = access;
+        }
         if !more && self.replica.is_ready() {
             for reply in self.waiting_for_ready.drain(..) {
                 reply.send(());
@@ -509,19 +563,6 @@ impl Query {
             }
         }
     }
-
-    /// Runs what had to wait for its session.
-    fn retry(&mut self, context: &Context<'_, QueryMessage>) {
-        for (until, batch) in core::mem::take(&mut self.early) {
-            if self.replica.covers(&batch.session) {
-                self.run(context, batch);
-            } else if context.now() >= until {
-                batch.reply.send(Err(Refusal::Behind));
-            } else if !batch.reply.is_abandoned() {
-                self.early.push((until, batch));
-            }
-        }
-    }
 }
 
 impl Actor for Query {
@@ -539,14 +580,18 @@ impl Actor for Query {
         context: &mut Context<'_, QueryMessage>,
         message: QueryMessage,
     ) -> Result<(), Failure> {
+        let call = |batch, is_remote, idempotency_key| Call {
+            batch,
+            is_remote,
+            idempotency_key,
+            since: context.now(),
+        };
         match message {
-            QueryMessage::Run(batch) => self.run(context, batch),
-            QueryMessage::Down(down) => {
-                // One for the actor that was here before a panic means nothing now.
-                if down.start == self.start {
-                    self.replica.take(down);
-                }
-            }
+            QueryMessage::Run(batch) => self.run(context, call(batch, false, None)),
+            QueryMessage::Serve(batch, key) => self.run(context, call(batch, true, key)),
+            QueryMessage::Down(down) => self.update(down, Access::Full),
+            QueryMessage::Update(down, access) => self.update(down, access),
+            QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),
             QueryMessage::Watch(prefix, to) => {
                 self.watchers.retain(|(_, to)| !to.is_closed());
@@ -563,6 +608,7 @@ impl Actor for Query {
             QueryMessage::Tick => {
                 self.report(context);
                 self.retry(context);
+                self.inquire(context);
                 self.take_back(context);
                 let myself = context.myself().clone();
                 context.tell_after(&myself, GAP, QueryMessage::Tick)?;
@@ -574,7 +620,7 @@ impl Actor for Query {
     fn after_batch(&mut self, context: &mut Context<'_, QueryMessage>) -> Result<Work, Failure> {
         let taken = self.replica.taken();
         let more = self.merge();
-        if self.replica.taken() != taken && !self.early.is_empty() {
+        if self.replica.taken() != taken && !self.waiting.is_empty() {
             self.retry(context);
         }
         if !more && !self.wishes.is_empty() {
@@ -598,6 +644,7 @@ impl Pending {
             steps: vec![Step::Write(change, None, Answer::Done)],
             session: Session::default(),
             reply: None,
+            idempotency_key: None,
         }
     }
 

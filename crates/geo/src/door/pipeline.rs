@@ -49,7 +49,7 @@ async fn ask(
             Err(status) => Err(status),
         };
         let answer = match batch {
-            Ok((batch, answer)) => match actor.send(QueryMessage::Run(batch)).await {
+            Ok((batch, answer)) => match actor.send(QueryMessage::Serve(batch, None)).await {
                 Ok(()) => Ok(answer),
                 Err(_) => Err(Status::unavailable("the region is stopping")),
             },

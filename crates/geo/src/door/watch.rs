@@ -97,7 +97,7 @@ async fn list(
     };
     let stopping = || Status::unavailable("the region is stopping");
     actor
-        .send(QueryMessage::Run(batch))
+        .send(QueryMessage::Serve(batch, None))
         .await
         .map_err(|_| stopping())?;
     let answers = answer.await.map_err(|_| stopping())?;

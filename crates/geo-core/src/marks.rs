@@ -1,0 +1,120 @@
+//! Membership and clock information that travels in the spare bits of a packet's flags.
+//!
+//! Regions that predate these marks ignore unknown flag bits, so both kinds exchange packets of the
+//! same version and a store can be upgraded one region at a time.
+
+const PRESENT: u64 = 1 << 3;
+const STAGE_SHIFT: u32 = 4;
+const REJECTION_SHIFT: u32 = 6;
+const CONTESTED: u64 = 1 << 8;
+const CLOCK_SUSPECT: u64 = 1 << 9;
+const ADDRESSEE_SHIFT: u32 = 10;
+
+/// What a packet says beyond the fields of [`Packet`](crate::Packet).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Marks {
+    pub(crate) stage: Stage,
+    /// Set on a packet whose only purpose is to turn the receiver away.
+    pub(crate) rejection: Option<Rejection>,
+    /// Another process used the receiver's name a moment ago, and may still be running.
+    pub(crate) is_contested: bool,
+    /// The sender's clock is behind timestamps that the sender holds.
+    pub(crate) is_clock_suspect: bool,
+    /// The [`addressee`] of a packet for a member; 0 for one sent to a `--join` address.
+    pub(crate) addressee: u32,
+}
+
+/// The sender's progress in joining a store.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Stage {
+    /// It belongs to no store yet.
+    #[default]
+    Joining,
+    /// As `Joining`, but it has met every region that it knows of.
+    Ready,
+    /// It holds the history of a store.
+    Established,
+}
+
+/// The reason for turning a region away.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Rejection {
+    OtherStore,
+    NameTaken,
+}
+
+/// A nonzero hash of a region's name.
+pub(crate) fn addressee(region: &str) -> u32 {
+    crc32c::crc32c(region.as_bytes()).max(1)
+}
+
+impl Marks {
+    pub(crate) fn flags(self) -> u64 {
+        let stage: u64 = match self.stage {
+            Stage::Joining => 0,
+            Stage::Ready => 1,
+            Stage::Established => 2,
+        };
+        let rejection: u64 = match self.rejection {
+            None => 0,
+            Some(Rejection::OtherStore) => 1,
+            Some(Rejection::NameTaken) => 2,
+        };
+        PRESENT
+            | stage << STAGE_SHIFT
+            | rejection << REJECTION_SHIFT
+            | if self.is_contested { CONTESTED } else { 0 }
+            | if self.is_clock_suspect {
+                CLOCK_SUSPECT
+            } else {
+                0
+            }
+            | u64::from(self.addressee) << ADDRESSEE_SHIFT
+    }
+
+    /// `None` if the sender predates marks.
+    pub(crate) fn of_flags(flags: u64) -> Option<Self> {
+        let [a, b, c, d, ..] = (flags >> ADDRESSEE_SHIFT).to_le_bytes();
+        (flags & PRESENT != 0).then_some(Self {
+            stage: match flags >> STAGE_SHIFT & 3 {
+                0 => Stage::Joining,
+                1 => Stage::Ready,
+                _ => Stage::Established,
+            },
+            rejection: match flags >> REJECTION_SHIFT & 3 {
+                0 => None,
+                1 => Some(Rejection::OtherStore),
+                _ => Some(Rejection::NameTaken),
+            },
+            is_contested: flags & CONTESTED != 0,
+            is_clock_suspect: flags & CLOCK_SUSPECT != 0,
+            addressee: u32::from_le_bytes([a, b, c, d]),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Packet;
+
+    #[test]
+    fn marks_round_trip_and_leave_the_packet_unchanged() {
+        let packet = Packet::default();
+        for stage in [Stage::Joining, Stage::Ready, Stage::Established] {
+            let rejections = [Rejection::OtherStore, Rejection::NameTaken].map(Some);
+            for rejection in rejections.into_iter().chain([None]) {
+                let marks = Marks {
+                    stage,
+                    rejection,
+                    is_contested: stage == Stage::Ready,
+                    is_clock_suspect: rejection.is_none(),
+                    addressee: u32::MAX,
+                };
+                let decoded = Packet::decode_marked(&packet.encode_marked(Some(marks)));
+                assert_eq!(decoded, Ok((packet.clone(), Some(marks))));
+            }
+        }
+        assert_eq!(Packet::decode_marked(&packet.encode()), Ok((packet, None)));
+    }
+}

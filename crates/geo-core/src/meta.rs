@@ -1,0 +1,51 @@
+//! Replicated keys that describe the store itself.
+//!
+//! They live in [`Space::Region`] under names that are not UTF-8. No region has such a name, and
+//! regions that predate these keys replicate them without interpreting them.
+
+use bytes::Bytes;
+
+use crate::change::{Key, Space};
+use crate::table::Table;
+
+const PREFIX: u8 = 0xff;
+
+/// A kind of metadata. The discriminants are stored.
+#[derive(Clone, Copy, Debug)]
+#[repr(u8)]
+pub(crate) enum Meta {
+    /// By region: its progress in joining or recovering.
+    Standing = b's',
+    /// By forgotten region: the region that takes over its coins.
+    Heir = b'h',
+    /// By address: a forgotten region was there, so `--join` need not wait for it.
+    Vacated = b'v',
+    /// By region: rewritten to start a barrier.
+    Barrier = b'b',
+}
+
+impl Meta {
+    pub(crate) fn key(self, subject: &str) -> Key {
+        Key {
+            space: Space::Region,
+            name: [&[PREFIX, self as u8], subject.as_bytes()].concat().into(),
+        }
+    }
+
+    pub(crate) fn get<'a>(self, table: &'a Table, subject: &str) -> Option<&'a Bytes> {
+        let entry = table.get(Space::Region, &self.key(subject).name)?;
+        entry.value.as_ref()
+    }
+}
+
+/// Every region that was ever a member, with its address unless it was forgotten.
+pub(crate) fn regions(table: &Table) -> impl Iterator<Item = (&str, Option<&Bytes>)> {
+    let entries = table.range(Space::Region, b"", None);
+    entries.filter_map(|(name, entry)| Some((str::from_utf8(name).ok()?, entry.value.as_ref())))
+}
+
+/// Whether a region was removed with `forget` and has not returned.
+pub(crate) fn is_forgotten_region(table: &Table, region: &[u8]) -> bool {
+    let entry = table.get(Space::Region, region);
+    entry.is_some_and(|entry| entry.value.is_none())
+}

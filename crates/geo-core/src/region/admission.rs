@@ -1,0 +1,283 @@
+//! Admission control: keeps other stores, and second regions with a name in use, out of this store.
+//!
+//! A store is identified by its history. Version vectors never drop a writer and writer IDs are
+//! random, so two regions belong to the same store exactly if their vectors share a writer. A
+//! region without a history may join any one store.
+//!
+//! A known name at a new address is either a restart or a second region with that name. It
+//! replicates at once, but may not spend until its predecessor has fallen silent. If the
+//! predecessor keeps sending, it gets the name back and the newcomer is rejected.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+
+use stdx::Instant;
+
+use crate::change::Space;
+use crate::marks::{Marks, Rejection, Stage, addressee};
+use crate::message::{Hello, Packet};
+use crate::meta;
+use crate::region::peer::{Peer, SILENCE};
+use crate::region::standing::Standing;
+use crate::region::{Moment, REGIONS_MAX, Region};
+use crate::stamp::Life;
+use crate::vector::Vector;
+
+/// A packet that arrives this long after its sender was replaced is not merely late.
+const LATE_MAX: Duration = Duration::from_secs(2);
+
+/// A second process that uses a peer's name.
+#[derive(Debug)]
+pub(super) struct Rival {
+    life: Life,
+    address: Box<str>,
+    heard_at: Instant,
+    /// When the current process took its place. `None` if the rival is the rejected newcomer.
+    replaced_at: Option<Instant>,
+}
+
+/// The reason for ignoring a sender.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Ignored {
+    OtherStore,
+    Namesake,
+    /// It treats this region as a member, but has not sent its address.
+    Unintroduced,
+}
+
+impl Peer {
+    /// Whether the process that had this peer's name before may still be running.
+    pub(super) fn is_contested(&self, now: Instant) -> bool {
+        let rival = self.rival.as_ref();
+        rival
+            .is_some_and(|rival| rival.replaced_at.is_some() && now.since(rival.heard_at) < SILENCE)
+    }
+
+    /// Remembers the current process when another one takes its name at a different address.
+    pub(super) fn replace(&mut self, now: Instant, address: &str) {
+        if let (Some(life), Some(former), Some(heard_at)) =
+            (self.life, &self.address, self.heard_at)
+            && **former != *address
+            && self.is_heard(now)
+            && !self.is_contested(now)
+        {
+            self.rival = Some(Rival {
+                life,
+                address: former.clone(),
+                heard_at,
+                replaced_at: Some(now),
+            });
+        }
+    }
+}
+
+impl Region {
+    /// Decides whether a packet comes from a peer, or introduces a region that may become one.
+    pub(super) fn admit(&mut self, moment: Moment, packet: &Packet, marks: Option<Marks>) -> bool {
+        if let Some(rejection) = marks.and_then(|marks| marks.rejection) {
+            self.on_rejected(moment, packet, rejection);
+            return false;
+        }
+        if packet.from == self.config.region {
+            self.on_own_name(moment, packet, marks);
+            return false;
+        }
+        let peer = self.peers.get(&packet.from);
+        if peer.is_some_and(|peer| peer.life == Some(packet.life)) {
+            return true;
+        }
+        if peer.is_none() && self.peers.len() >= REGIONS_MAX || self.is_rival(moment, packet) {
+            return false;
+        }
+        let is_claimed = self.is_claimed(packet, marks);
+        if is_claimed {
+            self.demote(Standing::Joining);
+            self.record_standing(moment);
+        }
+        let Some(hello) = &packet.hello else {
+            match self.peers.get_mut(&packet.from) {
+                Some(peer) => peer.ask(),
+                None => self.ignore(moment, &packet.from, Ignored::Unintroduced),
+            }
+            return false;
+        };
+        if is_claimed || self.may_meet(hello, marks) {
+            let ignored = &mut self.membership.ignored;
+            ignored.retain(|(name, why), _| *name != packet.from || *why == Ignored::Namesake);
+            return true;
+        }
+        if self.membership.standing == Standing::Joining && !hello.dialed.is_empty() {
+            // It may yet turn out to be of the same store.
+            return false;
+        }
+        self.note_other_store(moment, &packet.from, hello);
+        // A region that predates marks would take the rejection for a greeting.
+        if marks.is_some() {
+            let to = (packet.life, hello.address.clone());
+            self.reject(to, hello.dialed.clone(), Rejection::OtherStore);
+        }
+        false
+    }
+
+    /// Whether a store that this region knows nothing of lists it as a member. It has then lost
+    /// its data, or was restored from a copy made before any other region joined.
+    fn is_claimed(&self, packet: &Packet, marks: Option<Marks>) -> bool {
+        let hello = packet.hello.as_ref();
+        let is_addressed = match marks {
+            Some(marks) => {
+                marks.stage == Stage::Established
+                    && marks.addressee == addressee(&self.config.region)
+            }
+            None => self.seeds.is_empty() && hello.is_some_and(|hello| hello.dialed.is_empty()),
+        };
+        let is_unrelated = hello.is_some_and(|hello| !self.is_related(&hello.known));
+        let has_just_founded = self.membership.is_founder && !self.peers.contains_key(&packet.from);
+        is_addressed && (self.is_solitary() || has_just_founded && is_unrelated)
+    }
+
+    /// Whether this region has never known another one.
+    pub(super) fn is_solitary(&self) -> bool {
+        let is_own = |(name, _)| name == &*self.config.region;
+        self.peers.is_empty() && meta::regions(&self.table).all(is_own)
+    }
+
+    /// Whether replicating with the sender of a greeting keeps different stores apart.
+    fn may_meet(&self, hello: &Hello, marks: Option<Marks>) -> bool {
+        let is_new = match marks {
+            Some(marks) => marks.stage != Stage::Established,
+            None => !hello.dialed.is_empty() && lives(&hello.known).len() <= 1,
+        };
+        if is_new || self.is_related(&hello.known) {
+            return true;
+        }
+        // A joining region commits to the first store that answers, not to one that merely dials it.
+        let is_chosen =
+            hello.dialed.is_empty() || self.seeds.iter().any(|it| it.is_answered_by(hello));
+        let mut stores = (self.peers.values())
+            .filter(|peer| peer.life.is_some() && peer.stage == Stage::Established)
+            .peekable();
+        self.membership.standing == Standing::Joining
+            && is_chosen
+            && (stores.peek().is_none()
+                || stores.any(|peer| !lives(&peer.known).is_disjoint(&lives(&hello.known))))
+    }
+
+    /// Whether a version vector shares a writer with this region's history.
+    fn is_related(&self, theirs: &Vector) -> bool {
+        let mut ours = lives(&self.known);
+        // The vector lags behind the table during a transfer.
+        let members = self.table.range(Space::Region, b"", None);
+        ours.extend(members.map(|(_, entry)| entry.stamp.origin.life()));
+        !ours.is_disjoint(&lives(theirs))
+    }
+
+    /// Handles a packet from a second process with a peer's name. False if it is not from one.
+    fn is_rival(&mut self, moment: Moment, packet: &Packet) -> bool {
+        let Some(peer) = self.peers.get_mut(&packet.from) else {
+            return false;
+        };
+        let (is_contested, is_heard) = (peer.is_contested(moment.now), peer.is_heard(moment.now));
+        let Some(rival) = peer.rival.as_mut().filter(|it| it.life == packet.life) else {
+            return false;
+        };
+        rival.heard_at = moment.now;
+        match (rival.replaced_at, peer.life, &mut peer.address) {
+            (Some(at), ..) if is_contested && moment.now.since(at) < LATE_MAX => return true,
+            (Some(_), Some(newcomer), Some(address)) if is_contested => {
+                (rival.life, rival.replaced_at) = (newcomer, None);
+                core::mem::swap(&mut rival.address, address);
+                (peer.life, peer.heard_at) = (None, Some(moment.now));
+                peer.owes = true;
+            }
+            (None, ..) if is_heard => {}
+            _ => {
+                peer.rival = None;
+                return false;
+            }
+        }
+        let to = (rival.life, rival.address.clone());
+        self.ignore(moment, &packet.from, Ignored::Namesake);
+        self.reject(to, "".into(), Rejection::NameTaken);
+        true
+    }
+
+    fn on_own_name(&mut self, moment: Moment, packet: &Packet, marks: Option<Marks>) {
+        if packet.life == self.config.life {
+            // `--join` lists this region's own address.
+            for seed in &mut self.seeds {
+                let is_dialed = |hello: &Hello| hello.dialed == seed.address;
+                seed.is_found |= packet.hello.as_ref().is_some_and(is_dialed);
+            }
+            return;
+        }
+        self.ignore(moment, &packet.from, Ignored::Namesake);
+        if let (Some(hello), Some(_)) = (&packet.hello, marks) {
+            let to = (packet.life, hello.address.clone());
+            self.reject(to, hello.dialed.clone(), Rejection::NameTaken);
+        }
+    }
+
+    fn on_rejected(&mut self, moment: Moment, packet: &Packet, rejection: Rejection) {
+        let Some(hello) = (packet.hello.as_ref()).filter(|_| packet.to == self.config.life) else {
+            return;
+        };
+        match rejection {
+            Rejection::OtherStore => {
+                self.note_other_store(moment, &packet.from, hello);
+                if self
+                    .table
+                    .get(Space::Region, packet.from.as_bytes())
+                    .is_none()
+                {
+                    self.peers.remove(&packet.from);
+                }
+            }
+            // Only a third region can take the name away from a member.
+            Rejection::NameTaken if packet.from == self.config.region && self.confirmed => {
+                self.ignore(moment, &packet.from, Ignored::Namesake);
+            }
+            Rejection::NameTaken => {
+                self.membership.rejected_at = Some(moment.now);
+                self.demote(Standing::Recovering);
+            }
+        }
+    }
+
+    fn note_other_store(&mut self, moment: Moment, region: &str, hello: &Hello) {
+        self.ignore(moment, region, Ignored::OtherStore);
+        for seed in &mut self.seeds {
+            seed.is_other_store |= seed.is_answered_by(hello);
+        }
+    }
+
+    fn ignore(&mut self, moment: Moment, region: &str, why: Ignored) {
+        let (ignored, key) = (&mut self.membership.ignored, (region.into(), why));
+        if ignored.len() < REGIONS_MAX || ignored.contains_key(&key) {
+            ignored.insert(key, moment.now);
+        }
+    }
+
+    fn reject(&mut self, (to, address): (Life, Box<str>), reached: Box<str>, why: Rejection) {
+        let packet = Packet {
+            from: self.config.region.clone(),
+            life: self.config.life,
+            to,
+            hello: Some(Hello {
+                address: self.config.address.clone(),
+                reached,
+                ..Hello::default()
+            }),
+            ..Packet::default()
+        };
+        let marks = Marks {
+            rejection: Some(why),
+            ..Marks::default()
+        };
+        self.packets
+            .push_back((address, packet.encode_marked(Some(marks))));
+    }
+}
+
+fn lives(vector: &Vector) -> BTreeSet<Life> {
+    vector.iter().map(|(origin, _)| origin.life()).collect()
+}

@@ -1,0 +1,180 @@
+//! The member list, which is part of the replicated data, and the removal of a member.
+//!
+//! The coins of a forgotten region go to an heir. Every region nominates itself unless there is one
+//! already, and last-writer-wins picks one. The heir first passes a barrier: after it, it has seen
+//! every competing nomination, and every payment of the forgotten region that any member knows of.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::change::{Key, Space};
+use crate::meta::{self, Meta};
+use crate::region::barrier::Barrier;
+use crate::region::peer::Seed;
+use crate::region::standing::Standing;
+use crate::region::{Moment, Region};
+use crate::replica::{Parts, account_of};
+
+/// Accounts that the heir takes over in one log record.
+const ACCOUNTS_PER_RECORD: usize = 64;
+
+/// The forgotten regions whose heir this region is.
+#[derive(Debug, Default)]
+pub(super) struct Estates(BTreeMap<Box<str>, Estate>);
+
+#[derive(Debug)]
+enum Estate {
+    Waiting(Barrier),
+    /// Accounts to examine. A late grant to the forgotten region adds its account again.
+    Open(BTreeSet<Bytes>),
+}
+
+impl Estates {
+    /// Notes a change to one part of an account.
+    pub(super) fn on_account(&mut self, part: &[u8]) {
+        for estate in self.0.values_mut() {
+            if let Estate::Open(accounts) = estate {
+                accounts.extend(account_of(part));
+            }
+        }
+    }
+}
+
+impl Region {
+    /// Removes a region permanently: tombstones are no longer kept for it, and its coins pass to
+    /// another region. If it returns, it gets a full resync. False if there is no such region.
+    pub fn forget(&mut self, moment: Moment, region: &str) -> bool {
+        if *region == *self.config.region {
+            return false;
+        }
+        let address = match self.table.get(Space::Region, region.as_bytes()) {
+            Some(entry) if entry.value.is_some() => entry.value.clone(),
+            // Earlier versions dropped the record of a removal, and left the coins behind.
+            None if self.holds_coins(region) => None,
+            _ => return self.peers.remove(region).is_some(),
+        };
+        let mut changes = vec![self.write(moment, member_key(region), None)];
+        if let Some(address) = address.as_deref().and_then(|it| str::from_utf8(it).ok()) {
+            changes.push(self.write(moment, Meta::Vacated.key(address), Some(Bytes::new())));
+        }
+        self.land(changes, None);
+        true
+    }
+
+    /// Publishes this region's address, unless the member list has it already.
+    pub(super) fn enrol(&mut self, moment: Moment) {
+        let key = member_key(&self.config.region);
+        let address = Bytes::copy_from_slice(self.config.address.as_bytes());
+        let present = self.table.get(key.space, &key.name);
+        if present.is_some_and(|entry| entry.value.as_ref() == Some(&address)) {
+            return;
+        }
+        let change = self.write(moment, key, Some(address));
+        self.land(vec![change], None);
+    }
+
+    /// Updates the peers after an entry of [`Space::Region`] has changed.
+    pub(super) fn meet_member(&mut self, name: &[u8]) {
+        let (Ok(region), Some(entry)) = (str::from_utf8(name), self.table.get(Space::Region, name))
+        else {
+            return;
+        };
+        self.estates.0.remove(region);
+        match (entry.value.clone(), *region == *self.config.region) {
+            (None, true) => {
+                self.membership.was_forgotten = true;
+                self.demote(Standing::Recovering);
+            }
+            (None, false) => drop(self.peers.remove(region)),
+            (Some(_), true) => {}
+            (Some(address), false) => {
+                let peer = self.peers.entry(region.into()).or_default();
+                // The address in a greeting is more recent.
+                if peer.life.is_none()
+                    && let Ok(address) = str::from_utf8(&address)
+                {
+                    peer.address = Some(address.into());
+                }
+            }
+        }
+    }
+
+    /// Whether a member may be at a `--join` address that has not answered yet.
+    pub(super) fn awaits(&self, seed: &Seed) -> bool {
+        !seed.is_found
+            && !seed.is_other_store
+            && Meta::Vacated.get(&self.table, &seed.address).is_none()
+    }
+
+    /// Elects heirs, and takes over the coins that fall to this region.
+    pub(super) fn inherit(&mut self, moment: Moment) {
+        let table = &self.table;
+        // A late packet can bring back the peer of a forgotten region.
+        self.peers.retain(|name, peer| {
+            peer.is_heard(moment.now) || !meta::is_forgotten_region(table, name.as_bytes())
+        });
+        if !self.confirmed || !self.landings.is_empty() {
+            return;
+        }
+        let forgotten = meta::regions(table).filter(|(_, address)| address.is_none());
+        let forgotten: Vec<Box<str>> = forgotten.map(|(name, _)| name.into()).collect();
+        let own = Bytes::copy_from_slice(self.config.region.as_bytes());
+        for region in forgotten {
+            let estate = self.estates.0.remove(&region);
+            let heir = Meta::Heir.get(&self.table, &region);
+            if self.peers.contains_key(&region) {
+                continue;
+            }
+            if heir == Some(&own) {
+                let estate = self.advance_estate(moment, &region, estate);
+                self.estates.0.insert(region, estate);
+            } else if heir.is_none_or(|heir| meta::is_forgotten_region(&self.table, heir)) {
+                let change = self.write(moment, Meta::Heir.key(&region), Some(own.clone()));
+                self.land(vec![change], None);
+            }
+        }
+    }
+
+    fn advance_estate(&mut self, moment: Moment, region: &str, estate: Option<Estate>) -> Estate {
+        let accounts = match estate {
+            None => return Estate::Waiting(self.begin_barrier(moment)),
+            Some(Estate::Waiting(mut barrier)) => {
+                if !barrier.is_passed(&self.peers, &self.known) {
+                    return Estate::Waiting(barrier);
+                }
+                self.accounts()
+            }
+            Some(Estate::Open(accounts)) => accounts,
+        };
+        let mut changes = Vec::new();
+        for account in accounts {
+            let parts = Parts::read(&self.table, &account);
+            let writer = self.config.life.raw();
+            if let Some((key, part)) = parts.bequeath(region, writer, &self.config.region) {
+                changes.push(self.write(moment, key, Some(part)));
+            }
+        }
+        for changes in changes.chunks(ACCOUNTS_PER_RECORD) {
+            self.land(changes.to_vec(), None);
+        }
+        Estate::Open(BTreeSet::new())
+    }
+
+    fn accounts(&self) -> BTreeSet<Bytes> {
+        let parts = self.table.range(Space::Account, b"", None);
+        parts.filter_map(|(name, _)| account_of(name)).collect()
+    }
+
+    fn holds_coins(&self, region: &str) -> bool {
+        let holds = |account: &Bytes| Parts::read(&self.table, account).available(region) > 0;
+        self.accounts().iter().any(holds)
+    }
+}
+
+fn member_key(region: &str) -> Key {
+    Key {
+        space: Space::Region,
+        name: Bytes::copy_from_slice(region.as_bytes()),
+    }
+}

@@ -1,0 +1,82 @@
+//! Detects writes that a session has seen but that were lost with a region or its disk.
+//!
+//! A write is lost if its process is not running as a member, and no member has the write after a
+//! barrier that began after the session was presented. Sessions then stop waiting for it. The
+//! version vector is left alone, so the write is still accepted if its region returns after all.
+
+use crate::region::barrier::Barrier;
+use crate::region::{Moment, Region};
+use crate::stamp::Life;
+use crate::vector::Vector;
+
+/// Writers with lost writes that are remembered. Beyond that they are detected again.
+pub(crate) const LOST_WRITERS_MAX: usize = 4_096;
+
+/// Writes that sessions need not wait for.
+#[derive(Clone, Debug, Default)]
+pub struct LostWrites {
+    /// The writes that sessions have seen.
+    pub(crate) seen: Vector,
+    /// The writes of the same writers that survived. A replica needs these first.
+    pub(crate) survived: Vector,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inquiry {
+    queued: Vector,
+    current: Option<(Vector, Barrier)>,
+    lost: Vector,
+}
+
+impl Region {
+    /// Takes writes that sessions are waiting for, and returns those that are known to be lost.
+    /// The others are investigated, so a later call may return them.
+    pub fn on_missing(&mut self, missing: &Vector) -> Option<LostWrites> {
+        let mut lost = LostWrites::default();
+        for (origin, time) in missing.beyond(&self.known).iter() {
+            let current = self.inquiry.current.as_ref();
+            // A solitary region that has never heard of a writer may itself have lost its data.
+            let is_unrelated = self.known.of_life(origin.life()).is_empty() && self.is_solitary();
+            if self.inquiry.lost.time(origin) >= time {
+                lost.seen.raise(origin, time);
+                lost.survived.raise(origin, self.known.time(origin));
+            } else if !self.is_running(origin.life())
+                && !is_unrelated
+                && current.is_none_or(|(writes, _)| writes.time(origin) < time)
+                && self.inquiry.queued.iter().len() < LOST_WRITERS_MAX
+            {
+                self.inquiry.queued.raise(origin, time);
+            }
+        }
+        (!lost.seen.is_empty()).then_some(lost)
+    }
+
+    pub(super) fn inquire(&mut self, moment: Moment) {
+        if !self.confirmed {
+            return;
+        }
+        let Some((writes, mut barrier)) = self.inquiry.current.take() else {
+            if !self.inquiry.queued.is_empty() {
+                let writes = core::mem::take(&mut self.inquiry.queued);
+                self.inquiry.current = Some((writes, self.begin_barrier(moment)));
+            }
+            return;
+        };
+        if !barrier.is_passed(&self.peers, &self.known) {
+            self.inquiry.current = Some((writes, barrier));
+            return;
+        }
+        if self.inquiry.lost.iter().len() > LOST_WRITERS_MAX {
+            self.inquiry.lost = Vector::default();
+        }
+        for (origin, time) in writes.beyond(&self.known).iter() {
+            if !self.is_running(origin.life()) {
+                self.inquiry.lost.raise(origin, time);
+            }
+        }
+    }
+
+    fn is_running(&self, life: Life) -> bool {
+        life == self.config.life || self.peers.values().any(|peer| peer.life == Some(life))
+    }
+}

@@ -1,0 +1,236 @@
+//! A region's progress from joining to full membership, which decides what it may serve.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use stdx::Instant;
+
+use crate::change::Space;
+use crate::marks::Stage;
+use crate::meta::{self, Meta};
+use crate::region::admission::Ignored;
+use crate::region::barrier::Barrier;
+use crate::region::peer::Peer;
+use crate::region::{Moment, Region};
+
+/// How long a copied directory that knows no other region waits for one to contact it before it
+/// spends: a connection attempt that times out (3 s), the pause after it, and one heartbeat.
+pub const CONTACT_WAIT: Duration = Duration::from_secs(5);
+
+/// How long such a region, or a new store, keeps tombstones for a region that may yet contact it.
+const TOMBSTONE_WAIT: Duration = Duration::from_mins(1);
+
+/// How long a rejection stays in effect. Its cause repeats every second while it lasts.
+const REJECTION_LASTS: Duration = Duration::from_secs(5);
+
+/// Stored under [`Meta::Standing`], so that a restart does not promote a region.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Standing {
+    /// It has not loaded the store: a missing key may exist elsewhere.
+    Joining,
+    /// It has the data, but another region may know of payments made under its name.
+    Recovering,
+    #[default]
+    Member,
+}
+
+/// The requests that a region can serve, from most to least restricted.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Access {
+    /// Another running region has its name, so its writes would not replicate.
+    NameTaken,
+    /// It is still loading the store, and cannot tell whether a missing key exists.
+    Loading,
+    /// It serves reads and writes.
+    #[default]
+    Full,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    pub(super) standing: Standing,
+    /// The standing last handed to the log.
+    recorded: Standing,
+    /// The stage last announced to peers.
+    pub(super) stage: Stage,
+    pub(super) access: Access,
+    /// This process started a new store.
+    pub(super) is_founder: bool,
+    /// The end of [`CONTACT_WAIT`].
+    waits_until: Instant,
+    /// The end of [`TOMBSTONE_WAIT`].
+    pub(super) keeps_until: Instant,
+    /// When a region last said that the name is taken.
+    pub(super) rejected_at: Option<Instant>,
+    /// Senders whose packets were ignored, and when that last happened.
+    pub(super) ignored: BTreeMap<(Box<str>, Ignored), Instant>,
+    /// It was forgotten, so an heir may be taking its coins.
+    pub(super) was_forgotten: bool,
+    readmission: Option<Barrier>,
+}
+
+impl Standing {
+    const fn bytes(self) -> &'static [u8] {
+        match self {
+            Self::Joining => b"joining",
+            Self::Recovering => b"recovering",
+            Self::Member => b"member",
+        }
+    }
+}
+
+impl Region {
+    /// The requests that this region can serve, as of the last [`Down`](crate::Down).
+    #[must_use]
+    pub const fn access(&self) -> Access {
+        self.membership.access
+    }
+
+    /// Sets the standing at startup from what the disk held.
+    pub(super) fn resume_standing(&mut self, moment: Moment) {
+        let stored = self.stored_standing();
+        let holds_data = self.table.len() > self.table.live(Space::Region);
+        let standing = if !self.seeds.is_empty() && self.is_solitary() && !holds_data {
+            Standing::Joining
+        } else if self.config.proven {
+            stored
+        } else {
+            stored.min(Standing::Recovering)
+        };
+        let membership = &mut self.membership;
+        membership.standing = membership.standing.min(standing);
+        membership.recorded = stored;
+        membership.is_founder = self.table.is_empty() && self.seeds.is_empty();
+        if !self.table.is_empty() {
+            membership.waits_until = moment.now.after(CONTACT_WAIT);
+        }
+        if !self.config.proven {
+            membership.keeps_until = moment.now.after(TOMBSTONE_WAIT);
+        }
+        if standing == Standing::Joining {
+            membership.access = Access::Loading;
+        } else {
+            membership.stage = Stage::Established;
+        }
+        if !membership.is_founder {
+            self.record_standing(moment);
+        }
+    }
+
+    fn stored_standing(&self) -> Standing {
+        let stored = Meta::Standing.get(&self.table, &self.config.region);
+        let mut lower = [Standing::Joining, Standing::Recovering].into_iter();
+        let found = lower.find(|standing| stored.is_some_and(|it| it == standing.bytes()));
+        found.unwrap_or(Standing::Member)
+    }
+
+    /// Logs the standing if it has changed, or if another process of this name has overwritten it.
+    pub(super) fn record_standing(&mut self, moment: Moment) {
+        let standing = self.membership.standing;
+        let is_overwritten = self.landings.is_empty()
+            && self.membership.rejected_at.is_none()
+            && self.stored_standing() != standing;
+        if self.membership.recorded != standing || is_overwritten {
+            self.membership.recorded = standing;
+            let key = Meta::Standing.key(&self.config.region);
+            let change = self.write(moment, key, Some(Bytes::from_static(standing.bytes())));
+            self.land(vec![change], None);
+        }
+    }
+
+    /// Lowers the standing. Regaining it takes a fresh greeting from every peer.
+    pub(super) fn demote(&mut self, standing: Standing) {
+        let membership = &mut self.membership;
+        membership.standing = membership.standing.min(standing);
+        membership.readmission = None;
+        if standing == Standing::Joining {
+            membership.stage = Stage::Joining;
+        }
+        self.confirmed = false;
+        for peer in self.peers.values_mut() {
+            peer.is_stale = true;
+        }
+    }
+
+    /// Promotes the region as far as its peers allow.
+    pub(super) fn advance_standing(&mut self, moment: Moment) {
+        let is_recent = |at: &mut Instant| moment.now.since(*at) < REJECTION_LASTS;
+        self.membership.ignored.retain(|_, at| is_recent(at));
+        self.membership.rejected_at.take_if(|at| !is_recent(at));
+        let is_rejected = self.membership.rejected_at.is_some();
+        let has_met_all = self.has_met_all(moment);
+        if self.membership.standing == Standing::Joining {
+            self.advance_joining(has_met_all);
+        }
+        let contests = |peer: &Peer| peer.contests_us;
+        if self.membership.standing == Standing::Recovering
+            && has_met_all
+            && !is_rejected
+            && !self.peers.values().any(contests)
+            && self.is_readmitted(moment)
+        {
+            self.membership.standing = Standing::Member;
+        }
+        self.record_standing(moment);
+        let mut heard = self.peers.values().filter(|peer| peer.is_heard(moment.now));
+        self.confirmed = self.membership.standing == Standing::Member && !heard.any(contests);
+        let access = match self.membership.standing {
+            _ if is_rejected => Access::NameTaken,
+            Standing::Joining => Access::Loading,
+            Standing::Recovering | Standing::Member => Access::Full,
+        };
+        if core::mem::replace(&mut self.membership.access, access) != access {
+            self.ask_actors();
+        }
+    }
+
+    fn advance_joining(&mut self, has_met_all: bool) {
+        let is_source = |peer: &Peer| peer.stage == Stage::Established && self.has_met(peer);
+        // Regions that all start empty and join each other found the store together.
+        let founds = has_met_all && self.peers.values().all(|peer| peer.stage != Stage::Joining);
+        let stage = if founds || self.peers.values().any(is_source) {
+            self.membership.standing = Standing::Recovering;
+            Stage::Established
+        } else if has_met_all {
+            Stage::Ready
+        } else {
+            return;
+        };
+        if core::mem::replace(&mut self.membership.stage, stage) != stage {
+            for peer in self.peers.values_mut() {
+                peer.greet = true;
+            }
+        }
+    }
+
+    /// Whether this region holds everything that a peer held when it last sent a greeting.
+    fn has_met(&self, peer: &Peer) -> bool {
+        peer.life.is_some() && !peer.is_stale && self.known.dominates(&peer.knew)
+    }
+
+    fn has_met_all(&self, moment: Moment) -> bool {
+        let mut ignored = self.membership.ignored.keys();
+        let expects_contact = moment.now < self.membership.waits_until
+            || ignored.any(|(_, why)| *why == Ignored::Unintroduced);
+        !(self.peers.is_empty() && expects_contact)
+            && !self.seeds.iter().any(|seed| self.awaits(seed))
+            && self.peers.values().all(|peer| self.has_met(peer))
+    }
+
+    /// Whether an heir, if there is one, has learned that this region is back, and this region
+    /// knows what the heir took.
+    fn is_readmitted(&mut self, moment: Moment) -> bool {
+        let name = &self.config.region;
+        if !self.membership.was_forgotten && Meta::Heir.get(&self.table, name).is_none() {
+            return true;
+        }
+        if meta::is_forgotten_region(&self.table, name.as_bytes()) {
+            return false;
+        }
+        let barrier = self.membership.readmission.take();
+        let barrier = barrier.unwrap_or_else(|| self.begin_barrier(moment));
+        let barrier = self.membership.readmission.insert(barrier);
+        barrier.is_passed(&self.peers, &self.known)
+    }
+}
