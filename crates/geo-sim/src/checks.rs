@@ -1,20 +1,19 @@
 //! What must hold when the faults are over.
 
-use geo::actors::{Answer, Operation};
+use geo::actors::{Answer, Operation, QueryMessage};
 use geo_core::{Session, Space, Status, Table};
 use sim::{Violation, World};
-use stdx::NodeId;
 
 use crate::clients::{ACCOUNT, COUNTER, Clients, Sums, id_of};
-use crate::node::{Node, contents};
+use crate::node::{Node, contents, members};
 use crate::run::Task;
 
 /// Every actor of every region, and how the regions are.
 fn look(world: &mut World<Node, Task>) -> Result<(Vec<Table>, Vec<Status>), String> {
     let (mut tables, mut statuses) = (Vec::new(), Vec::new());
-    for node in world.hosts().collect::<Vec<_>>() {
+    for node in members(world) {
         let seen = world.act(node, |process, context| {
-            (process.tables(context), process.status(context))
+            (process.tables(context), process.health(context).status)
         });
         let (region, status) = seen.ok_or_else(|| format!("{node} doesn't run"))?;
         tables.extend(region);
@@ -33,6 +32,9 @@ pub(crate) fn disagreement(world: &mut World<Node, Task>) -> Option<String> {
     if let Some(at) = tables.iter().position(|it| it.live(Space::Region) == 0) {
         return Some(format!("actor {at} has yet to hear from its region"));
     }
+    if let Some(status) = statuses.iter().find(|status| !status.is_confirmed) {
+        return Some(format!("{} cannot spend: {status:?}", status.region));
+    }
     let first = contents(&tables[0]);
     if let Some(at) = tables.iter().position(|table| contents(table) != first) {
         let other = contents(&tables[at]);
@@ -44,7 +46,10 @@ pub(crate) fn disagreement(world: &mut World<Node, Task>) -> Option<String> {
             "actor {at} has something else than the first: {differs:?}"
         ));
     }
-    let waits = statuses.iter().find(|status| status.deleted > 0);
+    // The tombstone of a forgotten region is permanent.
+    let regions = tables[0].range(Space::Region, b"", None);
+    let forgotten = regions.filter(|(_, entry)| entry.value.is_none()).count() as u64;
+    let waits = statuses.iter().find(|status| status.deleted > forgotten);
     if let Some(status) = waits {
         return Some(format!(
             "{} still keeps {} deletions",
@@ -74,6 +79,9 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
         Err(why) => return wrong("regions go on", why),
     };
     for (&key, replaced) in &clients.replaced {
+        if clients.is_unreliable(key) {
+            continue;
+        }
         let entry = tables[0].get(Space::Value, format!("k{key}").as_bytes());
         let value = entry.and_then(|entry| entry.value.as_deref());
         match value.map(id_of) {
@@ -92,8 +100,15 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
         Operation::Count(COUNTER.into()),
         Operation::Balance(ACCOUNT.into()),
     ];
-    let answer = world.act(NodeId::new(1), |node, context| {
-        node.ask(context, 0, Session::default(), operations)
+    let first = members(world)[0];
+    let answer = world.act(first, |node, context| {
+        node.ask(
+            context,
+            0,
+            Session::default(),
+            operations,
+            QueryMessage::Run,
+        )
     });
     let answers = answer
         .and_then(|mut answer| answer.try_recv().ok())
@@ -116,7 +131,13 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
         let detail = format!("{count}, not {added} with perhaps {maybe_added}");
         return wrong("counters add up", detail);
     }
-    let most = deposited + maybe_deposited - spent.min(deposited + maybe_deposited);
+    if spent > deposited + maybe_deposited {
+        return wrong(
+            "no coin is spent twice",
+            format!("{spent} of {deposited} are spent"),
+        );
+    }
+    let most = deposited + maybe_deposited - spent;
     let least = deposited.saturating_sub(spent + maybe_spent);
     if !(least..=most).contains(&balance.total) {
         let detail = format!("{} coins are left, not {least} to {most}", balance.total);

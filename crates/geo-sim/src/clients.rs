@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use geo::actors::{Answer, Answers, Operation, Refusal};
+use geo::actors::{Answer, Answers, Operation, QueryMessage, Refusal};
 use geo_core::{AHEAD_MAX_MS, Session, Vector};
 use sim::{Violation, World};
 use stdx::{Instant, NodeId, Prng};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::node::{Node, WALL_START_MS};
+use crate::node::{Node, WALL_START_MS, members};
 use crate::run::Task;
 use crate::scenario::Scenario;
 
@@ -66,6 +66,12 @@ pub(crate) struct Clients {
     early: Early,
     /// For each key the writes that an acknowledged one has replaced, whose client had seen them.
     pub(crate) replaced: BTreeMap<u64, BTreeSet<Id>>,
+    /// Every request that was not refused, with the timestamps that its answer added, if any.
+    history: Vec<(NodeId, Asked, Option<Vector>)>,
+    /// Keys with writes that may have been lost with a disk.
+    unreliable: BTreeSet<u64>,
+    /// The sum of all deposits that were sent.
+    offered: u64,
     pub(crate) sums: Sums,
     pub(crate) answered: u64,
     pub(crate) unanswered: u64,
@@ -88,7 +94,19 @@ struct Client {
     /// The last write that it has seen of each key, and those that it knows to be replaced.
     seen: BTreeMap<u64, Id>,
     gone: BTreeMap<u64, BTreeSet<Id>>,
-    waiting: Option<(Instant, Asked, oneshot::Receiver<Answers>)>,
+    waiting: Option<Request>,
+}
+
+/// A request that awaits its answer.
+struct Request {
+    region: NodeId,
+    actor: usize,
+    asked: Asked,
+    operation: Operation,
+    /// With an idempotency key it is repeated until its outcome is known.
+    key: Option<Bytes>,
+    is_retry: bool,
+    attempt: Option<(Instant, oneshot::Receiver<Answers>)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -119,6 +137,9 @@ impl Clients {
             deletions: BTreeSet::new(),
             early: Early::default(),
             replaced: BTreeMap::new(),
+            history: Vec::new(),
+            unreliable: BTreeSet::new(),
+            offered: 0,
             sums: Sums::default(),
             answered: 0,
             unanswered: 0,
@@ -133,14 +154,23 @@ impl Clients {
         number: usize,
         asks: bool,
     ) -> Result<(), Violation> {
-        if let Some((since, asked, mut answer)) = self.all[number].waiting.take() {
-            match answer.try_recv() {
-                Ok(answers) => self.on_answer(world.now(), number, asked, answers)?,
-                Err(TryRecvError::Empty) if world.now().since(since) < PATIENCE => {
-                    self.all[number].waiting = Some((since, asked, answer));
+        if let Some(mut request) = self.all[number].waiting.take() {
+            let polled = (request.attempt.as_mut()).map(|(since, it)| (*since, it.try_recv()));
+            match polled {
+                Some((since, Err(TryRecvError::Empty))) if world.now().since(since) < PATIENCE => {
+                    self.all[number].waiting = Some(request);
                     return Ok(());
                 }
-                Err(_) => self.on_silence(asked),
+                Some((_, Ok(Ok(answers)))) => {
+                    self.on_answer(world.now(), number, &request, answers)?
+                }
+                Some((_, Ok(Err(refusal)))) if request.was_not_executed(&refusal) => {}
+                _ if request.key.is_some() => {
+                    request.is_retry = true;
+                    self.send(world, number, request);
+                    return Ok(());
+                }
+                _ => self.on_silence(&request),
             }
         }
         if asks {
@@ -149,20 +179,57 @@ impl Clients {
         Ok(())
     }
 
+    /// A region's disk is lost. Its writes are guaranteed only if `survives` covers them.
+    pub(crate) fn on_loss(&mut self, region: NodeId, survives: &Vector) {
+        for number in 0..self.all.len() {
+            if let Some(request) = self.all[number].waiting.take_if(|it| it.region == region) {
+                self.on_silence(&request);
+            }
+        }
+        let sums = &mut self.sums;
+        for (_, asked, stamps) in self.history.iter().filter(|(at, ..)| *at == region) {
+            match (*asked, stamps) {
+                (_, Some(stamps)) if !stamps.is_empty() && survives.dominates(stamps) => {}
+                (Asked::Write(key, _), _) => drop(self.unreliable.insert(key)),
+                (Asked::Get(_), _) | (_, None) => {}
+                (Asked::Add(by), _) => {
+                    sums.added -= by;
+                    sums.maybe_added += by;
+                }
+                (Asked::Deposit(amount), _) => {
+                    sums.deposited -= amount;
+                    sums.maybe_deposited += amount;
+                }
+                (Asked::Spend(amount), _) => {
+                    sums.spent -= amount;
+                    sums.maybe_spent += amount;
+                }
+            }
+        }
+    }
+
+    pub(crate) fn is_unreliable(&self, key: u64) -> bool {
+        self.unreliable.contains(&key)
+    }
+
+    pub(crate) fn sessions(&self) -> Vec<Session> {
+        self.all.iter().map(|it| it.session.clone()).collect()
+    }
+
     /// Whether nobody waits for an answer any more.
     pub(crate) fn are_done(&self) -> bool {
         self.all.iter().all(|client| client.waiting.is_none())
     }
 
     fn ask(&mut self, world: &mut World<Node, Task>, scenario: &Scenario, number: usize) {
-        let region = NodeId::new(1 + self.prng.below(scenario.regions));
-        let hosts: Vec<NodeId> = world.hosts().collect();
+        let hosts = members(world);
+        let region = hosts[self.prng.index(hosts.len())];
         let is_ahead = |node: &NodeId| {
             let start = world.config(*node);
             start.is_some_and(|start| start.ahead_ms > AHEAD_MAX_MS.cast_signed())
         };
         self.early.were_two |= hosts.into_iter().filter(is_ahead).count() > 1;
-        let mut actor = self.prng.index(scenario.actors);
+        let actor = self.prng.index(scenario.actors);
         let key = self.prng.below(scenario.keys);
         let (asked, operation) = match self.prng.below(20) {
             0..7 => (Asked::Get(key), Operation::Get(name(key))),
@@ -183,16 +250,15 @@ impl Clients {
                 let by = i64::try_from(self.prng.below(9)).expect("small") + 1;
                 (Asked::Add(by), Operation::Add(COUNTER.into(), by))
             }
-            _ if self.sums.deposited + self.sums.maybe_deposited == 0 => {
-                actor = 0;
+            kind if self.sums.deposited == 0 || kind == 18 && self.prng.chance(1, 2) => {
+                let amount = if self.sums.deposited == 0 { COINS } else { 5 };
+                self.offered += amount;
                 (
-                    Asked::Deposit(COINS),
-                    Operation::Deposit(ACCOUNT.into(), COINS),
+                    Asked::Deposit(amount),
+                    Operation::Deposit(ACCOUNT.into(), amount),
                 )
             }
             _ => {
-                // All of a region's accounts are with its first actor.
-                actor = 0;
                 let amount = 1 + self.prng.below(COINS / 4);
                 (
                     Asked::Spend(amount),
@@ -200,12 +266,39 @@ impl Clients {
                 )
             }
         };
+        let is_sum = !matches!(asked, Asked::Get(_) | Asked::Write(..));
+        let has_key = is_sum && number.is_multiple_of(2);
+        // The first actor owns the region's accounts and idempotency keys.
+        let is_first = has_key || matches!(asked, Asked::Deposit(_) | Asked::Spend(_));
+        let request = Request {
+            region,
+            actor: if is_first { 0 } else { actor },
+            asked,
+            operation,
+            key: has_key.then(|| self.prng.next_u64().to_string().into()),
+            is_retry: false,
+            attempt: None,
+        };
+        self.send(world, number, request);
+    }
+
+    fn send(&mut self, world: &mut World<Node, Task>, number: usize, mut request: Request) {
         let session = self.all[number].session.clone();
-        let answer = world.act(region, |node, context| {
-            node.ask(context, actor, session, vec![operation])
+        let answer = world.act(request.region, |node, context| {
+            let serve = |batch| QueryMessage::Serve(batch, request.key.clone());
+            node.ask(
+                context,
+                request.actor,
+                session,
+                vec![request.operation.clone()],
+                serve,
+            )
         });
-        if let Some(answer) = answer {
-            self.all[number].waiting = Some((world.now(), asked, answer));
+        // Some connections break, so that the answer is lost although the request is executed.
+        let is_broken = request.key.is_some() && self.prng.chance(1, 4);
+        if answer.is_some() || request.is_retry {
+            request.attempt = answer.filter(|_| !is_broken).map(|it| (world.now(), it));
+            self.all[number].waiting = Some(request);
         }
     }
 
@@ -213,26 +306,21 @@ impl Clients {
         &mut self,
         now: Instant,
         number: usize,
-        asked: Asked,
-        answers: Answers,
+        request: &Request,
+        (answers, session): (Vec<Answer>, Session),
     ) -> Result<(), Violation> {
-        let (answers, session) = match answers {
-            Ok(answers) => answers,
-            Err(Refusal::Disk(_)) => {
-                self.on_silence(asked);
-                return Ok(());
-            }
-            // Nothing happened.
-            Err(_) => return Ok(()),
-        };
+        let asked = request.asked;
         self.answered += 1;
         let early = &mut self.early;
         let client = &mut self.all[number];
         let before = core::mem::replace(&mut client.session, session);
-        if is_early(now, &client.session.seen.beyond(&before.seen)) {
+        let stamps = client.session.seen.beyond(&before.seen);
+        if is_early(now, &stamps) {
             early.note(asked, answers.first());
         }
+        self.history.push((request.region, asked, Some(stamps)));
         match (asked, answers.first()) {
+            (Asked::Get(key), _) if self.unreliable.contains(&key) => {}
             (Asked::Get(key), Some(Answer::Value(value))) => {
                 let gone = client.gone.entry(key).or_default();
                 if let Some(value) = value {
@@ -273,14 +361,8 @@ impl Clients {
             (Asked::Deposit(amount), _) => self.sums.deposited += amount,
             (Asked::Spend(amount), _) => {
                 self.sums.spent += amount;
-                let Sums {
-                    spent,
-                    deposited,
-                    maybe_deposited,
-                    ..
-                } = self.sums;
-                if spent > deposited + maybe_deposited {
-                    let detail = format!("{spent} of {deposited} are spent");
+                if self.sums.spent > self.offered {
+                    let detail = format!("{} of {} are spent", self.sums.spent, self.offered);
                     return Err(Violation::new("no coin is spent twice", detail));
                 }
             }
@@ -289,9 +371,10 @@ impl Clients {
         Ok(())
     }
 
-    fn on_silence(&mut self, asked: Asked) {
+    fn on_silence(&mut self, request: &Request) {
         self.unanswered += 1;
-        match asked {
+        self.history.push((request.region, request.asked, None));
+        match request.asked {
             Asked::Add(by) => self.sums.maybe_added += by,
             Asked::Deposit(amount) => self.sums.maybe_deposited += amount,
             Asked::Spend(amount) => self.sums.maybe_spent += amount,
@@ -305,6 +388,17 @@ impl Clients {
         let is_final = |id: &Id| replaced.is_none_or(|replaced| !replaced.contains(id));
         let written = self.all.iter().any(|client| client.seen.contains_key(&key));
         !written || self.deletions.iter().any(is_final)
+    }
+}
+
+impl Request {
+    /// Whether a refusal proves that no attempt at this request took effect.
+    const fn was_not_executed(&self, refusal: &Refusal) -> bool {
+        match refusal {
+            Refusal::Disk(_) | Refusal::Unknown => false,
+            Refusal::Account(_) => true,
+            _ => !self.is_retry,
+        }
     }
 }
 

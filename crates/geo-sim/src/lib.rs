@@ -8,8 +8,10 @@
 //!
 //! [`run()`] runs one seed. What is drawn from it is in [`Scenario`].
 
+mod aftermath;
 mod checks;
 mod clients;
+mod disasters;
 mod node;
 mod run;
 mod scenario;

@@ -7,19 +7,21 @@ use std::sync::{Arc, OnceLock};
 use actors::{ActorRef, Budget, Reply, Setup, Spawn as _, Stage};
 use bytes::Bytes;
 use geo::actors::{
-    Answers, Batch, Hub, HubMessage, Journal, Net, Operation, Query, QueryMessage, Receipt, Unsent,
-    Wall,
+    Answers, Batch, Health, Hub, HubMessage, Journal, Net, Operation, Query, QueryMessage, Receipt,
+    Unsent, Wall,
 };
-use geo_core::{Config, Identity, Life, Origin, Record, State, Status, Table};
+use geo_core::{Config, Identity, Life, Origin, Record, State, Table};
 use parking_lot::Mutex;
-use sim::{Context, DiskError, Process, SyncId};
+use sim::{Context, DiskError, Process, SyncId, World};
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
 
-use crate::scenario::Plant;
+use crate::disasters::STRANGER;
+use crate::run::Task;
+use crate::scenario::{Plant, Scenario};
 
 /// The file with a region's records.
-const LOG: &str = "log";
+pub(crate) const LOG: &str = "log";
 
 /// What actors may do at one moment before it is called a loop.
 const STEPS_MAX: usize = 200_000;
@@ -30,11 +32,56 @@ pub(crate) const WALL_START_MS: u64 = 1_800_000_000_000;
 /// What a region is started with.
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
-    pub(crate) regions: u64,
+    pub(crate) name: NodeId,
+    pub(crate) joins: Vec<NodeId>,
+    /// Set once its directory is proven to be the newest. Until then each start draws a writer.
+    pub(crate) proven_writer: Option<u64>,
+    /// The machine is destroyed.
+    pub(crate) is_gone: bool,
     pub(crate) actors: usize,
     pub(crate) plant: Plant,
     /// How far its wall's clock is ahead; the harness changes it.
     pub(crate) ahead_ms: i64,
+}
+
+impl Start {
+    /// A new region without `--join`.
+    pub(crate) const fn alone(name: NodeId, scenario: &Scenario) -> Self {
+        Self {
+            name,
+            joins: Vec::new(),
+            proven_writer: None,
+            is_gone: false,
+            actors: scenario.actors,
+            plant: scenario.plant,
+            ahead_ms: 0,
+        }
+    }
+
+    fn config(&self, address: NodeId, life: Life, writer: u64) -> (Config, Identity) {
+        let region = self.name.get().to_string();
+        let mut config = Config::new(&region, &address.get().to_string(), life);
+        config.actors = self.actors;
+        config.proven = self.proven_writer.is_some();
+        // So that what regions have to say never fits one packet.
+        config.packet_bytes = 64;
+        let joins = self
+            .joins
+            .iter()
+            .map(|other| other.get().to_string().into());
+        config.joins = joins.collect();
+        let mut template = Identity::new(&region, Origin::default(), writer, 0);
+        config.writers = writers(&template, self.actors);
+        (self.plant)(&mut config, &mut template);
+        (config, template)
+    }
+}
+
+/// The machines of the store under test that still exist.
+pub(crate) fn members(world: &mut World<Node, Task>) -> Vec<NodeId> {
+    let mut hosts: Vec<NodeId> = world.hosts().filter(|host| *host < STRANGER).collect();
+    hosts.retain(|host| world.config(*host).is_some_and(|start| !start.is_gone));
+    hosts
 }
 
 /// A packet between regions.
@@ -105,6 +152,7 @@ impl Net for Wishes {
 
 /// A region that runs.
 pub(crate) struct Node {
+    pub(crate) writer: u64,
     stage: Stage,
     hub: ActorRef<HubMessage>,
     actors: Vec<ActorRef<QueryMessage>>,
@@ -124,20 +172,13 @@ impl Process for Node {
     type Message = Packet;
 
     fn boot(start: &Start, context: &mut Context<'_, Packet>) -> Result<Self, String> {
+        if start.is_gone {
+            return Err("the machine is destroyed".to_owned());
+        }
         let state = recover(context)?;
-        let region = context.id.get().to_string();
         let life = Life::new(context.prng.next_u64());
-        let mut config = Config::new(&region, &region, life);
-        config.actors = start.actors;
-        // The disk is the one that it was, always.
-        config.proven = true;
-        // So that what regions have to say never fits one packet.
-        config.packet_bytes = 64;
-        let others = (1..=start.regions).filter(|other| *other != context.id.get());
-        config.joins = others.map(|other| other.to_string().into()).collect();
-        let mut template = Identity::new(&region, Origin::default(), context.id.get() << 8, 0);
-        config.writers = writers(&template, start.actors);
-        (start.plant)(&mut config, &mut template);
+        let writer = start.proven_writer.unwrap_or_else(|| life.raw() << 8);
+        let (config, template) = start.config(context.id, life, writer);
 
         let wall_ms = Arc::new(AtomicU64::new(wall(context, start.ahead_ms)));
         let clock = clock(Arc::clone(&wall_ms));
@@ -187,6 +228,7 @@ impl Process for Node {
         let hub = stage.spawn(Setup::named("hub").budget(Budget::NONE), make);
         hub_place.get_or_init(|| hub.clone());
         let mut node = Self {
+            writer,
             stage,
             hub,
             actors,
@@ -289,6 +331,7 @@ impl Node {
         actor: usize,
         session: geo_core::Session,
         operations: Vec<Operation>,
+        wrap: impl FnOnce(Batch) -> QueryMessage,
     ) -> oneshot::Receiver<Answers> {
         let (reply, answer) = Reply::channel();
         let batch = Batch {
@@ -296,20 +339,27 @@ impl Node {
             operations,
             reply,
         };
-        let told = self.actors[actor].tell(QueryMessage::Run(batch));
+        let told = self.actors[actor].tell(wrap(batch));
         assert!(told.is_ok(), "the actor has room");
         self.go_on(context);
         answer
     }
 
-    /// How the region is.
-    pub(crate) fn status(&mut self, context: &mut Context<'_, Packet>) -> Status {
+    /// Runs `geo forget`.
+    pub(crate) fn forget(&mut self, context: &mut Context<'_, Packet>, region: NodeId) {
+        let (reply, _answer) = Reply::channel();
+        let forget = HubMessage::Forget(region.get().to_string().into(), reply);
+        self.hub.tell(forget).expect("the hub has room");
+        self.go_on(context);
+    }
+
+    pub(crate) fn health(&mut self, context: &mut Context<'_, Packet>) -> Health {
         let (reply, mut answer) = Reply::channel();
         self.hub
-            .tell(HubMessage::Status(reply))
+            .tell(HubMessage::Health(reply))
             .expect("the hub has room");
         self.go_on(context);
-        answer.try_recv().expect("the hub answers at once").0
+        answer.try_recv().expect("the hub answers at once")
     }
 }
 

@@ -12,6 +12,7 @@ use stdx::{Instant, NodeId};
 
 use crate::checks::{disagreement, judge};
 use crate::clients::Clients;
+use crate::disasters::{Disasters, Sequel, set_clock};
 use crate::node::{Node, Start};
 use crate::scenario::Scenario;
 
@@ -25,6 +26,15 @@ pub(crate) enum Task {
     End(FaultEnd),
     Start(NodeId),
     Client(usize),
+    Sequel(Sequel),
+}
+
+/// A run in progress.
+pub(crate) struct Run<'a> {
+    pub(crate) world: World<Node, Task>,
+    pub(crate) clients: Clients,
+    pub(crate) scenario: &'a Scenario,
+    disasters: Disasters,
 }
 
 /// What a run was.
@@ -74,12 +84,15 @@ pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
         drift_ppm_max: 200,
         recording: Recording::Last(60),
     };
-    let mut world = World::new(scenario.seed, options);
-    let mut clients = Clients::new(scenario);
-    // An assertion that doesn't hold is a finding like any other.
-    let driven = catch_unwind(AssertUnwindSafe(|| {
-        drive(&mut world, &mut clients, scenario)
-    }));
+    let mut run = Run {
+        world: World::new(scenario.seed, options),
+        clients: Clients::new(scenario),
+        scenario,
+        disasters: Disasters::default(),
+    };
+    // A failed assertion is a finding like any other.
+    let driven = catch_unwind(AssertUnwindSafe(|| run.drive()));
+    let Run { world, clients, .. } = run;
     let violation = match driven {
         Ok(Ok(agreed)) => {
             return Ok(Summary {
@@ -111,89 +124,86 @@ fn text_of(panic: &(dyn Any + Send)) -> String {
     text.unwrap_or_else(|| "a panic without a text".to_owned())
 }
 
-fn drive(
-    world: &mut World<Node, Task>,
-    clients: &mut Clients,
-    scenario: &Scenario,
-) -> Result<Duration, Violation> {
-    let start = Start {
-        regions: scenario.regions,
-        actors: scenario.actors,
-        plant: scenario.plant,
-        ahead_ms: 0,
-    };
-    for region in 1..=scenario.regions {
-        world.add_host(NodeId::new(region), start.clone());
-        world.schedule(
-            Duration::from_millis(region * 50),
-            Task::Start(NodeId::new(region)),
-        );
-    }
-    for step in &scenario.plan.steps {
-        world.schedule(step.at, Task::Fault(*step));
-    }
-    for client in 0..scenario.clients {
-        world.schedule(scenario.think, Task::Client(client));
-    }
-    let calm = Instant::EPOCH.after(scenario.trouble);
-    step_until(world, clients, scenario, calm, true)?;
-    end_trouble(world);
-    let end = calm.after(scenario.peace);
-    let mut why = Some("nobody has looked".to_owned());
-    while why.is_some() && world.now() < end {
-        let next = world.now().after(Duration::from_millis(500));
-        step_until(world, clients, scenario, next, false)?;
-        why = if clients.are_done() {
-            disagreement(world)
-        } else {
-            Some("clients wait for answers".to_owned())
-        };
-    }
-    if let Some(why) = why {
-        return Err(Violation::new("regions agree", why));
-    }
-    judge(world, clients)?;
-    Ok(world.now().since(calm))
-}
-
-fn step_until(
-    world: &mut World<Node, Task>,
-    clients: &mut Clients,
-    scenario: &Scenario,
-    until: Instant,
-    troubled: bool,
-) -> Result<(), Violation> {
-    while let Some(step) = world.step(until) {
-        match step {
-            Step::Task(Task::Client(number)) => {
-                clients.go_on(world, scenario, number, troubled)?;
-                world.schedule(scenario.think, Task::Client(number));
-            }
-            Step::Task(Task::Start(node)) => start(world, node)?,
-            // Everything was ended when the trouble was.
-            Step::Task(Task::Fault(_) | Task::End(_)) if !troubled => {}
-            Step::Task(Task::Fault(step)) => {
-                if let Fault::System(kind, number) = step.fault {
-                    set_clock(world, kind, number);
-                } else if let Some(end) = fault::begin(world, &step, None) {
-                    world.schedule(step.lasts, Task::End(end));
-                }
-            }
-            Step::Task(Task::End(end)) => {
-                for (node, why) in fault::end(world, end) {
-                    // A full disk: it is tried again.
-                    let _why = why;
-                    world.schedule(Duration::from_secs(1), Task::Start(node));
-                }
-            }
-            Step::Stopped(node, _) => world.schedule(Duration::from_secs(1), Task::Start(node)),
-            Step::Node(_) | Step::Nothing => {}
+impl Run<'_> {
+    fn drive(&mut self) -> Result<Duration, Violation> {
+        let (world, scenario) = (&mut self.world, self.scenario);
+        let regions = (1..=scenario.regions).map(NodeId::new);
+        for region in regions.clone() {
+            let mut start = Start::alone(region, scenario);
+            start.joins = regions.clone().filter(|other| *other != region).collect();
+            world.add_host(region, start);
+            world.schedule(
+                Duration::from_millis(region.get() * 50),
+                Task::Start(region),
+            );
         }
+        for step in &scenario.plan.steps {
+            world.schedule(step.at, Task::Fault(*step));
+        }
+        for client in 0..scenario.clients {
+            world.schedule(scenario.think, Task::Client(client));
+        }
+        world.schedule(Duration::ZERO, Task::Sequel(Sequel::Observe));
+        let calm = Instant::EPOCH.after(scenario.trouble);
+        self.step_until(calm, true)?;
+        end_trouble(&mut self.world);
+        let end = calm.after(scenario.peace);
+        let mut why = Some("not checked yet".to_owned());
+        while why.is_some() && self.world.now() < end {
+            self.step_until(self.world.now().after(Duration::from_millis(500)), false)?;
+            why = disagreement(&mut self.world);
+            if why.is_none() && !self.clients.are_done() {
+                why = Some("clients wait for answers".to_owned());
+            }
+        }
+        if let Some(why) = why {
+            return Err(Violation::new("regions agree", why));
+        }
+        judge(&mut self.world, &self.clients)?;
+        let agreed = self.world.now().since(calm);
+        self.check_aftermath()?;
+        Ok(agreed)
     }
-    Ok(())
+
+    pub(crate) fn step_until(&mut self, until: Instant, troubled: bool) -> Result<(), Violation> {
+        let (world, clients, scenario) = (&mut self.world, &mut self.clients, self.scenario);
+        while let Some(step) = world.step(until) {
+            match step {
+                Step::Task(Task::Client(number)) => {
+                    clients.go_on(world, scenario, number, troubled)?;
+                    world.schedule(scenario.think, Task::Client(number));
+                }
+                Step::Task(Task::Start(node)) => start(world, node)?,
+                Step::Task(Task::Sequel(sequel)) => {
+                    self.disasters.go_on(world, clients, sequel, troubled);
+                }
+                // `end_trouble` has ended every fault.
+                Step::Task(Task::Fault(_) | Task::End(_)) if !troubled => {}
+                Step::Task(Task::Fault(step)) => {
+                    if let Fault::System(kind, number) = step.fault {
+                        (self.disasters).begin(world, clients, scenario, (step, kind, number));
+                    } else if let Some(end) = fault::begin(world, &step, None) {
+                        world.schedule(step.lasts, Task::End(end));
+                    }
+                }
+                Step::Task(Task::End(end)) => {
+                    // A start fails on a full disk, and is retried.
+                    for (node, _) in fault::end(world, end) {
+                        world.schedule(Duration::from_secs(1), Task::Start(node));
+                    }
+                }
+                Step::Stopped(node, _) => world.schedule(Duration::from_secs(1), Task::Start(node)),
+                Step::Node(_) | Step::Nothing => {}
+            }
+        }
+        Ok(())
+    }
 }
 
 fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
+    if world.config(node).is_some_and(|start| start.is_gone) {
+        return Ok(());
+    }
     let is_full = world.disk(node).is_some_and(|disk| disk.is_full());
     match world.start(node) {
         Err(_) if is_full => world.schedule(Duration::from_secs(1), Task::Start(node)),
@@ -201,27 +211,6 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
         Ok(()) => {}
     }
     Ok(())
-}
-
-/// Sets the wall's clock of a region wrong: a little, or by an hour.
-fn set_clock(world: &mut World<Node, Task>, kind: u8, number: u64) {
-    let hosts: Vec<NodeId> = world.hosts().collect();
-    let node = hosts[usize::try_from(number % hosts.len() as u64).expect("a few")];
-    let draw = i64::try_from(number >> 32 & 0xffff).expect("16 bits");
-    let ahead_ms = if kind == 0 {
-        draw % 8_000 - 4_000
-    } else {
-        3_600_000 * (draw % 2)
-    };
-    set_clock_to(world, node, ahead_ms);
-}
-
-fn set_clock_to(world: &mut World<Node, Task>, node: NodeId, ahead_ms: i64) {
-    if let Some(start) = world.config(node) {
-        start.ahead_ms = ahead_ms;
-    }
-    // One that is down or paused learns it when it goes on.
-    let _set = world.act(node, |process, _| process.set_clock(ahead_ms));
 }
 
 /// Everybody runs, hears everybody, and knows what time it is.
@@ -239,7 +228,7 @@ fn end_trouble(world: &mut World<Node, Task>) {
             disk.set_full(false);
         }
         world.resume(node);
-        set_clock_to(world, node, 0);
+        set_clock(world, node, 0);
         world.schedule(Duration::from_millis(10), Task::Start(node));
     }
 }

@@ -7,11 +7,10 @@ use geo_core::{Config, Identity};
 use sim::{Delay, DiskOptions, NetworkOptions, Plan, Weights};
 use stdx::Prng;
 
+use crate::disasters::KINDS;
+
 /// Changes what actors are started with: for bugs on purpose.
 pub type Plant = fn(&mut Config, &mut Identity);
-
-/// Faults of this system: a wall's clock is set wrong, a little or a lot.
-pub(crate) const SYSTEM_KINDS: [&str; 2] = ["clock-off", "clock-far-off"];
 
 /// One run.
 #[derive(Clone)]
@@ -53,11 +52,14 @@ impl Scenario {
         let mut prng = Prng::from_seed(seed);
         let trouble = Duration::from_secs(prng.range(5..25));
         let gap = prng.duration(Duration::from_millis(500)..Duration::from_secs(6));
-        let mut weights = Weights::swarm(&mut prng, &SYSTEM_KINDS).with("bit-flip", 0);
+        let mut weights = Weights::swarm(&mut prng, &KINDS[..2]).with("bit-flip", 0);
         if prng.chance(1, 2) {
             weights = weights.with("clock-far-off", 0);
         }
-        let plan = Plan::draw(&mut prng, &weights, trouble, gap);
+        let mut plan = Plan::draw(&mut prng, &weights, trouble, gap);
+        let rare = draw_rare(seed, weights.weight("clock-far-off") > 0, trouble, gap);
+        plan.steps.extend(rare.steps);
+        plan.steps.sort_by_key(|step| step.at);
         let far = Duration::from_millis(prng.range(1..250));
         let maybe = |prng: &mut Prng, max| {
             if prng.chance(1, 2) {
@@ -94,6 +96,20 @@ impl Scenario {
             plant: |_, _| {},
         }
     }
+}
+
+/// Draws the faults that an operator causes, on top of all others.
+fn draw_rare(seed: u64, has_fast_clocks: bool, trouble: Duration, gap: Duration) -> Plan {
+    let mut prng = Prng::from_seed(seed ^ 0x00d1_5a57);
+    let mut weights = Weights::none(&KINDS);
+    for kind in &KINDS[2..] {
+        weights = weights.with(kind, u64::from(prng.chance(1, 3)));
+    }
+    if has_fast_clocks {
+        // A region whose clock stepped back would follow one that is an hour ahead.
+        weights = weights.with("clock-back", 0);
+    }
+    Plan::draw(&mut prng, &weights, trouble, gap)
 }
 
 impl fmt::Debug for Scenario {

@@ -1,0 +1,197 @@
+//! Faults specific to the geo store: wrong wall clocks, lost disks, restored copies, regions that
+//! never return, and regions that must not be admitted.
+
+use core::time::Duration;
+
+use geo::actors::{Operation, QueryMessage};
+use geo_core::{Access, Session, Vector};
+use sim::{PlanStep, World};
+use stdx::NodeId;
+
+use crate::clients::Clients;
+use crate::node::{LOG, Node, Start, members};
+use crate::run::Task;
+use crate::scenario::Scenario;
+
+/// The kinds of [`sim::Fault::System`], in the order of their numbers.
+pub(crate) const KINDS: [&str; 7] = [
+    "clock-off",
+    "clock-far-off",
+    "clock-back",
+    "disk-lost",
+    "old-copy",
+    "region-lost",
+    "other-store",
+];
+
+/// The machine of a different store, and a key that only that store has.
+pub(crate) const STRANGER: NodeId = NodeId::new(8);
+pub(crate) const STRANGER_KEY: &[u8] = b"stranger";
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// The second step of a fault.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sequel {
+    /// Every 500 ms: notes the regions that have joined, and proves their directories.
+    Observe,
+    Restore(NodeId),
+    Forget(NodeId),
+    /// The other store is restarted with this store's addresses in `--join`.
+    JoinWrongly,
+}
+
+/// The state of these faults within one run.
+#[derive(Default)]
+pub(crate) struct Disasters {
+    /// Every region has loaded the store once.
+    is_formed: bool,
+    /// A run loses one disk at most: a second could take the last replica of a write.
+    has_lost: bool,
+    copy: Vec<u8>,
+}
+
+impl Disasters {
+    pub(crate) fn begin(
+        &mut self,
+        world: &mut World<Node, Task>,
+        clients: &mut Clients,
+        scenario: &Scenario,
+        (step, kind, number): (PlanStep, u8, u64),
+    ) {
+        let all = members(world);
+        let node = all[usize::try_from(number % all.len() as u64).expect("a few")];
+        let draw = i64::try_from(number >> 32 & 0xffff).expect("16 bits");
+        let may_lose = self.is_formed && !self.has_lost && all.len() > 1;
+        match KINDS[usize::from(kind)] {
+            "clock-off" => set_clock(world, node, draw % 8_000 - 4_000),
+            "clock-far-off" => set_clock(world, node, HOUR_MS * (draw % 2)),
+            // If all clocks go back an hour, the order of writes is not guaranteed.
+            "clock-back" if node.get() == 1 && draw % 3 == 0 => set_clock(world, node, -HOUR_MS),
+            "clock-back" => set_clock(world, node, -12_000 - draw),
+            "disk-lost" if may_lose => {
+                self.has_lost = true;
+                lose(world, clients, node, &[]);
+                // The first region of a store has no `--join`.
+                if let Some(start) = world.config(node).filter(|_| draw % 3 > 0) {
+                    start.joins.clear();
+                }
+                world.schedule(step.lasts / 4, Task::Start(node));
+            }
+            "old-copy" if may_lose => {
+                self.has_lost = true;
+                self.copy = world.disk(node).expect("it exists").read(LOG).1.to_vec();
+                world.schedule(step.lasts, Task::Sequel(Sequel::Restore(node)));
+            }
+            "region-lost" if may_lose => {
+                self.has_lost = true;
+                lose(world, clients, node, &[]);
+                world.config(node).expect("it exists").is_gone = true;
+                world.schedule(step.lasts, Task::Sequel(Sequel::Forget(node)));
+            }
+            "other-store" if self.is_formed && world.config(STRANGER).is_none() => {
+                // Test stores often reuse the names of production regions.
+                let name = if draw % 2 == 0 { node } else { STRANGER };
+                world.add_host(STRANGER, Start::alone(name, scenario));
+                world.schedule(Duration::ZERO, Task::Start(STRANGER));
+                world.schedule(Duration::from_secs(1), Task::Sequel(Sequel::JoinWrongly));
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn go_on(
+        &mut self,
+        world: &mut World<Node, Task>,
+        clients: &mut Clients,
+        sequel: Sequel,
+        is_troubled: bool,
+    ) {
+        let again = match sequel {
+            Sequel::Observe => {
+                self.observe(world);
+                true
+            }
+            Sequel::Restore(node) => {
+                if is_troubled {
+                    lose(world, clients, node, &self.copy);
+                    world.schedule(Duration::from_millis(10), Task::Start(node));
+                }
+                false
+            }
+            Sequel::Forget(lost) => {
+                // Repeated, because a crash can undo it. Regions may do it concurrently.
+                for node in members(world) {
+                    world.act(node, |node, context| node.forget(context, lost));
+                }
+                true
+            }
+            Sequel::JoinWrongly => !join_wrongly(world),
+        };
+        if again {
+            world.schedule(Duration::from_millis(500), Task::Sequel(sequel));
+        }
+    }
+
+    fn observe(&mut self, world: &mut World<Node, Task>) {
+        let mut is_formed = true;
+        for node in members(world) {
+            let seen = world.act(node, |node, context| (node.health(context), node.writer));
+            let Some((health, writer)) = seen else {
+                is_formed = false;
+                continue;
+            };
+            is_formed &= health.status.is_confirmed && health.access == Access::Full;
+            if health.status.is_confirmed && !health.status.peers.is_empty() {
+                world.config(node).expect("it exists").proven_writer = Some(writer);
+            }
+        }
+        self.is_formed |= is_formed;
+    }
+}
+
+/// Kills a region and replaces its log.
+fn lose(world: &mut World<Node, Task>, clients: &mut Clients, victim: NodeId, log: &[u8]) {
+    let mut survives = Vector::default();
+    for node in members(world).into_iter().filter(|node| *node != victim) {
+        if let Some(health) = world.act(node, Node::health) {
+            survives.join(&health.known);
+        }
+    }
+    clients.on_loss(victim, &survives);
+    world.crash(victim);
+    world.config(victim).expect("it exists").proven_writer = None;
+    let disk = world.disk(victim).expect("it exists");
+    disk.wipe();
+    disk.set_full(false);
+    disk.replace(LOG, log).expect("the disk is empty");
+    disk.sync_and_wait();
+}
+
+/// Gives the other store a key, and once that is durable restarts it with `--join`. True when done.
+fn join_wrongly(world: &mut World<Node, Task>) -> bool {
+    let has_key = world.act(STRANGER, |node, context| {
+        if node.health(context).status.keys > 0 {
+            return true;
+        }
+        let put = Operation::Put(STRANGER_KEY.into(), Some("0".into()));
+        drop(node.ask(context, 0, Session::default(), vec![put], QueryMessage::Run));
+        false
+    });
+    if has_key != Some(true) {
+        return false;
+    }
+    let joins = members(world);
+    world.crash(STRANGER);
+    world.config(STRANGER).expect("it exists").joins = joins;
+    world.schedule(Duration::from_millis(10), Task::Start(STRANGER));
+    true
+}
+
+pub(crate) fn set_clock(world: &mut World<Node, Task>, node: NodeId, ahead_ms: i64) {
+    if let Some(start) = world.config(node) {
+        start.ahead_ms = ahead_ms;
+    }
+    // A region that is down or paused reads it when it continues.
+    let _set = world.act(node, |process, _| process.set_clock(ahead_ms));
+}
