@@ -22,6 +22,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::AbortHandle;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::actor_ref::{ActorRef, TellError};
 use link::{Letter, Link};
@@ -44,6 +45,13 @@ pub mod proto {
 
 /// The gRPC service that takes letters from other nodes.
 pub type Service = proto::remote_server::RemoteServer<Door>;
+
+/// Opens a connection to the node at `host:port`, for example with TLS.
+pub type Connect = Arc<dyn Fn(Endpoint, &str) -> Connecting + Send + Sync>;
+
+/// The result of [`Connect`].
+pub type Connecting =
+    Pin<Box<dyn Future<Output = Result<Channel, tonic::transport::Error>> + Send>>;
 
 /// The version of the protocol between nodes.
 const VERSION: u32 = 1;
@@ -93,6 +101,7 @@ pub struct Node {
 
 struct Inner {
     life: u64,
+    connect: Connect,
     links: Mutex<Links>,
     names: Arc<Names>,
     door: Door,
@@ -144,10 +153,19 @@ impl Node {
     /// A node that is known by `life`: a number that no other process has, nor this one when it starts again.
     #[must_use]
     pub fn new(life: u64) -> Self {
+        let plaintext: Connect =
+            Arc::new(|endpoint, _| Box::pin(async move { endpoint.connect().await }));
+        Self::with_connect(life, plaintext)
+    }
+
+    /// As [`new`](Self::new), with a custom way of connecting to other nodes.
+    #[must_use]
+    pub fn with_connect(life: u64, connect: Connect) -> Self {
         let names = Arc::<Names>::default();
         Self {
             inner: Arc::new(Inner {
                 life,
+                connect,
                 links: Mutex::default(),
                 door: Door::new(Arc::clone(&names)),
                 names,
@@ -181,7 +199,8 @@ impl Node {
                 return Err(TooManyNodes);
             }
             let link = Arc::new(Link::new(self.inner.life, address));
-            let task = tokio::spawn(link::run(Arc::clone(&link))).abort_handle();
+            let connect = Arc::clone(&self.inner.connect);
+            let task = tokio::spawn(link::run(Arc::clone(&link), connect)).abort_handle();
             links.insert(address.into(), (link, task));
         }
         let (link, _) = &links[address];

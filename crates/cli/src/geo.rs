@@ -4,6 +4,7 @@ mod commands;
 mod serve;
 mod status;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use geo::proto::query_client::QueryClient;
 use geo::{Always, Client};
+use listen::{Demand, Tls};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -42,6 +44,8 @@ enum GeoCommand {
     Set(commands::SetArgs),
     /// Look at or change an account: coins that no two regions can spend twice.
     Account(commands::AccountArgs),
+    /// List the names of all counters, sets or accounts.
+    Names(commands::NamesArgs),
     /// List writes to one key that didn't know of each other, and which one won.
     Conflicts(commands::ConflictsArgs),
     /// Show every region: what it lacks, for how long, and whether its clock is right.
@@ -61,28 +65,37 @@ struct At {
         value_name = "ADDR"
     )]
     address: String,
+    /// Use TLS: ca.crt in this directory is the trusted CA, tls.crt and tls.key the client's identity
+    #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
 }
 
 impl At {
-    fn client(&self) -> Client {
-        Client::new(Always::new(&self.address))
+    fn client(&self) -> Result<Client> {
+        let client = Client::new(Always::new(&self.address));
+        Ok(match &self.tls_dir {
+            Some(dir) => client.with_tls(Tls::open(dir, Demand::Always)?),
+            None => client,
+        })
     }
 
     fn stub(&self) -> Result<QueryClient<Channel>> {
-        self.answer(self.client().stub())
+        self.answer(self.client()?.stub())
     }
 
     /// An answer, or an error that says what to do.
     fn answer<T>(&self, outcome: Result<T, tonic::Status>) -> Result<T> {
         outcome.map_err(|status| {
             let hint = match status.code() {
-                Code::Unavailable => {
-                    "is `kontiki geo serve` running, and is this the port of one of its actors?"
+                // Only errors of the connection have a source; the region's own say what to do.
+                _ if std::error::Error::source(&status).is_some() => {
+                    "check that `kontiki geo serve` is running, that this is the port of one of its \
+                     actors, and that both sides agree on --tls-dir"
                 }
                 Code::Unimplemented => {
                     "this is the port for other regions: its actors are on the ports after it"
                 }
-                Code::Aborted => "look whether it was done before you do it again",
+                Code::Aborted => "check the outcome before retrying, or retry with the same --idempotency-key",
                 _ => return anyhow::anyhow!("{}", status.message().to_owned()),
             };
             let message = format!("{}: {}", self.address, status.message());
@@ -102,6 +115,7 @@ pub(crate) async fn run(args: GeoArgs) -> Result<ExitCode> {
         GeoCommand::Incr(args) => commands::incr(args).await,
         GeoCommand::Set(args) => commands::set(args).await,
         GeoCommand::Account(args) => commands::account(args).await,
+        GeoCommand::Names(args) => commands::names(args).await,
         GeoCommand::Conflicts(args) => commands::conflicts(args).await,
         GeoCommand::Status(args) => status::run(args).await,
         GeoCommand::Forget(args) => commands::forget(args).await,

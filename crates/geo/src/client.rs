@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use listen::Tls;
+use listen::grpc::Connector;
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
@@ -58,6 +60,7 @@ pub struct Client {
     router: Arc<dyn Router>,
     connections: Arc<Mutex<BTreeMap<String, QueryClient<Channel>>>>,
     session: Option<Arc<Mutex<Session>>>,
+    tls: Option<Tls>,
 }
 
 impl Client {
@@ -68,6 +71,7 @@ impl Client {
             router: Arc::new(router),
             connections: Arc::default(),
             session: None,
+            tls: None,
         }
     }
 
@@ -76,6 +80,13 @@ impl Client {
     #[must_use]
     pub fn with_session(mut self, session: Session) -> Self {
         self.session = Some(Arc::new(Mutex::new(session)));
+        self
+    }
+
+    /// Connects with TLS, and presents the client certificate if `tls` has one.
+    #[must_use]
+    pub fn with_tls(mut self, tls: Tls) -> Self {
+        (self.tls, self.connections) = (Some(tls), Arc::default());
         self
     }
 
@@ -103,8 +114,13 @@ impl Client {
             .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true);
-        let stub =
-            QueryClient::new(endpoint.connect_lazy()).max_decoding_message_size(ANSWER_BYTES);
+        let channel = match &self.tls {
+            Some(tls) => {
+                endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), &address))
+            }
+            None => endpoint.connect_lazy(),
+        };
+        let stub = QueryClient::new(channel).max_decoding_message_size(ANSWER_BYTES);
         connections.insert(address, stub.clone());
         Ok(stub)
     }

@@ -11,9 +11,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use geo_core::{Record, State};
+use parking_lot::Mutex;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use thiserror::Error;
 use wal::{Append, Base, Identity, Log, LogEntry, Options, Spares};
@@ -30,6 +32,10 @@ const QUEUE_RECORDS: usize = 4_096;
 const BATCH_BYTES: usize = 32 << 20;
 /// The log is cut when it is longer than this, and than the state.
 const LOG_BYTES: u64 = 64 << 20;
+
+/// How long a failed write counts as recent. A region that is not ready may get no further writes,
+/// so it cannot wait for one that succeeds.
+const FAILURE_LASTS: Duration = Duration::from_secs(10);
 
 const LOG_NAME: &str = "log";
 
@@ -98,6 +104,40 @@ pub(crate) struct Disk {
     queue: SyncSender<Item>,
     state: StateFile,
     shared: Arc<Shared>,
+    pub(crate) failures: Arc<Failures>,
+}
+
+/// Failed writes to the log.
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    count: AtomicU64,
+    /// When the last write failed, if it did.
+    last: Mutex<Option<Instant>>,
+}
+
+impl Failures {
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_recent(&self) -> bool {
+        self.last
+            .lock()
+            .is_some_and(|at| at.elapsed() < FAILURE_LASTS)
+    }
+
+    /// Takes the outcome of a write, and logs the start and the end of a series of failures.
+    fn note(&self, outcome: &Result<(), Arc<str>>) {
+        let now = outcome.is_err().then(Instant::now);
+        let before = core::mem::replace(&mut *self.last.lock(), now);
+        self.count
+            .fetch_add(outcome.is_err().into(), Ordering::Relaxed);
+        match (before, outcome) {
+            (None, Err(error)) => tracing::warn!("cannot write the log, so writes fail: {error}"),
+            (Some(_), Ok(())) => tracing::info!("the log can be written again"),
+            _ => {}
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -145,7 +185,9 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         is_writing_state: AtomicBool::new(false),
     });
     let (queue, items) = sync_channel(QUEUE_RECORDS);
+    let failures = Arc::<Failures>::default();
     let writer = Writer {
+        failures: Arc::clone(&failures),
         log: opened.log,
         last,
         gives_back: false,
@@ -159,6 +201,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
     let disk = Disk {
         queue,
         state: state_file,
+        failures,
         shared,
     };
     Ok((Arc::new(disk), state))
@@ -219,6 +262,7 @@ struct Writer {
     /// The log may have more files to give back. Each takes some milliseconds, in which nothing is written.
     gives_back: bool,
     shared: Weak<Shared>,
+    failures: Arc<Failures>,
 }
 
 impl Writer {
@@ -291,6 +335,7 @@ impl Writer {
             }
             Err(error) => Err(Arc::<str>::from(error.to_string())),
         };
+        self.failures.note(&outcome);
         self.gives_back = outcome.is_ok();
         for (_, receipt) in records {
             receipt(outcome.clone());
@@ -364,6 +409,15 @@ mod tests {
                 opened => return opened.unwrap(),
             }
         }
+    }
+
+    #[test]
+    fn a_failed_write_is_reported_until_one_succeeds() {
+        let failures = Failures::default();
+        failures.note(&Err("no space left on device".into()));
+        assert_eq!((failures.is_recent(), failures.count()), (true, 1));
+        failures.note(&Ok(()));
+        assert_eq!((failures.is_recent(), failures.count()), (false, 1));
     }
 
     #[test]

@@ -19,9 +19,11 @@
 pub mod actors;
 mod client;
 mod door;
+mod http;
 mod journal;
 mod local;
 mod place;
+mod security;
 mod server;
 
 /// The messages and stubs of package `kontiki.geo.v1`.

@@ -10,21 +10,23 @@ use actors::remote::{Node, RemoteRef};
 use actors::{ActorRef, Budget, Setup, Spawn as _, System, Traffic};
 use bytes::Bytes;
 use geo_core::{Config, GAP, Identity, Life, NAME_BYTES_MAX, Origin, State};
-use listen::{Boxed, Reach, Socket};
+use listen::{Arrivals, Boxed, Reach, Socket, Speech, Tls};
 use parking_lot::Mutex;
 use stdx::Instant;
 use thiserror::Error;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tonic::service::Routes;
+use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server as Grpc;
 
 use crate::actors::{Hub, HubMessage, Journal, Net, Query, QueryMessage, Unsent, Wall};
 use crate::door::Door;
-use crate::journal::{self, JournalError};
+use crate::http::Monitor;
+use crate::journal::{self, Disk, JournalError};
 use crate::local::Local;
 use crate::place::{Place, PlaceError};
 use crate::proto::query_server::QueryServer;
+use crate::security::{self, Guard, Security};
 
 /// The name under which other regions write to a hub.
 const HUB: &str = "region";
@@ -72,6 +74,10 @@ pub struct Options {
     pub clock: Clock,
     /// What actors' ports offer besides the store.
     pub services: Option<Services>,
+    /// Certificates for TLS on every port, and for mTLS between regions.
+    pub tls: Option<Tls>,
+    /// The `host:port` that serves `/metrics`, `/healthz` and `/readyz`.
+    pub http_listen: Option<String>,
 }
 
 impl Options {
@@ -95,6 +101,8 @@ impl Options {
             reach: Reach::ThisMachine,
             clock: Arc::new(clock),
             services: None,
+            tls: None,
+            http_listen: None,
         }
     }
 }
@@ -155,30 +163,16 @@ impl Server {
     #[must_use]
     pub fn start(options: Options) -> Boxed<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            let is_name = !options.region.is_empty()
-                && options.region.len() <= NAME_BYTES_MAX
-                && !options.region.chars().any(char::is_control);
-            if !is_name {
-                return Err(StartError::Name(options.region));
-            }
+            check_name(&options.region)?;
             let sockets = bind(&options)?;
             let address = sockets[0].local_addr();
             let (seed, life, writer) = (random()?, random()?, random()?);
-            let mut place = None;
-            let (journal, state) = match options.data_dir.clone() {
-                None => (None, State::new(seed)),
-                Some(dir) => {
-                    let region = options.region.clone();
-                    let opened = tokio::task::spawn_blocking(move || {
-                        let place = Place::open(&dir, &region, writer)??;
-                        let (disk, state) = journal::open(&dir, seed)?;
-                        Ok::<_, StartError>((place, disk, state))
-                    });
-                    let (opened, disk, state) = opened.await.map_err(|_| StartError::Ended)??;
-                    place = Some(opened);
-                    (Some(disk as Arc<dyn Journal>), state)
-                }
-            };
+            let http = (options.http_listen.as_deref())
+                .map(|address| listen::bind(address, options.reach)?.listener())
+                .transpose()?;
+            let (place, disk, state) = load(&options, writer, seed).await?;
+            let failures = disk.as_ref().map(|disk| Arc::clone(&disk.failures));
+            let journal = disk.map(|disk| disk as Arc<dyn Journal>);
             let advertise = options
                 .advertise
                 .clone()
@@ -191,7 +185,10 @@ impl Server {
                 .collect();
             config.actors = options.actors;
             config.proven = place.as_ref().is_some_and(|place| place.is_proven);
-            let node = Node::new(life);
+            let node = match options.tls.clone() {
+                Some(tls) => Node::with_connect(life, security::connect(tls)),
+                None => Node::new(life),
+            };
             let writer = place.as_ref().map_or(writer, |place| place.writer);
             config.writers = (0..options.actors).map(|at| part_of(writer, at)).collect();
             let (system, hub, actors) =
@@ -210,12 +207,24 @@ impl Server {
                 node,
                 started: tokio::time::Instant::now(),
             };
-            server.open(sockets, &actors, options.services.as_ref())?;
+            let (reach, tls) = (options.reach, options.tls);
+            let security = Security { reach, tls };
+            server.open(sockets, &security, options.services.as_ref())?;
             for actor in &actors {
                 actor
                     .ask(QueryMessage::IsReady)
                     .await
                     .map_err(|_| StartError::Ended)?;
+            }
+            if let Some(listener) = http {
+                let (hub, disk) = (hub.clone(), failures.unwrap_or_default());
+                let served = Monitor {
+                    hub,
+                    disk,
+                    security,
+                }
+                .serve(listener, server.stopped());
+                server.doors.spawn(served);
             }
             if let Some(place) = place.filter(|place| !place.is_proven) {
                 server.doors.spawn(confirm(hub, place));
@@ -228,25 +237,25 @@ impl Server {
     fn open(
         &mut self,
         sockets: Vec<Socket>,
-        actors: &[ActorRef<QueryMessage>],
+        security: &Security,
         services: Option<&Services>,
     ) -> Result<(), StartError> {
-        let mut actor = actors.iter();
         for (at, socket) in sockets.into_iter().enumerate() {
-            let listener = socket.listener()?;
-            let mut stop = self.stop.subscribe();
-            let stopped = async move {
-                // An error: the server itself is gone.
-                let _gone = stop.wait_for(|stop| *stop).await.is_err();
+            let listener = Arrivals::new(socket.listener()?, security.entrance(Speech::Http2));
+            let stopped = self.stopped();
+            let guard = Guard {
+                security: security.clone(),
+                is_replication: at == 0,
             };
             let mut grpc = Grpc::builder()
+                .layer(InterceptorLayer::new(guard))
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .http2_keepalive_interval(Some(Duration::from_secs(30)));
             let router = if at == 0 {
                 grpc.add_service(self.node.service())
             } else {
-                let actor = actor.next().ok_or(StartError::Actors)?.clone();
+                let actor = self.queries[at - 1].clone();
                 let door = Door::new(actor, self.local(), self.hub.clone());
                 let query = QueryServer::new(door).max_decoding_message_size(MESSAGE_BYTES);
                 let routes = Routes::new(query);
@@ -262,6 +271,14 @@ impl Server {
             });
         }
         Ok(())
+    }
+
+    fn stopped(&self) -> Boxed<'static, ()> {
+        let mut stop = self.stop.subscribe();
+        Box::pin(async move {
+            // An error means that the server was dropped.
+            let _gone = stop.wait_for(|stop| *stop).await.is_err();
+        })
     }
 
     /// Where other regions reach it, if they can reach this machine's addresses.
@@ -329,6 +346,30 @@ impl Server {
 
 /// The largest request: a batch of operations.
 const MESSAGE_BYTES: usize = 16 << 20;
+
+fn check_name(region: &str) -> Result<(), StartError> {
+    if region.is_empty() || region.len() > NAME_BYTES_MAX || region.chars().any(char::is_control) {
+        return Err(StartError::Name(region.to_owned()));
+    }
+    Ok(())
+}
+
+/// Opens the data directory, if there is one.
+async fn load(
+    options: &Options,
+    writer: u64,
+    seed: u64,
+) -> Result<(Option<Place>, Option<Arc<Disk>>, State), StartError> {
+    let (Some(dir), region) = (options.data_dir.clone(), options.region.clone()) else {
+        return Ok((None, None, State::new(seed)));
+    };
+    let opened = tokio::task::spawn_blocking(move || {
+        let place = Place::open(&dir, &region, writer)??;
+        let (disk, state) = journal::open(&dir, seed)?;
+        Ok((Some(place), Some(disk), state))
+    });
+    opened.await.map_err(|_| StartError::Ended)?
+}
 
 fn bind(options: &Options) -> Result<Vec<Socket>, StartError> {
     let last = usize::from(options.port) + options.actors;

@@ -326,6 +326,7 @@ const LAYERS: &[Layer] = &[
         name: "geo",
         uses: &[
             "actors",
+            "axum",
             "bytes",
             "files",
             "geo-core",

@@ -15,7 +15,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::proto::remote_client::RemoteClient;
 use super::proto::{Frame, Letter as WireLetter};
 use super::{
-    FRAME_BYTES, LETTER_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_LETTERS_MAX, RemoteError, VERSION,
+    Connect, FRAME_BYTES, LETTER_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_LETTERS_MAX, RemoteError,
+    VERSION,
 };
 
 /// Pauses between attempts to connect.
@@ -165,13 +166,13 @@ impl Link {
 }
 
 /// Keeps a connection as long as there is something to say.
-pub(crate) async fn run(link: Arc<Link>) {
+pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
     let mut pause = PAUSE_MIN;
     let mut complained = false;
     loop {
         link.letters_after(|_| 0).await;
         let before = link.queue.lock().first;
-        let failure = match converse(&link).await {
+        let failure = match converse(&link, &connect).await {
             Ok(()) => "it closed the connection".to_owned(),
             Err(error) => error,
         };
@@ -188,16 +189,16 @@ pub(crate) async fn run(link: Arc<Link>) {
 }
 
 /// One connection, from its first frame to its end.
-async fn converse(link: &Link) -> Result<(), String> {
+async fn converse(link: &Link, connect: &Connect) -> Result<(), String> {
     let endpoint = Endpoint::from_shared(format!("http://{}", link.address));
-    let channel = endpoint
+    let endpoint = endpoint
         .map_err(|error| error.to_string())?
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .keep_alive_while_idle(true)
-        .tcp_nodelay(true)
-        .connect()
+        .tcp_nodelay(true);
+    let channel = connect(endpoint, &link.address)
         .await
         .map_err(|error| chain(&error))?;
     link.queue.lock().sent = 0;

@@ -5,14 +5,31 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use bytes::Bytes;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use geo::proto as pb;
-use tonic::Code;
+use tonic::{Code, Request};
 
 use super::{At, value};
 
 /// What a look-up answers that finds nothing.
 const NO: u8 = 1;
+
+/// The flag of commands that are not idempotent by themselves.
+#[derive(Args, Debug)]
+struct Once {
+    /// Execute the request once, however often it is repeated with this key within 24 hours
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
+}
+
+impl Once {
+    fn request<T>(&self, at: &At, message: T) -> Result<Request<T>> {
+        match &self.idempotency_key {
+            Some(key) => at.answer(geo::idempotent(message, key)),
+            None => Ok(Request::new(message)),
+        }
+    }
+}
 
 #[derive(Args, Debug)]
 pub(crate) struct GetArgs {
@@ -27,7 +44,7 @@ pub(crate) struct GetArgs {
 pub(super) async fn get(args: GetArgs) -> Result<ExitCode> {
     let found = args
         .at
-        .answer(args.at.client().get(args.key.clone()).await)?;
+        .answer(args.at.client()?.get(args.key.clone()).await)?;
     let Some(value) = found else {
         eprintln!("{:?} does not exist", args.key);
         return Ok(ExitCode::from(NO));
@@ -54,7 +71,7 @@ pub(crate) struct PutArgs {
 pub(super) async fn put(args: PutArgs) -> Result<ExitCode> {
     let value = value(args.value)?;
     args.at
-        .answer(args.at.client().put(args.key, value).await)?;
+        .answer(args.at.client()?.put(args.key, value).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -66,7 +83,7 @@ pub(crate) struct DelArgs {
 }
 
 pub(super) async fn del(args: DelArgs) -> Result<ExitCode> {
-    args.at.answer(args.at.client().delete(args.key).await)?;
+    args.at.answer(args.at.client()?.delete(args.key).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -84,7 +101,7 @@ pub(crate) struct ListArgs {
 
 /// Prints one key in a line; the value follows after a tab.
 pub(super) async fn list(args: ListArgs) -> Result<ExitCode> {
-    let client = args.at.client();
+    let client = args.at.client()?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     let mut after = Bytes::new();
     loop {
@@ -147,6 +164,8 @@ pub(crate) struct IncrArgs {
     #[arg(default_value_t = 1, allow_hyphen_values = true)]
     amount: i64,
     #[command(flatten)]
+    once: Once,
+    #[command(flatten)]
     at: At,
 }
 
@@ -157,7 +176,10 @@ pub(super) async fn incr(args: IncrArgs) -> Result<ExitCode> {
         let count = stub.count(pb::CountRequest { counter }).await;
         args.at.answer(count)?.into_inner().total
     } else {
-        let added = stub.add(pb::AddRequest { counter, amount }).await;
+        let request = args
+            .once
+            .request(&args.at, pb::AddRequest { counter, amount })?;
+        let added = stub.add(request).await;
         args.at.answer(added)?.into_inner().total
     };
     writeln!(io::stdout(), "{total}")?;
@@ -254,12 +276,16 @@ enum AccountCommand {
         account: String,
         amount: u64,
         #[command(flatten)]
+        once: Once,
+        #[command(flatten)]
         at: At,
     },
     /// Take something from an account; exit code 1 if it isn't there.
     Spend {
         account: String,
         amount: u64,
+        #[command(flatten)]
+        once: Once,
         #[command(flatten)]
         at: At,
     },
@@ -268,6 +294,8 @@ enum AccountCommand {
         source: String,
         target: String,
         amount: u64,
+        #[command(flatten)]
+        once: Once,
         #[command(flatten)]
         at: At,
     },
@@ -283,35 +311,41 @@ pub(super) async fn account(args: AccountArgs) -> Result<ExitCode> {
         AccountCommand::Deposit {
             account,
             amount,
+            once,
             at,
         } => {
             let account = account.into();
-            let outcome = at
-                .stub()?
-                .deposit(pb::DepositRequest { account, amount })
-                .await;
+            let request = once.request(&at, pb::DepositRequest { account, amount })?;
+            let outcome = at.stub()?.deposit(request).await;
             (at, outcome)
         }
         AccountCommand::Spend {
             account,
             amount,
+            once,
             at,
         } => {
             let account = account.into();
-            let outcome = at.stub()?.spend(pb::SpendRequest { account, amount }).await;
+            let request = once.request(&at, pb::SpendRequest { account, amount })?;
+            let outcome = at.stub()?.spend(request).await;
             (at, outcome)
         }
         AccountCommand::Transfer {
             source,
             target,
             amount,
+            once,
             at,
         } => {
-            let request = pb::TransferRequest {
-                source: source.into(),
-                target: target.into(),
-                amount,
-            };
+            let (source, target) = (source.into(), target.into());
+            let request = once.request(
+                &at,
+                pb::TransferRequest {
+                    source,
+                    target,
+                    amount,
+                },
+            )?;
             let outcome = at.stub()?.transfer(request).await;
             (at, outcome)
         }
@@ -328,6 +362,45 @@ pub(super) async fn account(args: AccountArgs) -> Result<ExitCode> {
         eprintln!("{here} of it can be spent here at once");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct NamesArgs {
+    /// The kind to list
+    kind: Kind,
+    #[command(flatten)]
+    at: At,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Kind {
+    Counters,
+    Sets,
+    Accounts,
+}
+
+/// Prints one name per line.
+pub(super) async fn names(args: NamesArgs) -> Result<ExitCode> {
+    let mut stub = args.at.stub()?;
+    let mut request = pb::ListNamesRequest::default();
+    request.set_kind(match args.kind {
+        Kind::Counters => pb::Kind::Counter,
+        Kind::Sets => pb::Kind::Set,
+        Kind::Accounts => pb::Kind::Account,
+    });
+    loop {
+        let page = args
+            .at
+            .answer(stub.list_names(request.clone()).await)?
+            .into_inner();
+        for name in &page.names {
+            writeln!(io::stdout(), "{}", name.escape_ascii())?;
+        }
+        if !page.more {
+            return Ok(ExitCode::SUCCESS);
+        }
+        request.after = page.names.last().cloned();
+    }
 }
 
 #[derive(Args, Debug)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use geo::{Local, Options, Server};
-use listen::Reach;
+use listen::{Demand, Reach, Tls};
 use mud::Classic;
 use tonic::service::Routes;
 
@@ -52,9 +52,19 @@ pub(crate) struct ServeArgs {
     /// Where other regions reach --port, as host:port, if that isn't where it listens
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// Listen where other machines can reach it; there is no authentication
+    /// Allow non-loopback addresses without TLS, and remote clients without a certificate
     #[arg(long)]
     insecure_listen: bool,
+    /// Enable TLS on every port and mTLS between regions, with ca.crt, tls.crt and tls.key from this
+    /// directory (see `kontiki cert node`). Remote clients need a certificate
+    #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
+    /// With --tls-dir: also accept and make plaintext connections. Use during a rolling migration
+    #[arg(long, requires = "tls_dir")]
+    tls_optional: bool,
+    /// Serve /metrics, /healthz and /readyz at this host:port [default: off]
+    #[arg(long, value_name = "ADDR")]
+    http_listen: Option<String>,
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
@@ -75,7 +85,14 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     options.joins = args.join;
     options.data_dir = args.data_dir;
     options.advertise = args.advertise;
-    options.reach = Reach::of_flag(args.insecure_listen);
+    options.http_listen = args.http_listen;
+    options.reach = Reach::of_flags(args.insecure_listen, args.tls_dir.is_some());
+    let demand = if args.tls_optional {
+        Demand::WherePossible
+    } else {
+        Demand::Always
+    };
+    options.tls = (args.tls_dir.map(|dir| Tls::open_server(&dir, demand))).transpose()?;
     // The course's game is played against the store itself.
     options.services = Some(Arc::new(|local: Local, routes: Routes| {
         routes.add_service(Classic::new(local).service())

@@ -38,6 +38,8 @@ struct Status {
     name_taken: bool,
     /// Addresses of --join at which no region has answered yet.
     silent: Vec<String>,
+    loading: bool,
+    warnings: Vec<String>,
     regions: Vec<Region>,
 }
 
@@ -56,7 +58,7 @@ struct Region {
     refused: bool,
 }
 
-/// Exit code 1: a region isn't heard, or refused, or doesn't answer at all.
+/// Exits with 1 if there is a warning. Regions of earlier versions report the causes only.
 pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
     let response = args.at.stub()?.status(pb::StatusRequest {}).await;
     let status = of_response(args.at.answer(response)?.into_inner());
@@ -68,6 +70,7 @@ pub(super) async fn run(args: StatusArgs) -> Result<ExitCode> {
         write_table(&mut out, &status)?;
     }
     let is_well = !status.name_taken
+        && status.warnings.is_empty()
         && status.silent.is_empty()
         && status
             .regions
@@ -103,6 +106,8 @@ fn of_response(response: pb::StatusResponse) -> Status {
         sent_bytes: response.sent_bytes,
         name_taken: response.name_taken,
         silent: response.silent,
+        loading: response.loading,
+        warnings: response.warnings,
         regions: response.regions.into_iter().map(region).collect(),
     }
 }
@@ -165,18 +170,21 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
 
 /// What somebody should look at.
 fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
-    let region = &status.region;
-    if status.name_taken {
-        writeln!(
-            out,
-            "another region calls itself {region}, too: give one of them another --region"
-        )?;
+    for warning in &status.warnings {
+        writeln!(out, "warning: {warning}")?;
     }
-    for address in &status.silent {
-        writeln!(
-            out,
-            "no region has answered at {address} yet: is it the --port of a `kontiki geo serve`?"
-        )?;
+    // Regions of earlier versions send no warnings.
+    if status.warnings.is_empty() {
+        if status.name_taken {
+            writeln!(
+                out,
+                "warning: a second region named {} is running",
+                status.region
+            )?;
+        }
+        for address in &status.silent {
+            writeln!(out, "warning: no region has answered at {address} yet")?;
+        }
     }
     if status.clock_correction_ms != 0 {
         let off = status.clock_correction_ms;

@@ -18,6 +18,7 @@ mod classic;
 mod cluster;
 mod commands;
 mod faults;
+mod geo;
 mod kmeans;
 mod leases;
 mod limits;

@@ -12,5 +12,6 @@ mod local_sync;
 mod one_actor;
 mod regions;
 mod remote_sync;
+mod requests;
 mod startup;
 mod trouble;
