@@ -1,4 +1,4 @@
-//! What an actor is, and what it may do while it handles a message.
+//! The [`Actor`] trait, and the context that its handlers get.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Addresses of actors, and what can be done with them.
+//! References to actors: sending messages and requesting replies.
 
 use core::fmt;
 use core::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! What is known of an actor from outside: its name, its counters, and whether it has ended.
+//! An actor's externally visible state: its name, its counters, and whether it has terminated.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::BTreeMap;

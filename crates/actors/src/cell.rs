@@ -1,4 +1,4 @@
-//! One actor with all that belongs to it, to be moved on by a [`System`](crate::System) or a
+//! One actor with its mailbox and supervision, driven by a [`System`](crate::System) or a
 //! [`Stage`](crate::Stage).
 
 use core::sync::atomic::Ordering;

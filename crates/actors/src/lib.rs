@@ -1,9 +1,9 @@
-//! Actors on tokio: state that only its own messages touch.
+//! An actor runtime on tokio.
 //!
-//! An [`Actor`] handles one message after the other. Whoever has its [`ActorRef`] can [`tell`] it something,
-//! or [`ask`] and wait for the answer. Mailboxes have a size: a full one hands the message back, and the
-//! sender decides. Handlers don't wait for anything, so an actor is a plain state machine, and the same one
-//! runs on tokio ([`System`]) and in an order drawn from a seed ([`Stage`]).
+//! An [`Actor`] handles one message at a time. The holder of an [`ActorRef`] can [`tell`] it a
+//! message, or [`ask`] and await the reply. Mailboxes are bounded: a full one returns the message
+//! to the sender. Handlers never block, so an actor is a plain state machine that runs both on
+//! tokio ([`System`]) and under a deterministic scheduler ([`Stage`]).
 //!
 //! ```
 //! use actors::{Actor, Context, Failure, Reply, Setup, Spawn as _, System};
@@ -36,15 +36,15 @@
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is promised
+//! # Guarantees
 //!
-//! * Messages from one sender to one actor arrive in the order in which they were sent, each once. One that
-//!   can't be delivered is handed back.
-//! * An actor that panics is made anew by the closure that it was spawned with, as often as its [`Budget`]
-//!   allows. The message that did it is gone; the others wait in the mailbox.
-//! * An error of a handler is reported, and the actor goes on.
-//! * [`remote`]: the same order and the same "once" between nodes, through lost connections, for as long as
-//!   both processes live. What was under way when one of them dies may be lost.
+//! * Messages from one sender to one actor arrive in order, exactly once. An undeliverable message
+//!   is returned.
+//! * An actor that panics is restarted by its factory closure, as often as its [`Budget`] allows.
+//!   The message that caused the panic is dropped; the others stay in the mailbox.
+//! * A handler's error is reported, and the actor continues.
+//! * [`remote`] gives the same guarantees across reconnects while both processes live. Messages in
+//!   flight when one of them dies may be lost.
 //!
 //! [`tell`]: ActorRef::tell
 //! [`ask`]: ActorRef::ask

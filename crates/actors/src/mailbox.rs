@@ -1,4 +1,4 @@
-//! Mailboxes: where messages wait, first come first served, and never more than fit.
+//! Bounded FIFO mailboxes.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
-//! The queue behind a mailbox: bounded, in order, and emptied in one go.
+//! The bounded queue behind a mailbox.
 //!
-//! Who writes takes a lock for one push, and who reads takes everything that has come with one lock. So under load the two
-//! hardly meet. Room is a semaphore's business: whoever waits for it gets it in turn.
+//! A sender takes the lock for one push and the receiver drains the queue under one lock, so
+//! contention is low. A fair semaphore tracks the free capacity.
 
 use core::future::poll_fn;
 use core::sync::atomic::{AtomicUsize, Ordering};

@@ -1,12 +1,12 @@
-//! Messages to actors of other nodes.
+//! Messaging between processes.
 //!
-//! A [`Node`] is this process's place among others. It [publishes](Node::publish) actors under names, and has
-//! addresses of those that others publish. Telling them something puts it into a queue and never waits. One
-//! gRPC stream carries everything from one node to another, many messages in a frame. Letters are numbered,
-//! kept until their receipt, and sent again after a lost connection; the other side knows by the number what
-//! it has already. So nothing is lost or repeated while both processes live.
+//! A [`Node`] [publishes](Node::publish) actors under names, and makes references to those of other
+//! nodes. Sending queues a message and never blocks. One gRPC stream carries all messages from one
+//! node to another, batched in frames. Messages have sequence numbers, are kept until acknowledged,
+//! and are resent after a reconnect; the receiver drops duplicates. Delivery is exactly once while
+//! both processes live.
 //!
-//! Who answers is another matter: a question to another node is a message with the address of who asks.
+//! There is no remote `ask`: a request carries the address of the actor that wants the reply.
 
 mod door;
 mod link;
@@ -86,7 +86,7 @@ pub trait Wire: Send + Sized + 'static {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RemoteError {
     /// Too much waits for that node: it is slow, or away.
-    #[error("64 MiB or a million messages wait for that node already")]
+    #[error("the queue for that node is full (64 MiB or a million messages)")]
     Full,
     /// No message may be that long.
     #[error("the message is longer than 32 MiB")]
@@ -191,7 +191,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// When this node writes to 1,024 others already.
+    /// When this node already has connections to 1,024 others.
     pub fn remote<M: Wire>(&self, address: &str, name: &str) -> Result<RemoteRef<M>, TooManyNodes> {
         let mut links = self.inner.links.lock();
         if !links.contains_key(address) {
@@ -222,7 +222,7 @@ impl Node {
 
 /// Why there is no address: a node writes to at most 1,024 others.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("this node writes to 1,024 others already")]
+#[error("this node already has connections to 1,024 others")]
 pub struct TooManyNodes;
 
 impl Drop for Inner {

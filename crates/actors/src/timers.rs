@@ -1,4 +1,4 @@
-//! Messages for later.
+//! Delayed messages.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

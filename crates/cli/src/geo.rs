@@ -1,4 +1,4 @@
-//! `kontiki geo`: a store for every region.
+//! `kontiki geo`: the multi-region store.
 
 mod commands;
 mod serve;
@@ -36,28 +36,28 @@ enum GeoCommand {
     Del(commands::DelArgs),
     /// List keys and values by prefix.
     List(commands::ListArgs),
-    /// Print what the keys with a prefix hold, and then every change as it arrives.
+    /// Print the keys with a prefix, then every change to them.
     Watch(commands::WatchArgs),
-    /// Add to a counter, or read it by adding nothing: what several regions add at once is added up.
+    /// Add to a counter, or read it by adding 0. Increments from all regions add up.
     Incr(commands::IncrArgs),
-    /// Look at or change a set.
+    /// Read or change a set.
     Set(commands::SetArgs),
-    /// Look at or change an account: coins that no two regions can spend twice.
+    /// Read or change an escrow account, whose coins cannot be spent twice.
     Account(commands::AccountArgs),
     /// List the names of all counters, sets or accounts.
     Names(commands::NamesArgs),
-    /// List writes to one key that didn't know of each other, and which one won.
+    /// List concurrent writes to the same key, with winner and loser.
     Conflicts(commands::ConflictsArgs),
-    /// Show every region: what it lacks, for how long, and whether its clock is right.
+    /// Show each region's replication lag and clock offset. Exits with 1 if there is a warning.
     Status(status::StatusArgs),
-    /// Strike a region off that will never return: the others no longer wait for it.
+    /// Remove a region that will never return. Its coins pass to the remaining regions.
     Forget(commands::ForgetArgs),
 }
 
-/// Whom a command asks.
+/// The connection flags of client commands.
 #[derive(Args, Clone, Debug)]
 struct At {
-    /// An actor of a region, as host:port: the ports after that of `kontiki geo serve`
+    /// The host:port of an actor: one of the ports after the region's --port
     #[arg(
         long = "at",
         env = "KONTIKI_GEO",

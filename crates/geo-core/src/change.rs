@@ -1,4 +1,4 @@
-//! What a key holds, and how two replicas agree on it.
+//! Last-writer-wins registers: keys, entries and the merge order.
 
 use core::ops::Deref;
 use std::sync::Arc;

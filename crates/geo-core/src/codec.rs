@@ -1,7 +1,7 @@
-//! Changes and vectors as bytes: small, checksummed, and refused when they aren't what they should be.
+//! The compact, checksummed binary encoding of changes and version vectors.
 //!
-//! Numbers are LEB128. Stamps of one message lie close together, so that each is a step from the one before,
-//! and its origin is a place in a list that stands in front.
+//! Numbers are LEB128. Timestamps in one message are delta-encoded, and their origins are indexes
+//! into a preceding list.
 
 use bytes::Bytes;
 use thiserror::Error;

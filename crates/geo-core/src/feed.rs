@@ -1,4 +1,4 @@
-//! The order in which a replica's keys last changed.
+//! The change feed: keys in the order of their last change.
 
 use std::collections::VecDeque;
 

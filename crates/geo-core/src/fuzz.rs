@@ -1,4 +1,4 @@
-//! What fuzzers do with this crate's decoders.
+//! The fuzz target for this crate's decoders.
 
 use crate::codec::Record;
 use crate::message::{Packet, Session};

@@ -1,15 +1,15 @@
-//! The geo store as state machines: what a region and its actors know, and how regions agree.
+//! The geo store's state machines: a state-based CRDT and its replication protocol.
 //!
-//! Every actor that serves clients has a [`Replica`] of everything. Every region has a [`Region`], which
-//! collects what its actors write, exchanges it with other regions, and hands on what they write. Nothing
-//! here has a clock, a disk or a network: inputs are `on_..` methods with the time as an argument, outputs
-//! are polled.
+//! Every query actor has a full [`Replica`]. Every region has a [`Region`], which collects its
+//! actors' writes, exchanges them with other regions, and distributes theirs. Nothing here has a
+//! clock, a disk or a network: inputs are `on_..` methods that take the time, and outputs are
+//! polled.
 //!
-//! * Of two writes to a key the one with the later [`Stamp`] wins, everywhere ([`Entry::beats`]).
-//! * A [`Vector`] says how far somebody knows everybody's writes. It saves sending them again; that replicas
-//!   agree in the end doesn't depend on it.
-//! * Counters, sets and accounts consist of keys that only one writer writes, or of whose writes the last may
-//!   win, so that all of them travel and merge the same way.
+//! * Each key is a last-writer-wins register, ordered by hybrid logical clock [`Stamp`]s
+//!   ([`Entry::beats`]).
+//! * A version [`Vector`] avoids resending writes. Convergence does not depend on it.
+//! * Counters, sets and escrow accounts are composed of such registers, so they all replicate and
+//!   merge the same way.
 
 mod change;
 mod codec;

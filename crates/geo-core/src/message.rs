@@ -1,4 +1,4 @@
-//! What the actors of a region tell each other, and what regions tell each other.
+//! Messages between the actors of a region, packets between regions, and session tokens.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Names in order, packed: they take hardly more than their own bytes.
+//! A sorted set of names, packed into blocks to minimize memory overhead.
 
 use core::cmp::Ordering;
 use core::ops::Bound;

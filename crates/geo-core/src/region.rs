@@ -1,8 +1,8 @@
-//! A region: what its actors wrote and what others did, and who lacks what of it.
+//! A region's hub: the merged state of all regions, and what each peer and actor still lacks.
 //!
-//! Inputs are `on_..` methods; then the outputs are polled until there are none: records for the disk, messages
-//! for the region's own actors, packets for other regions. What comes from another region is written to the disk
-//! first, and takes effect with [`Region::on_durable`]; so whatever this region says that it knows, it knows for good.
+//! Inputs are `on_..` methods. Outputs are then polled until none remain: log records, messages for
+//! the region's actors, and packets for other regions. Changes from another region are logged first
+//! and take effect in [`Region::on_durable`], so a region reports only durable state.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};

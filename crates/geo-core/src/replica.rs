@@ -1,4 +1,4 @@
-//! What an actor that serves clients knows: everything, by itself.
+//! A query actor's full replica.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ pub struct Replica {
 
 /// Why a counter stays what it is.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("a counter holds no more than 64 bits")]
+#[error("the counter would overflow 64 bits")]
 pub struct Overflow;
 
 impl Replica {

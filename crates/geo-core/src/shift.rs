@@ -1,9 +1,8 @@
-//! Stamps from the future, put right: they were made by a clock that was far ahead, and other regions refuse them.
+//! The correction of timestamps from a clock that was far ahead, which other regions refuse.
 //!
-//! Once the clock is right, or others have shown how wrong it is, they go back by as much as it was ahead. So each write
-//! stands where it would stand had the clock been right, and newer ones of other regions win against it. A region, each
-//! of its actors and whoever reads its log do the same by themselves with what they have; and with writes that were on
-//! their way meanwhile, when they arrive.
+//! Once the clock is set or outvoted, they move back by its error, so that newer writes of other
+//! regions win against them. The region, each actor and log replay apply the same correction to
+//! what they hold, and to writes that were in flight.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! When something was written, and by whom: the order that decides between writes.
+//! Hybrid logical clocks and writer IDs: the total order of writes.
 
 use core::fmt;
 

@@ -1,4 +1,4 @@
-//! What a region finds on its disk when it starts.
+//! A region's durable state, as recovered at startup.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Version vectors: how far somebody knows everybody's writes.
+//! Version vectors: how far each writer's writes are known.
 
 use crate::stamp::{Life, Origin, Stamp, Time};
 

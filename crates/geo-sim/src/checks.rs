@@ -1,4 +1,4 @@
-//! What must hold when the faults are over.
+//! The invariants that must hold after the faults have ended.
 
 use geo::actors::{Answer, Operation, QueryMessage};
 use geo_core::{Session, Space, Status, Table};

@@ -1,4 +1,4 @@
-//! Clients that go from region to region, and what they may never see.
+//! Clients that move between regions, and the checks on what they observe.
 
 use std::collections::{BTreeMap, BTreeSet};
 

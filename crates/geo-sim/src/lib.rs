@@ -1,12 +1,13 @@
-//! The geo store's own actors in the simulated world.
+//! Deterministic simulation of the geo store.
 //!
-//! Regions run in [`sim::World`], each with the hub and the query actors that a server runs, in an order drawn from the
-//! seed. Packets get lost, repeated and reordered, regions are cut off, crash and lose what wasn't synced, disks are full,
-//! clocks are wrong. Clients go from region to region with their sessions. Whatever happens, no client may see
-//! something older than what it has seen, no coin may be spent twice, and when the faults are over all regions must
-//! agree: on what the last writers wrote, on sums of counters, and that what was deleted is gone.
+//! Regions run in [`sim::World`] with the server's own hub and query actors, scheduled by the seed.
+//! Packets are lost, duplicated and reordered. Regions are partitioned, crash, lose their disks,
+//! are restored from copies and are forgotten. Disks fill up, clocks jump, and other stores try to
+//! join. Clients move between regions with their sessions, and retry with idempotency keys. Session
+//! guarantees must hold throughout and no coin may be spent twice. After the faults, all regions
+//! must converge on the last writes, the right sums, and no tombstones.
 //!
-//! [`run()`] runs one seed. What is drawn from it is in [`Scenario`].
+//! [`run()`] runs one seed. [`Scenario`] holds what is drawn from it.
 
 mod aftermath;
 mod checks;

@@ -1,4 +1,4 @@
-//! One run: trouble, peace, and what must hold then.
+//! One run: a phase with faults, a phase without, and the final checks.
 
 use core::any::Any;
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! What a run is drawn from its seed.
+//! The parameters of a run, drawn from its seed.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,7 +1,7 @@
-//! The actors of a region, and what they need of the world around them.
+//! A region's actors, and the interfaces to their environment.
 //!
-//! They don't care what runs them, nor what is behind [`Journal`] and [`Net`]: a server has a disk and a network, the
-//! simulator others.
+//! They are independent of the runtime and of the implementations of [`Journal`] and [`Net`], so
+//! the server and the simulator run the same code.
 
 mod batch;
 mod hub;

@@ -1,4 +1,4 @@
-//! The client: one call, one request, to whichever actor the router names.
+//! The client: each call is one request to the actor that the router chooses.
 
 use core::fmt;
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! The door of one actor: calls become messages, answers come back.
+//! One actor's gRPC frontend.
 
 mod pipeline;
 mod watch;
@@ -80,7 +80,7 @@ impl Door {
 
 fn session_of(bytes: &[u8]) -> Result<geo_core::Session, Status> {
     let session = geo_core::Session::decode(bytes);
-    session.map_err(|error| Status::invalid_argument(format!("this is no session: {error}")))
+    session.map_err(|error| Status::invalid_argument(format!("invalid session token: {error}")))
 }
 
 fn idempotency_key<T>(request: &Request<T>) -> Result<Option<Bytes>, Status> {
@@ -100,12 +100,12 @@ fn idempotency_key<T>(request: &Request<T>) -> Result<Option<Bytes>, Status> {
 fn gone(error: AskError) -> Status {
     match error {
         AskError::Ended => Status::unavailable("the region is stopping"),
-        AskError::Dropped => Status::aborted("the outcome is unknown: the actor failed meanwhile"),
+        AskError::Dropped => Status::aborted("the outcome is unknown: the actor failed"),
     }
 }
 
 fn nonsense() -> Status {
-    Status::internal("the actor gave another answer than was asked for")
+    Status::internal("unexpected reply from the actor")
 }
 
 fn status_of(refusal: &Refusal) -> Status {
@@ -133,9 +133,8 @@ fn key(key: Bytes) -> Result<Bytes, Status> {
         .first()
         .is_some_and(|first| char::from(*first) == RESERVED)
     {
-        let text = format!(
-            "names that begin with {RESERVED} belong to games and other services of the region"
-        );
+        let text =
+            format!("names that begin with {RESERVED} are reserved for services of the region");
         return Err(Status::permission_denied(text));
     }
     Ok(owned(&short(key)?))

@@ -1,9 +1,8 @@
-//! The region's disk: records in a log, and now and then the whole state, so that the log stays short.
+//! A region's storage: a write-ahead log, and checkpoints that keep it short.
 //!
-//! One thread writes the log. Whatever has gathered while it waited for the disk goes with the next write, so that a busy
-//! region needs few of them. Another one writes the state while the region goes on: it holds each key as it was at some
-//! moment since the checkpoint began, and the log has everything since then. As merging doesn't mind what it has seen
-//! before, both together are right.
+//! One thread writes the log with group commit. Another writes a fuzzy checkpoint while the region
+//! keeps running: it has each key as of some moment after the checkpoint began, and the log has
+//! everything since then. Merging is idempotent, so the two together give the current state.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -310,7 +309,9 @@ impl Writer {
     /// Gives back one of the log's files, if one isn't needed any more.
     fn give_back(&mut self) {
         self.gives_back = self.log.give_back(Spares::Keep).unwrap_or_else(|error| {
-            tracing::error!("the log can't give back its old files, and takes no more: {error}");
+            tracing::error!(
+                "cannot release old log files, so the log accepts no more writes: {error}"
+            );
             false
         });
     }
@@ -358,7 +359,7 @@ impl Writer {
         let cut = cut.and_then(|()| self.log.sync_data());
         self.gives_back = cut.is_ok();
         if let Err(error) = &cut {
-            tracing::warn!("the log can't be cut, and grows on: {error}");
+            tracing::warn!("cannot compact the log, so it keeps growing: {error}");
         }
         if let Some(shared) = self.shared.upgrade() {
             shared.end_state(cut.is_ok().then_some(bytes));

@@ -1,9 +1,9 @@
-//! The geo store: a region's actors, its disk, its doors, and the client.
+//! The geo store: a region's actors, disk and listeners, and the client.
 //!
-//! A process is a region. One actor stands for it towards other regions ([`actors::Hub`]); any number of others
-//! answer clients ([`actors::Query`]), each on a port of its own, from its own replica of everything. What they know
-//! and decide is in `geo-core`; here are its disk, its network and its time. `docs/geo.md` is for users, and
-//! `docs/internals/geo.md` describes the protocol.
+//! A process is one region. One actor replicates with other regions ([`actors::Hub`]); any number
+//! of others serve clients ([`actors::Query`]), each on its own port and from its own replica. The
+//! protocol is in `geo-core`; this crate adds the disk, the network and the time. `docs/geo.md` is
+//! the manual, and `docs/internals/geo.md` describes the protocol.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,4 @@
-//! An actor for a program that has the region inside itself.
+//! In-process access for a program that embeds a region.
 
 use core::time::Duration;
 

@@ -1,9 +1,8 @@
-//! Whose directory it is, and whether it is where it was.
+//! A data directory's owner, and the detection of copies.
 //!
-//! A region that is restored from an old copy knows less about itself than others do. What is shared by all, values and
-//! sets, is soon put right. Its own parts of accounts are not: it could spend again what it had spent since. So the
-//! directory has a file whose inode and time of change no copy keeps, and without that proof the region asks the others
-//! first.
+//! A region that is restored from a copy could spend coins again that it has spent since. The
+//! directory therefore has a file whose inode and ctime no copy preserves. Without that proof, the
+//! region synchronizes with all others before it spends.
 
 use std::fs::{self, File};
 use std::io;
@@ -33,7 +32,7 @@ pub enum PlaceError {
         found: String,
     },
     /// It was made by something else, or by a newer version.
-    #[error("{} is nothing that this version knows: choose another directory", path.display())]
+    #[error("{} has an unknown format: use a newer version, or choose another directory", path.display())]
     Unknown {
         /// The file that says whose it is.
         path: PathBuf,

@@ -1,4 +1,4 @@
-//! A region as a process: its actors, its doors, its disk.
+//! A region as a process: its actors, listeners and disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -132,7 +132,7 @@ pub enum StartError {
     #[error("a region has 1 to 256 actors, and ports up to 65535 for them")]
     Actors,
     /// The system gives no random numbers.
-    #[error("the system gave no random numbers")]
+    #[error("cannot get random numbers from the system")]
     Random(#[source] std::io::Error),
     /// Something ended while it started.
     #[error("an actor ended while the region started")]
@@ -266,7 +266,7 @@ impl Server {
             };
             self.doors.spawn(async move {
                 if let Err(error) = router.serve_with_incoming_shutdown(listener, stopped).await {
-                    tracing::error!("a door failed: {error}");
+                    tracing::error!("a listener failed: {error}");
                 }
             });
         }
@@ -472,7 +472,9 @@ async fn confirm(hub: ActorRef<HubMessage>, place: Place) {
         if status.is_confirmed {
             let proved = tokio::task::spawn_blocking(move || place.prove()).await;
             if let Ok(Err(error)) = proved {
-                tracing::warn!("the next start will have to ask the other regions: {error}");
+                tracing::warn!(
+                    "cannot mark the directory as current, so the next start must resynchronize: {error}"
+                );
             }
             return;
         }
@@ -493,7 +495,7 @@ impl Net for Wires {
         let mut routes = self.routes.lock();
         if !routes.contains_key(address) {
             let Ok(route) = self.node.remote(address, HUB) else {
-                return tracing::warn!("{address} is one region too many");
+                return tracing::warn!("too many regions: not connecting to {address}");
             };
             routes.insert(address.into(), route);
         }
@@ -521,7 +523,7 @@ impl Net for Wires {
             let kept = std::fs::create_dir_all(&dir).and_then(|()| std::fs::write(&path, packet));
             match kept {
                 Ok(()) => tracing::warn!("{why}: see {}", path.display()),
-                Err(error) => tracing::warn!("{why}, and can't be kept: {error}"),
+                Err(error) => tracing::warn!("{why}; cannot save the packet: {error}"),
             }
         });
     }

@@ -1,4 +1,4 @@
-//! The receiving end: letters from other nodes go into the mailboxes of the actors here.
+//! The receiving side: delivers messages from other nodes to local mailboxes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Door {
     async fn hand_out(&self, frame: Frame, inbox: &mut Inbox) -> Result<(), Status> {
         if frame.first > inbox.through + 1 {
             let text = format!(
-                "letters {} to {} are missing",
+                "messages {} to {} are missing",
                 inbox.through + 1,
                 frame.first
             );
@@ -129,7 +129,7 @@ impl Door {
             if !to.is_empty() || target.is_none() {
                 let found = self.names.lock().get(to.as_str()).cloned();
                 if found.is_none() {
-                    tracing::warn!("letters for {to:?}, which is nobody here");
+                    tracing::warn!("dropping messages for unknown actor {to:?}");
                 }
                 target = Some((to, found));
             }
@@ -142,7 +142,7 @@ impl Door {
                         Delivered::Yes => break,
                         Delivered::Full => target.room().await,
                         Delivered::Lost(why) => {
-                            tracing::warn!("a letter for {name} is dropped: {why}");
+                            tracing::warn!("dropped a message for {name}: {why}");
                             break;
                         }
                     }

@@ -34,7 +34,7 @@ impl Once {
 #[derive(Args, Debug)]
 pub(crate) struct GetArgs {
     key: String,
-    /// Print the value's bytes and nothing after them
+    /// Print the value without a trailing newline
     #[arg(long)]
     raw: bool,
     #[command(flatten)]
@@ -89,10 +89,10 @@ pub(super) async fn del(args: DelArgs) -> Result<ExitCode> {
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// What the keys begin with; nothing lists all of them
+    /// Key prefix; empty lists all keys
     #[arg(default_value = "")]
     prefix: String,
-    /// Leave the values out
+    /// Print keys without values
     #[arg(long)]
     keys_only: bool,
     #[command(flatten)]
@@ -124,10 +124,10 @@ pub(super) async fn list(args: ListArgs) -> Result<ExitCode> {
 
 #[derive(Args, Debug)]
 pub(crate) struct WatchArgs {
-    /// What the keys begin with; nothing watches all of them
+    /// Key prefix; empty watches all keys
     #[arg(default_value = "")]
     prefix: String,
-    /// Only what changes from now on
+    /// Skip the current contents and print only changes
     #[arg(long)]
     only_changes: bool,
     #[command(flatten)]
@@ -160,7 +160,7 @@ pub(super) async fn watch(args: WatchArgs) -> Result<ExitCode> {
 #[derive(Args, Debug)]
 pub(crate) struct IncrArgs {
     counter: String,
-    /// How much; negative takes away
+    /// The increment; may be negative
     #[arg(default_value_t = 1, allow_hyphen_values = true)]
     amount: i64,
     #[command(flatten)]
@@ -265,13 +265,13 @@ pub(crate) struct AccountArgs {
 
 #[derive(Debug, Subcommand)]
 enum AccountCommand {
-    /// Show what is on an account, and how much of it this region can spend at once.
+    /// Show an account's balance and this region's escrow share.
     Show {
         account: String,
         #[command(flatten)]
         at: At,
     },
-    /// Put something on an account.
+    /// Add coins to an account.
     Deposit {
         account: String,
         amount: u64,
@@ -280,7 +280,7 @@ enum AccountCommand {
         #[command(flatten)]
         at: At,
     },
-    /// Take something from an account; exit code 1 if it isn't there.
+    /// Spend coins. Exits with 1 if the balance is too low.
     Spend {
         account: String,
         amount: u64,
@@ -289,7 +289,7 @@ enum AccountCommand {
         #[command(flatten)]
         at: At,
     },
-    /// Move something to another account; exit code 1 if it isn't there.
+    /// Move coins to another account. Exits with 1 if the balance is too low.
     Transfer {
         source: String,
         target: String,

@@ -15,7 +15,7 @@ use tonic::service::Routes;
 use crate::error::Hint;
 use crate::serve::{READY, Signals};
 
-/// Run a region: actors that answer clients at once, each from its own copy of everything.
+/// Run a region: actors that serve clients locally, each from its own full replica.
 ///
 /// Two regions on this machine, the second with a directory:
 ///
@@ -26,7 +26,7 @@ use crate::serve::{READY, Signals};
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServeArgs {
-    /// The region's name, which no other one has
+    /// The region's name, unique within the store
     #[arg(
         long,
         env = "KONTIKI_GEO_REGION",
@@ -34,22 +34,22 @@ pub(crate) struct ServeArgs {
         value_name = "NAME"
     )]
     region: String,
-    /// Other regions connect here, clients to the ports after it
+    /// Port for other regions; the actors listen on the ports after it
     #[arg(long, default_value_t = 6000)]
     port: u16,
-    /// Actors that answer clients, each on a port of its own
+    /// Number of actors that serve clients, each on its own port
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     actors: usize,
-    /// Other regions: host:port of their --port; one that is there is enough
+    /// The host:port of other regions; one running region is enough
     #[arg(long, value_delimiter = ',', value_name = "ADDR,..")]
     join: Vec<String>,
-    /// Keep everything in this directory; without it the region has only what others have when it starts
+    /// Data directory; without it, data is kept in memory and reloaded from other regions
     #[arg(long, env = "KONTIKI_GEO_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The address to listen on
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
-    /// Where other regions reach --port, as host:port, if that isn't where it listens
+    /// The host:port at which other regions reach --port [default: the listen address]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
     /// Allow non-loopback addresses without TLS, and remote clients without a certificate
@@ -113,7 +113,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     );
     tokio::select! {
         () = signals.asked() => {}
-        () = server.failed() => bail!("the region cannot go on: the log says why"),
+        () = server.failed() => bail!("the region failed: see the log"),
     }
     server.stop().await;
     Ok(ExitCode::SUCCESS)

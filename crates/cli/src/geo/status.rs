@@ -1,4 +1,4 @@
-//! `kontiki geo status`: how far apart the regions are.
+//! `kontiki geo status`: replication lag, clocks and warnings.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ const CLOCK_OFF_MS: u64 = 500;
 
 #[derive(Args, Debug)]
 pub(crate) struct StatusArgs {
-    /// Print JSON, for programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -123,7 +123,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     } = status;
     writeln!(
         out,
-        "region {region} at {address}: {}, {} under way, {}",
+        "region {region} at {address}: {}, {} pending, {}",
         counted(*keys, "key"),
         counted(*deleted, "deletion"),
         counted(*conflicts, "conflict")
@@ -190,15 +190,11 @@ fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
         let off = status.clock_correction_ms;
         writeln!(
             out,
-            "its clock is wrong: {off} ms are added to it, as the others have it"
+            "its clock is corrected by {off} ms to match the other regions"
         )?;
     }
     if status.set_aside > 0 {
-        writeln!(
-            out,
-            "{} messages made no sense and were set aside",
-            status.set_aside
-        )?;
+        writeln!(out, "{} malformed packets were set aside", status.set_aside)?;
     }
     Ok(())
 }

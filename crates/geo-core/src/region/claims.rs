@@ -1,7 +1,7 @@
-//! What other regions say of keys that only this one writes: see `replica::own`.
+//! Protects single-writer keys from stale copies: see `replica::own`.
 //!
-//! An old copy whose stamp was moved doesn't get in, so that nothing is lost if this region ends now. Its actors hear of
-//! it, and the owner stamps what it has anew; that wins everywhere.
+//! A stale copy with a corrected timestamp is not merged, so a crash loses nothing. The actors are
+//! told of it, and the owner restamps its value, which then wins everywhere.
 
 use crate::change::{Change, Space};
 use crate::region::Region;

@@ -1,12 +1,12 @@
-//! Whose clock is wrong, and by how much.
+//! Clock offset estimation and correction.
 //!
-//! Every packet has the time of its sender, and how long it took there and back. From that a region knows how far
-//! the others' clocks are from its own. It follows the one that is furthest ahead, among those that are plausible:
-//! not more than ten seconds ahead of the middle one. Of two the earlier is the middle one, as a stamp from the future
-//! does harm, and one from the past doesn't.
+//! Packets carry the sender's time and an echo, which yield each peer's offset. A region follows
+//! the clock that is furthest ahead among those at most ten seconds ahead of the median. Of two
+//! clocks the slower is the median, because a timestamp in the future does harm and one in the past
+//! does not.
 //!
-//! A clock that is far behind timestamps that its own region holds is suspect: it has stepped back.
-//! It gets no vote as long as there is a clock that is not suspect.
+//! A clock that is far behind its own region's timestamps is suspect: it has stepped back. It gets
+//! no vote as long as there is a clock that is not suspect.
 
 use std::collections::VecDeque;
 

@@ -1,13 +1,13 @@
-//! The conversation with other regions.
+//! Delta replication between regions.
 //!
-//! Each direction is a stream of numbered packets. A receipt says what is on the other side's disk; without one the
-//! stream begins again with what wasn't confirmed. Every packet has the changes since the last one, the present state
-//! of each key once, and at its end what the sender knows.
+//! Each direction is a stream of numbered packets. An acknowledgement reports what is durable at
+//! the receiver; without one, the stream restarts at the last acknowledged position. A packet has
+//! the current state of each key changed since the previous one, and the sender's version vector.
 //!
-//! A change goes from the region where it was made to every other one, and not on from there: a region says whom it
-//! hears, and only of the others it is told by third parties. One exception keeps sessions honest. A write that took the
-//! place of another one hides it: that one is never sent. So who lacks it, and doesn't hear its writer, gets from us
-//! the write that hides it.
+//! A change goes directly from its region to every other: a region announces which regions it
+//! hears, and peers forward only the changes of the rest. One exception preserves session
+//! guarantees. A superseded write is never sent, so a peer that lacks it and does not hear its
+//! writer gets the superseding write from us.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};

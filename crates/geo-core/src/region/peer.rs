@@ -1,4 +1,4 @@
-//! What a region knows of another one, and how far their conversation is.
+//! The state kept for each other region, including both replication streams.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};

@@ -1,7 +1,8 @@
-//! Finding what was missed, whatever the reason: two regions compare their hash trees.
+//! Anti-entropy: two regions compare Merkle trees to find changes that were missed for any reason.
 //!
-//! Every packet has the root. Where roots differ though nothing is under way, or for a long time, the leaves are sent;
-//! for some of those that differ the stamps under them; then each side sends what the other lacks.
+//! Every packet carries the root. If roots differ while nothing is in flight, or for a long time,
+//! the regions exchange leaves, then the timestamps under some differing leaves, and then the
+//! missing changes.
 
 use core::time::Duration;
 use std::collections::BTreeMap;

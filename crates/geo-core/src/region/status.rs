@@ -1,4 +1,4 @@
-//! What a region says about itself and the others.
+//! A region's status and warnings.
 
 use core::fmt;
 

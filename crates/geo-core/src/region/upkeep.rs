@@ -1,4 +1,4 @@
-//! What is done now and then: deletions are forgotten, stamps put right, lists kept short.
+//! Periodic work: tombstone collection, expiry of idempotency records, and trimming of lists.
 
 use core::time::Duration;
 

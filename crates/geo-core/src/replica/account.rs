@@ -85,7 +85,7 @@ pub enum AccountError {
     #[error("only {0} of it can be spent in this region at the moment")]
     Elsewhere(u64),
     /// More than 64 bits hold.
-    #[error("an account holds no more than 64 bits")]
+    #[error("the account would overflow 64 bits")]
     Overflow,
     /// This region's data may be an old copy, and others have yet to say that it isn't.
     #[error("this region cannot spend until it has synchronized with every other region")]

@@ -1,8 +1,8 @@
-//! Keys that only this actor writes: its parts of counters, and its region's parts of accounts.
+//! Single-writer keys: this actor's parts of counters, and its region's parts of accounts.
 //!
-//! The last writer wins there, too, and that is the owner, whose clock never runs back. One thing can turn that round: a
-//! clock that was far ahead. Every region moves the stamps that it has by itself, so an old copy of a part may come out later
-//! than the part. The owner knows better, and writes down again what it had.
+//! The owner's clock is monotonic, so its last write normally wins. The exception follows a clock
+//! that was far ahead: each region corrects its timestamps separately, so a stale copy of a part
+//! can end up later than the part. The owner then rewrites its value.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What clients ask of an actor, and what it answers.
+//! Client operations and their results.
 
 use std::sync::Arc;
 
@@ -93,16 +93,16 @@ pub enum Answer {
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
     /// It was started a moment ago.
-    #[error("the region starts: try again in a moment")]
+    #[error("the region is starting: try again in a moment")]
     Starting,
     /// It hasn't got what the session has seen.
-    #[error("what this session has seen has not arrived here within 2 s")]
+    #[error("writes that this session has seen did not reach this region within 2 s")]
     Behind,
     /// Too much is in flight.
-    #[error("too much is in flight: slow down and try again")]
+    #[error("too many requests in flight: slow down and try again")]
     Busy,
     /// The disk takes nothing.
-    #[error("the disk takes no writes: {0}")]
+    #[error("cannot write to the disk: {0}")]
     Disk(Arc<str>),
     /// The counter or account would be too large.
     #[error("{0}")]
@@ -114,7 +114,7 @@ pub enum Refusal {
     #[error("the region is stopping")]
     Gone,
     /// The actor has failed, and nobody knows whether it was done.
-    #[error("the outcome is unknown: the actor failed meanwhile")]
+    #[error("the outcome is unknown: the actor failed")]
     Unknown,
     /// The region has not loaded the store, so the answer could be incomplete.
     #[error("this region is still loading the store: try again, or ask another region")]

@@ -1,4 +1,4 @@
-//! The actor that stands for its region towards the others.
+//! The actor that replicates with other regions.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -213,7 +213,7 @@ impl Hub {
             self.unwritten = core::mem::take(&mut self.refused);
             self.pauses = true;
         }
-        outcome.map_err(|error| format!("news of other regions can't be written: {error}").into())
+        outcome.map_err(|error| format!("cannot log changes from other regions: {error}").into())
     }
 
     /// Writes some of the state down, if it is time. What changes meanwhile is in records that stay.
@@ -311,7 +311,7 @@ impl Actor for Hub {
                 if let Err(error) = self.region.on_packet(moment, &packet) {
                     self.aside += 1;
                     self.net.set_aside(&packet, &error.to_string());
-                    return Err(format!("a packet is set aside: {error}").into());
+                    return Err(format!("set aside a malformed packet: {error}").into());
                 }
             }
             HubMessage::Written(ticket, outcome) => return self.on_written(ticket, outcome),

@@ -1,4 +1,4 @@
-//! `Query.Watch`: what there is, and then what changes.
+//! `Query.Watch`: the current keys, followed by their changes.
 
 use actors::{ActorRef, Reply};
 use bytes::Bytes;
@@ -64,7 +64,7 @@ async fn tell(
         }) = event
         else {
             return Err(Status::resource_exhausted(
-                "you read more slowly than keys change: watch again, and begin with what there is",
+                "the watcher fell too far behind: start a new watch",
             ));
         };
         if !is_news {

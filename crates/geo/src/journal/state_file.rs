@@ -1,6 +1,6 @@
-//! The state file: what a region held at some moment, so that older records can go.
+//! The checkpoint file, which allows the log to be compacted.
 //!
-//! A thread of its own writes it, piece by piece and with pauses, because whoever writes to the log waits for the same
+//! A separate thread writes it in pieces and with pauses, because log writes wait for the same
 //! disk.
 
 use std::fs::{self, File};
@@ -159,7 +159,7 @@ impl Writer {
                 return;
             };
             if let Err(error) = self.write(piece) {
-                tracing::warn!("the state can't be written, so the log grows on: {error}");
+                tracing::warn!("cannot write a checkpoint, so the log keeps growing: {error}");
                 self.staged = None;
                 shared.end_state(None);
             }
@@ -211,7 +211,7 @@ impl Writer {
         let cut = self.log.send(Item::Cut(staged.position, staged.bytes));
         cut.map_err(|_| io::Error::other("the log has ended"))?;
         if let Some(Err(error)) = before.map(|before| files::let_go(&before)) {
-            tracing::warn!("the state before goes all at once: {error}");
+            tracing::warn!("cannot release the previous checkpoint gradually: {error}");
         }
         Ok(())
     }
