@@ -59,6 +59,9 @@ pub const AHEAD_MAX_MS: u64 = 10_000;
 /// Other regions that one region knows.
 pub(crate) const REGIONS_MAX: usize = 64;
 
+/// A larger change of the clock correction is sent to the actors even if nothing else is new.
+const CORRECTION_STEP_MS: u64 = 250;
+
 /// Conflicts that are remembered.
 const NOTES_MAX: usize = 1_000;
 
@@ -151,6 +154,8 @@ pub struct Region {
     receipts: VecDeque<(Instant, Change)>,
     /// Timestamps that this region's writes may depend on: see `exchange`.
     exposed: Vector,
+    /// The latest timestamp that a writer's session had seen and this region may not hold yet.
+    followed: Time,
     /// The earliest time for the next attempt to correct timestamps.
     exchange_at: Instant,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
@@ -257,6 +262,7 @@ impl Region {
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
             exposed: Vector::default(),
+            followed: Time::ZERO,
             exchange_at: moment.now,
             confirmed: false,
             exchanged: 0,
@@ -450,6 +456,8 @@ impl Region {
         if is_own {
             self.exposed.raise(stamp.origin, stamp.time);
         }
+        // After a jump, `Clocks` limits a correction to the size of the jump.
+        let (tracks, seen) = (!self.clocks.has_jumped(), change.entry.seen);
         let (place, mark) = (self.table.place(&change.key), self.feed.last() + 1);
         let (applied, winner) = self.table.apply_at(place, change, mark);
         let key = &winner.key;
@@ -473,11 +481,14 @@ impl Region {
                     if hidden.origin.life() != stamp.origin.life() {
                         let all = self.hidden.entry(key.clone()).or_default();
                         all.raise(hidden.origin, hidden.time);
-                        // After a jump, `Clocks` limits the correction to the size of the jump.
-                        if is_own && !self.clocks.has_jumped() {
+                        if is_own && tracks {
                             self.exposed.raise(hidden.origin, hidden.time);
                         }
                     }
+                }
+                let replaced = before.as_ref().map(|before| before.entry.stamp.time);
+                if is_own && tracks && !self.peers.is_empty() && replaced != Some(seen) {
+                    self.followed = self.followed.max(seen);
                 }
                 let note = before.and_then(|before| judge(winner, &before));
                 if key.space == Space::Region {
@@ -488,7 +499,13 @@ impl Region {
                 }
                 note
             }
-            Applied::Lost(loser) => judge(winner, &loser),
+            Applied::Lost(loser) => {
+                // The next local write to the key may come from a session that has seen the loser.
+                if tracks && !is_own {
+                    self.exposed.raise(stamp.origin, stamp.time);
+                }
+                judge(winner, &loser)
+            }
             Applied::Same => None,
         };
         if let Some(note) = note {
@@ -512,7 +529,11 @@ impl Region {
 
     /// Time has passed: to be called at least every [`GAP`].
     pub fn on_tick(&mut self, moment: Moment) {
-        self.clocks.on_tick(moment, self.peers.values());
+        let correction_ms = self.clocks.correction_ms();
+        self.clocks.on_tick(moment, &mut self.peers);
+        if self.clocks.correction_ms().abs_diff(correction_ms) > CORRECTION_STEP_MS {
+            self.ask_actors();
+        }
         self.advance_standing(moment);
         self.upkeep(moment);
         self.speak(moment);

@@ -117,7 +117,9 @@ impl Run<'_> {
         operation: &Operation,
     ) -> Result<Option<Answers>, Violation> {
         let mut answer = self.world.act(region, |node, context| {
-            let serve = |batch| QueryMessage::Serve(batch, None);
+            // An attempt can succeed after it was given up.
+            let pays = matches!(operation, Operation::Spend(_, 1.., _));
+            let serve = |batch| QueryMessage::Serve(batch, pays.then(|| "the rest".into()));
             node.ask(context, 0, session.clone(), vec![operation.clone()], serve)
         });
         let mut poll = || answer.as_mut().and_then(|answer| answer.try_recv().ok());

@@ -96,6 +96,11 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
             _ => {}
         }
     }
+    judge_sums(world, clients)
+}
+
+fn judge_sums(world: &mut World<Node, Task>, clients: &Clients) -> Result<(), Violation> {
+    let wrong = |property, detail| Err(Violation::new(property, detail));
     let operations = vec![
         Operation::Count(COUNTER.into()),
         Operation::Balance(ACCOUNT.into()),

@@ -162,7 +162,7 @@ impl Clients {
                     return Ok(());
                 }
                 Some((_, Ok(Ok(answers)))) => {
-                    self.on_answer(world.now(), number, &request, answers)?
+                    self.on_answer(world.now(), number, &request, answers)?;
                 }
                 Some((_, Ok(Err(refusal)))) if request.was_not_executed(&refusal) => {}
                 _ if request.key.is_some() => {

@@ -34,6 +34,7 @@ mod server;
     clippy::clone_on_ref_ptr,
     clippy::doc_markdown,
     clippy::missing_errors_doc,
+    clippy::must_use_candidate,
     clippy::too_many_lines,
     reason = "generated code"
 )]

@@ -8,7 +8,7 @@
 //! A clock that is far behind its own region's timestamps is suspect: it has stepped back. It gets
 //! no vote as long as there is a clock that is not suspect.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use stdx::Instant;
 
@@ -54,7 +54,6 @@ pub(super) struct Clocks {
 pub(super) struct Distance {
     /// How long there and back, and how far its clock is ahead of ours.
     samples: VecDeque<(u64, i64)>,
-    measured_at: Instant,
 }
 
 fn base_of(moment: Moment) -> i64 {
@@ -103,12 +102,6 @@ impl Clocks {
         self.latest.millis() > moment.wall_ms.saturating_add(WRONG_MS)
     }
 
-    /// How far a peer's clock is ahead of the wall clock, if the measurement is current.
-    pub(super) fn offset_ms(&self, moment: Moment, peer: &Peer) -> Option<i64> {
-        let is_current = peer.is_heard(moment.now) && peer.distance.measured_at >= self.set_at;
-        peer.distance.ahead_ms().filter(|_| is_current)
-    }
-
     pub(super) const fn correction_ms(&self) -> i64 {
         self.correction_ms
     }
@@ -123,10 +116,17 @@ impl Clocks {
         time.millis() > self.reference_ms(moment).saturating_add(AHEAD_MAX_MS)
     }
 
-    pub(super) fn on_tick<'a>(&mut self, moment: Moment, peers: impl Iterator<Item = &'a Peer>) {
+    /// Whether the wall clock has run without a step since it showed `wall_ms`.
+    pub(super) fn is_continuous(&self, moment: Moment, wall_ms: u64) -> bool {
+        let since_step = moment.now.since(self.set_at).as_millis();
+        let elapsed = moment.wall_ms.saturating_sub(wall_ms);
+        (base_of(moment) - self.base_ms).abs() <= STEP_MS && u128::from(elapsed) <= since_step
+    }
+
+    pub(super) fn on_tick(&mut self, moment: Moment, peers: &mut BTreeMap<Box<str>, Peer>) {
         let (base, before) = (base_of(moment), self.base_ms + self.correction_ms);
         let (ticked_at, latest) = core::mem::replace(&mut self.ticked, (moment.now, self.latest));
-        if base - self.base_ms > signed(AHEAD_MAX_MS) {
+        if (base - self.base_ms).min(base - before) > signed(AHEAD_MAX_MS) {
             // It has happened at some moment since the last look, and either may have been stamped then.
             let since = i64::try_from(moment.now.since(ticked_at).as_millis()).unwrap_or(i64::MAX);
             let first = signed(moment.wall_ms) - since;
@@ -135,12 +135,16 @@ impl Clocks {
         if (base - self.base_ms).abs() > STEP_MS {
             // What was measured with the clock as it was is worth nothing now.
             (self.set_at, self.correction_ms) = (moment.now, 0);
+            for peer in peers.values_mut() {
+                peer.distance = Distance::default();
+            }
         }
         self.base_ms = base;
-        let vote = |peer: &Peer| Some((self.offset_ms(moment, peer)?, peer.is_clock_suspect));
-        let mut votes: Vec<(i64, bool)> = peers.filter_map(vote).collect();
+        let vote = |peer: &Peer| Some((peer.offset_ms(moment)?, peer.is_clock_suspect));
+        let mut votes: Vec<(i64, bool)> = peers.values().filter_map(vote).collect();
         self.is_compared |= !votes.is_empty();
-        if !votes.is_empty() && votes.iter().all(|(ms, _)| ms.abs() <= signed(AHEAD_MAX_MS)) {
+        let agrees = |(ms, _): &(i64, bool)| ms.abs() <= signed(AHEAD_MAX_MS);
+        if !votes.is_empty() && votes.iter().all(agrees) && !self.is_suspect(moment) {
             self.jump_ms = None;
         }
         votes.push((0, self.is_suspect(moment)));
@@ -197,6 +201,13 @@ impl Clocks {
     }
 }
 
+impl Peer {
+    /// How far its clock is ahead of the wall clock, if it is heard.
+    pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
+        (self.distance.ahead_ms()).filter(|_| self.is_heard(moment.now))
+    }
+}
+
 impl Distance {
     /// A packet left there when its clock showed `theirs`. `echo` is what ours showed when the packet before
     /// it left here, and how long it lay there.
@@ -223,7 +234,6 @@ impl Distance {
             self.samples.clear();
         }
         self.samples.push_back((trip, ahead));
-        self.measured_at = moment.now;
     }
 
     pub(super) fn ahead_ms(&self) -> Option<i64> {

@@ -36,6 +36,11 @@ impl Region {
     /// Puts stamps right that can't have been made yet.
     pub(super) fn exchange(&mut self, moment: Moment) {
         // One at a time, and not before all actors have done the last one.
+        // Only another clock can tell whether a step back was right.
+        let mut peers = self.peers.values();
+        if peers.len() > 0 && peers.all(|peer| peer.offset_ms(moment).is_none()) {
+            return;
+        }
         let is_busy = !self.landings.is_empty() || !self.actors.iter().all(Local::is_settled);
         if is_busy || moment.now < self.exchange_at {
             return;
@@ -87,7 +92,8 @@ impl Region {
         let reference = self.clocks.reference_ms(moment);
         let wrong = Time::of_millis(reference.saturating_add(WRONG_MS + 1));
         let mut shared = Vector::default();
-        let mut floor = Time::ZERO;
+        // A session that had seen a later timestamp than `wrong` saw one of this region's.
+        let mut floor = self.followed.min(wrong);
         for peer in self.peers.values() {
             shared.join(&peer.known);
             floor = floor.max(peer.offered);
@@ -127,7 +133,7 @@ impl Region {
             let clock = moment.wall_ms.saturating_add_signed(offset);
             clock.saturating_add(WAIT_MAX_MS) < time.millis()
         };
-        let mut offsets = (self.peers.values()).map(|peer| self.clocks.offset_ms(moment, peer));
+        let mut offsets = (self.peers.values()).map(|peer| peer.offset_ms(moment));
         is_behind(0) && offsets.all(|offset| offset.is_some_and(is_behind))
     }
 
@@ -149,6 +155,7 @@ impl Region {
             }
         }
         self.clocks.settle(latest);
+        self.followed = self.followed.min(latest);
         let exposed = self
             .exposed
             .iter()

@@ -52,7 +52,8 @@ impl Region {
         }
         peer.observe(moment.now, &packet);
         peer.knows_us = packet.to == self.config.life;
-        peer.distance.measure(moment, packet.wall_ms, packet.echo);
+        let echo = (packet.echo).filter(|(left, _)| self.clocks.is_continuous(moment, *left));
+        peer.distance.measure(moment, packet.wall_ms, echo);
         if !peer.knows_us {
             peer.greet = true;
             return Ok(());

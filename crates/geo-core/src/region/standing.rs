@@ -213,9 +213,9 @@ impl Region {
         let mut ignored = self.membership.ignored.keys();
         let expects_contact = moment.now < self.membership.waits_until
             || ignored.any(|(_, why)| *why == Ignored::Unintroduced);
-        !(self.peers.is_empty() && expects_contact)
-            && !self.seeds.iter().any(|seed| self.awaits(seed))
-            && self.peers.values().all(|peer| self.has_met(peer))
+        let is_waiting = self.peers.is_empty() && expects_contact
+            || self.seeds.iter().any(|seed| self.awaits(seed));
+        !is_waiting && self.peers.values().all(|peer| self.has_met(peer))
     }
 
     /// Whether an heir, if there is one, has learned that this region is back, and this region

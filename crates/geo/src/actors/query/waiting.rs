@@ -42,7 +42,7 @@ impl Query {
                 call.batch.reply.send(Err(refusal));
             }
             Some(_) if self.waiting.len() >= WAITING_MAX => {
-                call.batch.reply.send(Err(Refusal::Busy))
+                call.batch.reply.send(Err(Refusal::Busy));
             }
             Some(_) if call.batch.reply.is_abandoned() => {}
             Some(_) => self.waiting.push(call),
@@ -102,10 +102,12 @@ impl Query {
         if key.is_some_and(|key| self.keys_in_flight.contains(key)) {
             return Some((Refusal::Unknown, WAIT_TIMEOUT));
         }
-        // A blind write only has to be later than the session, which its timestamp ensures.
+        // A blind write only has to be later than the session, which its timestamp ensures,
+        // unless that timestamp is in the future and will be moved back.
         let is_blind = (operations.iter())
             .all(|operation| matches!(operation, Operation::Put(..) | Operation::Member(..)));
-        let is_served = is_blind && self.replica.can_follow((self.wall)(), session.latest())
+        let latest = session.latest().max(self.replica.clear());
+        let is_served = is_blind && self.replica.can_follow((self.wall)(), latest)
             || self.replica.covers(session);
         (!is_served).then_some((Refusal::Behind, SESSION_TIMEOUT))
     }
