@@ -1,12 +1,12 @@
-//! Messages to actors of other nodes.
+//! Messaging between processes.
 //!
-//! A [`Node`] is this process's place among others. It [publishes](Node::publish) actors under names, and has
-//! addresses of those that others publish. Telling them something puts it into a queue and never waits. One
-//! gRPC stream carries everything from one node to another, many messages in a frame. Letters are numbered,
-//! kept until their receipt, and sent again after a lost connection; the other side knows by the number what
-//! it has already. So nothing is lost or repeated while both processes live.
+//! A [`Node`] [publishes](Node::publish) actors under names, and makes references to those of other
+//! nodes. Sending queues a message and never blocks. One gRPC stream carries all messages from one
+//! node to another, batched in frames. Messages have sequence numbers, are kept until acknowledged,
+//! and are resent after a reconnect; the receiver drops duplicates. Delivery is exactly once while
+//! both processes live.
 //!
-//! Who answers is another matter: a question to another node is a message with the address of who asks.
+//! There is no remote `ask`: a request carries the address of the actor that wants the reply.
 
 mod door;
 mod link;
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::task::AbortHandle;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::actor_ref::{ActorRef, TellError};
 use link::{Letter, Link};
@@ -44,6 +45,13 @@ pub mod proto {
 
 /// The gRPC service that takes letters from other nodes.
 pub type Service = proto::remote_server::RemoteServer<Door>;
+
+/// Opens a connection to the node at `host:port`, for example with TLS.
+pub type Connect = Arc<dyn Fn(Endpoint, &str) -> Connecting + Send + Sync>;
+
+/// The result of [`Connect`].
+pub type Connecting =
+    Pin<Box<dyn Future<Output = Result<Channel, tonic::transport::Error>> + Send>>;
 
 /// The version of the protocol between nodes.
 const VERSION: u32 = 1;
@@ -78,7 +86,7 @@ pub trait Wire: Send + Sized + 'static {
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RemoteError {
     /// Too much waits for that node: it is slow, or away.
-    #[error("64 MiB or a million messages wait for that node already")]
+    #[error("the queue for that node is full (64 MiB or a million messages)")]
     Full,
     /// No message may be that long.
     #[error("the message is longer than 32 MiB")]
@@ -93,6 +101,7 @@ pub struct Node {
 
 struct Inner {
     life: u64,
+    connect: Connect,
     links: Mutex<Links>,
     names: Arc<Names>,
     door: Door,
@@ -144,10 +153,19 @@ impl Node {
     /// A node that is known by `life`: a number that no other process has, nor this one when it starts again.
     #[must_use]
     pub fn new(life: u64) -> Self {
+        let plaintext: Connect =
+            Arc::new(|endpoint, _| Box::pin(async move { endpoint.connect().await }));
+        Self::with_connect(life, plaintext)
+    }
+
+    /// As [`new`](Self::new), with a custom way of connecting to other nodes.
+    #[must_use]
+    pub fn with_connect(life: u64, connect: Connect) -> Self {
         let names = Arc::<Names>::default();
         Self {
             inner: Arc::new(Inner {
                 life,
+                connect,
                 links: Mutex::default(),
                 door: Door::new(Arc::clone(&names)),
                 names,
@@ -173,7 +191,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// When this node writes to 1,024 others already.
+    /// When this node already has connections to 1,024 others.
     pub fn remote<M: Wire>(&self, address: &str, name: &str) -> Result<RemoteRef<M>, TooManyNodes> {
         let mut links = self.inner.links.lock();
         if !links.contains_key(address) {
@@ -181,7 +199,8 @@ impl Node {
                 return Err(TooManyNodes);
             }
             let link = Arc::new(Link::new(self.inner.life, address));
-            let task = tokio::spawn(link::run(Arc::clone(&link))).abort_handle();
+            let connect = Arc::clone(&self.inner.connect);
+            let task = tokio::spawn(link::run(Arc::clone(&link), connect)).abort_handle();
             links.insert(address.into(), (link, task));
         }
         let (link, _) = &links[address];
@@ -203,7 +222,7 @@ impl Node {
 
 /// Why there is no address: a node writes to at most 1,024 others.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
-#[error("this node writes to 1,024 others already")]
+#[error("this node already has connections to 1,024 others")]
 pub struct TooManyNodes;
 
 impl Drop for Inner {

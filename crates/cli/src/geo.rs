@@ -1,9 +1,10 @@
-//! `kontiki geo`: a store for every region.
+//! `kontiki geo`: the multi-region store.
 
 mod commands;
 mod serve;
 mod status;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use geo::proto::query_client::QueryClient;
 use geo::{Always, Client};
+use listen::{Demand, Tls};
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -34,26 +36,28 @@ enum GeoCommand {
     Del(commands::DelArgs),
     /// List keys and values by prefix.
     List(commands::ListArgs),
-    /// Print what the keys with a prefix hold, and then every change as it arrives.
+    /// Print the keys with a prefix, then every change to them.
     Watch(commands::WatchArgs),
-    /// Add to a counter, or read it by adding nothing: what several regions add at once is added up.
+    /// Add to a counter, or read it by adding 0. Increments from all regions add up.
     Incr(commands::IncrArgs),
-    /// Look at or change a set.
+    /// Read or change a set.
     Set(commands::SetArgs),
-    /// Look at or change an account: coins that no two regions can spend twice.
+    /// Read or change an escrow account, whose coins cannot be spent twice.
     Account(commands::AccountArgs),
-    /// List writes to one key that didn't know of each other, and which one won.
+    /// List the names of all counters, sets or accounts.
+    Names(commands::NamesArgs),
+    /// List concurrent writes to the same key, with winner and loser.
     Conflicts(commands::ConflictsArgs),
-    /// Show every region: what it lacks, for how long, and whether its clock is right.
+    /// Show each region's replication lag and clock offset. Exits with 1 if there is a warning.
     Status(status::StatusArgs),
-    /// Strike a region off that will never return: the others no longer wait for it.
+    /// Remove a region that will never return. Its coins pass to the remaining regions.
     Forget(commands::ForgetArgs),
 }
 
-/// Whom a command asks.
+/// The connection flags of client commands.
 #[derive(Args, Clone, Debug)]
 struct At {
-    /// An actor of a region, as host:port: the ports after that of `kontiki geo serve`
+    /// The host:port of an actor: one of the ports after the region's --port
     #[arg(
         long = "at",
         env = "KONTIKI_GEO",
@@ -61,28 +65,37 @@ struct At {
         value_name = "ADDR"
     )]
     address: String,
+    /// Use TLS: ca.crt in this directory is the trusted CA, tls.crt and tls.key the client's identity
+    #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
 }
 
 impl At {
-    fn client(&self) -> Client {
-        Client::new(Always::new(&self.address))
+    fn client(&self) -> Result<Client> {
+        let client = Client::new(Always::new(&self.address));
+        Ok(match &self.tls_dir {
+            Some(dir) => client.with_tls(Tls::open(dir, Demand::Always)?),
+            None => client,
+        })
     }
 
     fn stub(&self) -> Result<QueryClient<Channel>> {
-        self.answer(self.client().stub())
+        self.answer(self.client()?.stub())
     }
 
     /// An answer, or an error that says what to do.
     fn answer<T>(&self, outcome: Result<T, tonic::Status>) -> Result<T> {
         outcome.map_err(|status| {
             let hint = match status.code() {
-                Code::Unavailable => {
-                    "is `kontiki geo serve` running, and is this the port of one of its actors?"
+                // Only errors of the connection have a source; the region's own say what to do.
+                _ if std::error::Error::source(&status).is_some() => {
+                    "check that `kontiki geo serve` is running, that this is the port of one of its \
+                     actors, and that both sides agree on --tls-dir"
                 }
                 Code::Unimplemented => {
                     "this is the port for other regions: its actors are on the ports after it"
                 }
-                Code::Aborted => "look whether it was done before you do it again",
+                Code::Aborted => "check the outcome before retrying, or retry with the same --idempotency-key",
                 _ => return anyhow::anyhow!("{}", status.message().to_owned()),
             };
             let message = format!("{}: {}", self.address, status.message());
@@ -102,6 +115,7 @@ pub(crate) async fn run(args: GeoArgs) -> Result<ExitCode> {
         GeoCommand::Incr(args) => commands::incr(args).await,
         GeoCommand::Set(args) => commands::set(args).await,
         GeoCommand::Account(args) => commands::account(args).await,
+        GeoCommand::Names(args) => commands::names(args).await,
         GeoCommand::Conflicts(args) => commands::conflicts(args).await,
         GeoCommand::Status(args) => status::run(args).await,
         GeoCommand::Forget(args) => commands::forget(args).await,

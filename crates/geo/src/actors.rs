@@ -1,7 +1,7 @@
-//! The actors of a region, and what they need of the world around them.
+//! A region's actors, and the interfaces to their environment.
 //!
-//! They don't care what runs them, nor what is behind [`Journal`] and [`Net`]: a server has a disk and a network, the
-//! simulator others.
+//! They are independent of the runtime and of the implementations of [`Journal`] and [`Net`], so
+//! the server and the simulator run the same code.
 
 mod batch;
 mod hub;
@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use batch::{Answer, Answers, Batch, Event, Operation, Refusal};
-pub use hub::{Hub, HubMessage};
+pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
+pub use hub::{Health, Hub, HubMessage};
 pub use query::{Query, QueryMessage, Unsent, WISH_AGAIN};
 
 /// What to do when a record is durable, or can't be.

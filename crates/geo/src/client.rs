@@ -1,4 +1,4 @@
-//! The client: one call, one request, to whichever actor the router names.
+//! The client: each call is one request to the actor that the router chooses.
 
 use core::fmt;
 use core::time::Duration;
@@ -6,12 +6,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use listen::Tls;
+use listen::grpc::Connector;
 use parking_lot::Mutex;
-use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 
 use crate::proto as pb;
 use crate::proto::query_client::QueryClient;
+
+/// The gRPC metadata entry that makes `Add`, `Deposit`, `Spend` and `Transfer` safe to retry.
+pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The longest answer: a page of a list.
 const ANSWER_BYTES: usize = 16 << 20;
@@ -55,6 +60,7 @@ pub struct Client {
     router: Arc<dyn Router>,
     connections: Arc<Mutex<BTreeMap<String, QueryClient<Channel>>>>,
     session: Option<Arc<Mutex<Session>>>,
+    tls: Option<Tls>,
 }
 
 impl Client {
@@ -65,6 +71,7 @@ impl Client {
             router: Arc::new(router),
             connections: Arc::default(),
             session: None,
+            tls: None,
         }
     }
 
@@ -73,6 +80,13 @@ impl Client {
     #[must_use]
     pub fn with_session(mut self, session: Session) -> Self {
         self.session = Some(Arc::new(Mutex::new(session)));
+        self
+    }
+
+    /// Connects with TLS, and presents the client certificate if `tls` has one.
+    #[must_use]
+    pub fn with_tls(mut self, tls: Tls) -> Self {
+        (self.tls, self.connections) = (Some(tls), Arc::default());
         self
     }
 
@@ -100,8 +114,13 @@ impl Client {
             .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true);
-        let stub =
-            QueryClient::new(endpoint.connect_lazy()).max_decoding_message_size(ANSWER_BYTES);
+        let channel = match &self.tls {
+            Some(tls) => {
+                endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), &address))
+            }
+            None => endpoint.connect_lazy(),
+        };
+        let stub = QueryClient::new(channel).max_decoding_message_size(ANSWER_BYTES);
         connections.insert(address, stub.clone());
         Ok(stub)
     }
@@ -184,6 +203,19 @@ impl Client {
             .map(|entry| (entry.key, entry.value));
         Ok((entries.collect(), response.more))
     }
+}
+
+/// Attaches an idempotency key to an `Add`, `Deposit`, `Spend` or `Transfer` request. A region
+/// executes requests with the same key once, and answers retries with the first result.
+///
+/// # Errors
+///
+/// If the key contains control characters.
+pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
+    let invalid = |_| Status::invalid_argument("an idempotency key has no control characters");
+    let mut request = Request::new(message);
+    (request.metadata_mut()).insert(IDEMPOTENCY_KEY, key.parse().map_err(invalid)?);
+    Ok(request)
 }
 
 /// What either session has seen.

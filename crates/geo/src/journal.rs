@@ -1,9 +1,8 @@
-//! The region's disk: records in a log, and now and then the whole state, so that the log stays short.
+//! A region's storage: a write-ahead log, and checkpoints that keep it short.
 //!
-//! One thread writes the log. Whatever has gathered while it waited for the disk goes with the next write, so that a busy
-//! region needs few of them. Another one writes the state while the region goes on: it holds each key as it was at some
-//! moment since the checkpoint began, and the log has everything since then. As merging doesn't mind what it has seen
-//! before, both together are right.
+//! One thread writes the log with group commit. Another writes a fuzzy checkpoint while the region
+//! keeps running: it has each key as of some moment after the checkpoint began, and the log has
+//! everything since then. Merging is idempotent, so the two together give the current state.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,9 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::sync::{Arc, Weak};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use geo_core::{Record, State};
+use parking_lot::Mutex;
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use thiserror::Error;
 use wal::{Append, Base, Identity, Log, LogEntry, Options, Spares};
@@ -30,6 +31,10 @@ const QUEUE_RECORDS: usize = 4_096;
 const BATCH_BYTES: usize = 32 << 20;
 /// The log is cut when it is longer than this, and than the state.
 const LOG_BYTES: u64 = 64 << 20;
+
+/// How long a failed write counts as recent. A region that is not ready may get no further writes,
+/// so it cannot wait for one that succeeds.
+const FAILURE_LASTS: Duration = Duration::from_secs(10);
 
 const LOG_NAME: &str = "log";
 
@@ -98,6 +103,40 @@ pub(crate) struct Disk {
     queue: SyncSender<Item>,
     state: StateFile,
     shared: Arc<Shared>,
+    pub(crate) failures: Arc<Failures>,
+}
+
+/// Failed writes to the log.
+#[derive(Debug, Default)]
+pub(crate) struct Failures {
+    count: AtomicU64,
+    /// When the last write failed, if it did.
+    last: Mutex<Option<Instant>>,
+}
+
+impl Failures {
+    pub(crate) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_recent(&self) -> bool {
+        self.last
+            .lock()
+            .is_some_and(|at| at.elapsed() < FAILURE_LASTS)
+    }
+
+    /// Takes the outcome of a write, and logs the start and the end of a series of failures.
+    fn note(&self, outcome: &Result<(), Arc<str>>) {
+        let now = outcome.is_err().then(Instant::now);
+        let before = core::mem::replace(&mut *self.last.lock(), now);
+        self.count
+            .fetch_add(outcome.is_err().into(), Ordering::Relaxed);
+        match (before, outcome) {
+            (None, Err(error)) => tracing::warn!("cannot write the log, so writes fail: {error}"),
+            (Some(_), Ok(())) => tracing::info!("the log can be written again"),
+            _ => {}
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -145,7 +184,9 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         is_writing_state: AtomicBool::new(false),
     });
     let (queue, items) = sync_channel(QUEUE_RECORDS);
+    let failures = Arc::<Failures>::default();
     let writer = Writer {
+        failures: Arc::clone(&failures),
         log: opened.log,
         last,
         gives_back: false,
@@ -159,6 +200,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
     let disk = Disk {
         queue,
         state: state_file,
+        failures,
         shared,
     };
     Ok((Arc::new(disk), state))
@@ -219,6 +261,7 @@ struct Writer {
     /// The log may have more files to give back. Each takes some milliseconds, in which nothing is written.
     gives_back: bool,
     shared: Weak<Shared>,
+    failures: Arc<Failures>,
 }
 
 impl Writer {
@@ -266,7 +309,9 @@ impl Writer {
     /// Gives back one of the log's files, if one isn't needed any more.
     fn give_back(&mut self) {
         self.gives_back = self.log.give_back(Spares::Keep).unwrap_or_else(|error| {
-            tracing::error!("the log can't give back its old files, and takes no more: {error}");
+            tracing::error!(
+                "cannot release old log files, so the log accepts no more writes: {error}"
+            );
             false
         });
     }
@@ -291,6 +336,7 @@ impl Writer {
             }
             Err(error) => Err(Arc::<str>::from(error.to_string())),
         };
+        self.failures.note(&outcome);
         self.gives_back = outcome.is_ok();
         for (_, receipt) in records {
             receipt(outcome.clone());
@@ -313,7 +359,7 @@ impl Writer {
         let cut = cut.and_then(|()| self.log.sync_data());
         self.gives_back = cut.is_ok();
         if let Err(error) = &cut {
-            tracing::warn!("the log can't be cut, and grows on: {error}");
+            tracing::warn!("cannot compact the log, so it keeps growing: {error}");
         }
         if let Some(shared) = self.shared.upgrade() {
             shared.end_state(cut.is_ok().then_some(bytes));
@@ -364,6 +410,15 @@ mod tests {
                 opened => return opened.unwrap(),
             }
         }
+    }
+
+    #[test]
+    fn a_failed_write_is_reported_until_one_succeeds() {
+        let failures = Failures::default();
+        failures.note(&Err("no space left on device".into()));
+        assert_eq!((failures.is_recent(), failures.count()), (true, 1));
+        failures.note(&Ok(()));
+        assert_eq!((failures.is_recent(), failures.count()), (false, 1));
     }
 
     #[test]

@@ -344,6 +344,7 @@ const LAYERS: &[Layer] = &[
         name: "geo",
         uses: &[
             "actors",
+            "axum",
             "bytes",
             "files",
             "geo-core",

@@ -1,11 +1,14 @@
-//! Whose clock is wrong, and by how much.
+//! Clock offset estimation and correction.
 //!
-//! Every packet has the time of its sender, and how long it took there and back. From that a region knows how far
-//! the others' clocks are from its own. It follows the one that is furthest ahead, among those that are plausible:
-//! not more than ten seconds ahead of the middle one. Of two the earlier is the middle one, as a stamp from the future
-//! does harm, and one from the past doesn't.
+//! Packets carry the sender's time and an echo, which yield each peer's offset. A region follows
+//! the clock that is furthest ahead among those at most ten seconds ahead of the median. Of two
+//! clocks the slower is the median, because a timestamp in the future does harm and one in the past
+//! does not.
+//!
+//! A clock that is far behind its own region's timestamps is suspect: it has stepped back. It gets
+//! no vote as long as there is a clock that is not suspect.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use stdx::Instant;
 
@@ -42,6 +45,8 @@ pub(super) struct Clocks {
     ticked: (Instant, Time),
     /// The latest stamp of all.
     latest: Time,
+    /// The latest stamp at startup. Until a member has introduced itself, it may hold any of these.
+    loaded: Time,
 }
 
 /// What is known of another region's clock.
@@ -49,7 +54,6 @@ pub(super) struct Clocks {
 pub(super) struct Distance {
     /// How long there and back, and how far its clock is ahead of ours.
     samples: VecDeque<(u64, i64)>,
-    measured_at: Instant,
 }
 
 fn base_of(moment: Moment) -> i64 {
@@ -72,11 +76,30 @@ impl Clocks {
             jump_ms: None,
             ticked: (moment.now, Time::ZERO),
             latest: Time::ZERO,
+            loaded: Time::ZERO,
         }
     }
 
     pub(super) fn see(&mut self, time: Time) {
         self.latest = self.latest.max(time);
+    }
+
+    pub(super) const fn note_loaded(&mut self) {
+        self.loaded = self.latest;
+    }
+
+    pub(super) const fn loaded(&self) -> Time {
+        self.loaded
+    }
+
+    /// Whether the wall clock has jumped forward, and no other clock has confirmed the new time.
+    pub(super) const fn has_jumped(&self) -> bool {
+        self.jump_ms.is_some()
+    }
+
+    /// Whether the wall clock is far behind this region's timestamps.
+    pub(super) const fn is_suspect(&self, moment: Moment) -> bool {
+        self.latest.millis() > moment.wall_ms.saturating_add(WRONG_MS)
     }
 
     pub(super) const fn correction_ms(&self) -> i64 {
@@ -93,10 +116,17 @@ impl Clocks {
         time.millis() > self.reference_ms(moment).saturating_add(AHEAD_MAX_MS)
     }
 
-    pub(super) fn on_tick<'a>(&mut self, moment: Moment, peers: impl Iterator<Item = &'a Peer>) {
+    /// Whether the wall clock has run without a step since it showed `wall_ms`.
+    pub(super) fn is_continuous(&self, moment: Moment, wall_ms: u64) -> bool {
+        let since_step = moment.now.since(self.set_at).as_millis();
+        let elapsed = moment.wall_ms.saturating_sub(wall_ms);
+        (base_of(moment) - self.base_ms).abs() <= STEP_MS && u128::from(elapsed) <= since_step
+    }
+
+    pub(super) fn on_tick(&mut self, moment: Moment, peers: &mut BTreeMap<Box<str>, Peer>) {
         let (base, before) = (base_of(moment), self.base_ms + self.correction_ms);
         let (ticked_at, latest) = core::mem::replace(&mut self.ticked, (moment.now, self.latest));
-        if base - self.base_ms > signed(AHEAD_MAX_MS) {
+        if (base - self.base_ms).min(base - before) > signed(AHEAD_MAX_MS) {
             // It has happened at some moment since the last look, and either may have been stamped then.
             let since = i64::try_from(moment.now.since(ticked_at).as_millis()).unwrap_or(i64::MAX);
             let first = signed(moment.wall_ms) - since;
@@ -105,15 +135,23 @@ impl Clocks {
         if (base - self.base_ms).abs() > STEP_MS {
             // What was measured with the clock as it was is worth nothing now.
             (self.set_at, self.correction_ms) = (moment.now, 0);
+            for peer in peers.values_mut() {
+                peer.distance = Distance::default();
+            }
         }
         self.base_ms = base;
-        let heard = peers.filter(|peer| peer.is_heard(moment.now));
-        let measured = heard.filter(|peer| peer.distance.measured_at >= self.set_at);
-        let mut ahead: Vec<i64> = measured
-            .filter_map(|peer| peer.distance.ahead_ms())
-            .collect();
-        self.is_compared |= !ahead.is_empty();
-        ahead.push(0);
+        let vote = |peer: &Peer| Some((peer.offset_ms(moment)?, peer.is_clock_suspect));
+        let mut votes: Vec<(i64, bool)> = peers.values().filter_map(vote).collect();
+        self.is_compared |= !votes.is_empty();
+        let agrees = |(ms, _): &(i64, bool)| ms.abs() <= signed(AHEAD_MAX_MS);
+        if !votes.is_empty() && votes.iter().all(agrees) && !self.is_suspect(moment) {
+            self.jump_ms = None;
+        }
+        votes.push((0, self.is_suspect(moment)));
+        if votes.iter().any(|(_, is_suspect)| !is_suspect) {
+            votes.retain(|(_, is_suspect)| !is_suspect);
+        }
+        let mut ahead: Vec<i64> = votes.into_iter().map(|(ms, _)| ms).collect();
         ahead.sort_unstable();
         let middle = ahead[(ahead.len() - 1) / 2];
         let plausible = |ahead: &&i64| **ahead <= middle + signed(AHEAD_MAX_MS);
@@ -155,10 +193,18 @@ impl Clocks {
     }
 
     /// All stamps were put right; this is the latest now.
-    pub(super) const fn settle(&mut self, latest: Time) {
+    pub(super) fn settle(&mut self, latest: Time) {
         self.latest = latest;
+        self.loaded = self.loaded.min(latest);
         self.stepped_back_ms = 0;
         self.jump_ms = None;
+    }
+}
+
+impl Peer {
+    /// How far its clock is ahead of the wall clock, if it is heard.
+    pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
+        (self.distance.ahead_ms()).filter(|_| self.is_heard(moment.now))
     }
 }
 
@@ -188,7 +234,6 @@ impl Distance {
             self.samples.clear();
         }
         self.samples.push_back((trip, ahead));
-        self.measured_at = moment.now;
     }
 
     pub(super) fn ahead_ms(&self) -> Option<i64> {
