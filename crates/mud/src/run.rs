@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
-use listen::Boxed;
+use listen::{Boxed, Reach};
 use mud_core::Game;
 
 use crate::accounts::Accounts;
@@ -52,7 +52,9 @@ pub fn run(options: Options, link: UnixStream) -> Boxed<'static, Result<(), Star
         geo_options.advertise = options.geo_advertise;
         geo_options.joins = options.joins;
         geo_options.data_dir = Some(dir.join("world"));
-        geo_options.reach = options.reach;
+        let is_open = options.reach == Reach::Anybody;
+        geo_options.reach = Reach::of_flags(is_open, options.geo_tls.is_some());
+        geo_options.tls = options.geo_tls;
         let geo = geo::Server::start(geo_options).await?;
 
         let store = WorldStore::new(geo.local());

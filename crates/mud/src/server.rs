@@ -58,6 +58,8 @@ pub struct Options {
     pub geo_host: String,
     /// The host:port at which other regions reach `geo_port`, if it differs from the bound one.
     pub geo_advertise: Option<String>,
+    /// The node certificate for mTLS between regions.
+    pub geo_tls: Option<Tls>,
     /// Reverse proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<IpAddr>,
     /// Names of the administrators.
@@ -83,6 +85,7 @@ impl Options {
             geo_port: 0,
             geo_host: "127.0.0.1".to_owned(),
             geo_advertise: None,
+            geo_tls: None,
             trusted_proxies: Vec::new(),
             admins: Vec::new(),
             reach: Reach::ThisMachine,

@@ -82,6 +82,10 @@ pub(crate) struct ServeArgs {
     /// The host:port at which other regions reach --geo-port, if it differs from the bound address
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
+    /// Use mTLS between regions, with ca.crt, tls.crt and tls.key from this directory (see
+    /// `kontiki cert node`)
+    #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
+    geo_tls_dir: Option<PathBuf>,
     /// Reverse proxies in front of --web. X-Forwarded-For is ignored from any other address
     #[arg(long, value_delimiter = ',', value_name = "IP,..")]
     trusted_proxy: Vec<IpAddr>,
@@ -92,7 +96,7 @@ pub(crate) struct ServeArgs {
     /// Enable TLS on --web and --telnet-tls, with ca.crt, tls.crt and tls.key from this directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Allow plaintext listeners on non-loopback addresses. --geo-port has no authentication
+    /// Allow plaintext listeners on non-loopback addresses, and unauthenticated access to --geo-port
     #[arg(long)]
     insecure_listen: bool,
     /// Run as the child process; standard input is the socket to the listeners
@@ -177,6 +181,8 @@ async fn options(args: ServeArgs) -> Result<Options> {
             tracing::warn!("world file: {problem}");
         }
         options.joins = regions(args.geo).await?;
+        let tls = args.geo_tls_dir.as_deref();
+        options.geo_tls = (tls.map(|dir| Tls::open_server(dir, Demand::Always))).transpose()?;
     } else {
         let tls = args.tls_dir.as_deref();
         let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
@@ -232,7 +238,7 @@ fn start_error(error: StartError) -> anyhow::Error {
     let cause = match error {
         // --tls-dir does not cover this port, so the usual hint would mislead.
         StartError::World(geo::StartError::Listen(error @ listen::Error::Open { .. })) => {
-            let hint = "traffic between regions is not encrypted: on a trusted network, add --insecure-listen";
+            let hint = "add --geo-tls-dir for mTLS between regions, or --insecure-listen on a trusted network";
             Hint::new(error.to_string(), hint).into()
         }
         StartError::Listen(error) | StartError::World(geo::StartError::Listen(error)) => {

@@ -262,11 +262,20 @@ fn regions_on_two_hosts_share_a_world_and_survive_a_partition() {
         host.ip("link set wan up");
     }
     let dir = tempfile::tempdir().unwrap();
-    let both = "--geo-port=6000 --insecure-listen";
-    let flags = format!("{both} --region=eu --host=192.0.2.1");
+    let root = dir.path().display();
+    for command in [
+        format!("cert init --ca={root}/ca"),
+        format!("cert node 192.0.2.1 --ca={root}/ca --out={root}/tls-eu"),
+        format!("cert node 192.0.2.2 --ca={root}/ca --out={root}/tls-us"),
+    ] {
+        let output = kontiki().args(words(&command)).output().unwrap();
+        assert!(output.status.success(), "{command}: {output:?}");
+    }
+    let both = format!("--geo-port=6000 --geo-tls-dir={root}/tls");
+    let flags = format!("{both}-eu --region=eu --host=192.0.2.1");
     let eu_game = Game::start(eu.kontiki(), &dir.path().join("eu"), &flags);
     let flags = format!(
-        "{both} --region=us --host=0.0.0.0 --advertise=192.0.2.2:6000 --geo=192.0.2.1:6000 --admin=bob"
+        "{both}-us --region=us --host=0.0.0.0 --advertise=192.0.2.2:6000 --geo=192.0.2.1:6000 --admin=bob"
     );
     let us_game = Game::start(us.kontiki(), &dir.path().join("us"), &flags);
 
