@@ -7,147 +7,8 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::sh;
 
-/// Every command, in the order of the page.
-const COMMANDS: &[&str] = &[
-    "",
-    "up",
-    "serve",
-    "get",
-    "put",
-    "append",
-    "del",
-    "list",
-    "cas",
-    "txn",
-    "watch",
-    "lock",
-    "status",
-    "backup",
-    "backup check",
-    "backup dump",
-    "restore",
-    "recover",
-    "shard",
-    "shard query",
-    "shard plan",
-    "shard plan join",
-    "shard plan leave",
-    "shard plan move",
-    "shard plan balance",
-    "shard plan drain",
-    "shard join",
-    "shard place",
-    "shard leave",
-    "shard move",
-    "shard balance",
-    "shard drain",
-    "shard stay",
-    "member",
-    "member add",
-    "member promote",
-    "member remove",
-    "member transfer",
-    "user",
-    "user add",
-    "user list",
-    "user remove",
-    "user passwd",
-    "user allow",
-    "user deny",
-    "cert",
-    "cert init",
-    "cert node",
-    "cert client",
-    "cluster",
-    "cluster lease",
-    "cluster lease set",
-    "cluster zones",
-    "cluster zones prefer",
-    "cluster zones commit",
-    "lsp",
-    "lsp echo",
-    "lsp send",
-    "lsp recv",
-    "lsp bench",
-    "lsp trace",
-    "kmeans",
-    "kmeans run",
-    "kmeans predict",
-    "kmeans worker",
-    "market",
-    "market serve",
-    "market demo",
-    "market admin",
-    "market passwd",
-    "market import",
-    "market export",
-    "market seller",
-    "market seller register",
-    "market seller sell",
-    "market seller update",
-    "market seller delete",
-    "market seller items",
-    "market seller listen",
-    "market buyer",
-    "market buyer search",
-    "market buyer buy",
-    "market buyer wish",
-    "market buyer rate",
-    "market buyer listen",
-    "market log",
-    "market audit",
-    "market bench",
-    "market bench buy",
-    "market bench fill",
-    "market bench search",
-    "market bench streams",
-    "market bench shoppers",
-    "mr",
-    "mr run",
-    "mr submit",
-    "mr coordinator",
-    "mr worker",
-    "mr status",
-    "mr list",
-    "mr kill",
-    "mr logs",
-    "mr verify",
-    "miner",
-    "miner server",
-    "miner worker",
-    "miner client",
-    "miner block",
-    "miner speed",
-    "geo",
-    "geo serve",
-    "geo get",
-    "geo put",
-    "geo del",
-    "geo list",
-    "geo watch",
-    "geo incr",
-    "geo set",
-    "geo set add",
-    "geo set remove",
-    "geo set list",
-    "geo account",
-    "geo account show",
-    "geo account deposit",
-    "geo account spend",
-    "geo account transfer",
-    "geo conflicts",
-    "geo status",
-    "geo forget",
-    "mud",
-    "mud serve",
-    "mud play",
-    "mud classic",
-    "mud world",
-    "wal",
-    "wal dump",
-    "wal check",
-    "completions",
-];
+/// The options of every command, which the page lists only under `kontiki` itself.
+const GLOBAL_OPTIONS: [&str; 2] = ["--log-level", "-h, --help"];
 const PAGE: &str = "docs/reference/cli.md";
 
 /// Writes the page, or fails if it is stale.
@@ -157,9 +18,11 @@ pub(crate) fn run(check: bool) -> Result<()> {
     sh::run_cargo(&build, &[])?;
     let binary = sh::root().join("target/debug/kontiki");
     let mut page = String::from(
-        "# Command line reference\n\nWritten by `cargo xtask docs` from `--help`; don't edit it.\n",
+        "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
+         Every command also takes `--log-level` and `--help`.\n",
     );
-    for command in COMMANDS {
+    let mut pending = vec![String::new()];
+    while let Some(command) = pending.pop() {
         let mut words: Vec<&str> = command.split_whitespace().collect();
         words.push("--help");
         let output = Command::new(&binary)
@@ -171,17 +34,15 @@ pub(crate) fn run(check: bool) -> Result<()> {
             bail!("kontiki {}: {}", words.join(" "), output.status);
         }
         let help = String::from_utf8(output.stdout)?;
-        for name in commands(&help) {
-            let whole = format!("{command} {name}");
-            if !COMMANDS.contains(&whole.trim()) {
-                bail!("`kontiki {}` is missing in {}", whole.trim(), file!());
-            }
-        }
-        let lines: Vec<&str> = help.lines().map(str::trim_end).collect();
-        let title = format!("kontiki {command}");
+        let subcommands: Vec<_> = commands(&help).collect();
+        pending.extend(subcommands.iter().rev().map(|it| format!("{command} {it}")));
+        let lines = match command.as_str() {
+            "" => help.lines().map(str::trim_end).collect(),
+            _ => without_global_options(&help),
+        };
+        let title = format!("kontiki{command}");
         page.push_str(&format!(
-            "\n## {}\n\n```text\n{}\n```\n",
-            title.trim(),
+            "\n## {title}\n\n```text\n{}\n```\n",
             lines.join("\n").trim()
         ));
     }
@@ -196,6 +57,32 @@ pub(crate) fn run(check: bool) -> Result<()> {
         println!("written: {PAGE}");
     }
     Ok(())
+}
+
+/// The lines of a help text without the entries of [`GLOBAL_OPTIONS`].
+fn without_global_options(help: &str) -> Vec<&str> {
+    let (mut lines, mut is_global) = (Vec::new(), false);
+    for line in help.lines().map(str::trim_end) {
+        // An entry starts within the first eight columns; its description is indented further.
+        if !line.is_empty() && !line.starts_with("        ") {
+            let entry = line.trim_start();
+            let was_global = is_global;
+            is_global = GLOBAL_OPTIONS.iter().any(|it| entry.starts_with(it));
+            if was_global && entry == line && lines.last() != Some(&"") {
+                lines.push("");
+            }
+        }
+        if !is_global {
+            lines.push(line);
+        }
+    }
+    while lines
+        .last()
+        .is_some_and(|it| it.is_empty() || *it == "Options:")
+    {
+        lines.pop();
+    }
+    lines
 }
 
 /// The commands that a help text lists.
@@ -214,6 +101,14 @@ fn commands(help: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn global_options_are_left_out() {
+        let help = "Get\n\nOptions:\n      --log-level <LEVEL>\n          How much\n\n      --stale\n  \
+                    -h, --help  Print help\n";
+        let expected = ["Get", "", "Options:", "      --stale"];
+        assert_eq!(without_global_options(help), expected);
+    }
 
     #[test]
     fn commands_are_found_in_a_help_text() {
