@@ -32,6 +32,9 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     let mut content = fs::read(&log).unwrap();
     content[2_000] ^= 1;
     fs::write(&log, content).unwrap();
+    // A write that is forwarded to a leader which has just died ends as unknown.
+    let is_led = |_: &_| handle.leader_of(group(2)).is_some_and(|it| it != n(2));
+    cluster.until("a live leader of group 2", is_led).await;
     set(&handle, "key-0", "second").await;
 
     cluster.start(n(2)).await;
