@@ -10,6 +10,6 @@ mod load;
 mod moving;
 mod places;
 mod progress;
-mod router;
 mod replacement;
+mod router;
 mod sizing;
