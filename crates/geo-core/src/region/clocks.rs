@@ -135,9 +135,6 @@ impl Clocks {
         if (base - self.base_ms).abs() > STEP_MS {
             // What was measured with the clock as it was is worth nothing now.
             (self.set_at, self.correction_ms) = (moment.now, 0);
-            if base > self.base_ms {
-                self.stepped_back_ms = 0;
-            }
             for peer in peers.values_mut() {
                 peer.distance = Distance::default();
             }
@@ -191,9 +188,7 @@ impl Clocks {
             return None;
         };
         // Nothing may go back behind what was stamped before the clock went wrong.
-        // A jump does not explain stamps that an actor made with an obsolete correction.
-        let explains = |jump: &i64| self.stepped_back_ms > 0 || by - jump <= signed(AHEAD_MAX_MS);
-        let by = (self.jump_ms.filter(explains)).map_or(by, |jump| by.min(jump));
+        let by = self.jump_ms.map_or(by, |jump| by.min(jump));
         u64::try_from(by).ok().filter(|by| *by > 0)
     }
 

@@ -113,10 +113,6 @@ impl Region {
             (wrong, by_ms)
         } else {
             let mut times: Vec<Time> = stamps.iter().map(|stamp| stamp.time).collect();
-            // Overwritten writes count too: an actor that lags may still hold them.
-            let entries = self.table.iter().map(|(_, _, entry)| entry);
-            let unshared = entries.filter(|entry| !shared.covers(entry.stamp));
-            times.extend(unshared.map(|entry| entry.seen));
             times.retain(|time| *time > floor);
             times.push(floor);
             times.sort_unstable();

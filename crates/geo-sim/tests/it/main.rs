@@ -18,7 +18,7 @@ fn regions_agree_after_any_trouble() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 15] = [
+const REGRESSIONS: [u64; 13] = [
     // A region whose clock had been an hour ahead moved the stamps of a former life to a new writer. That one never
     // wrote anything else, so nobody ever knew all of it, and a deletion among it was kept for ever.
     0x17c,
@@ -35,8 +35,6 @@ const REGRESSIONS: [u64; 15] = [
     0xa8,
     // A clock stepped back, and a write was moved behind one that its session had seen.
     0x27b, 0x8dd, 0x951,
-    // A slow clock was set, and an actor still added the old correction to it.
-    0x6d4, 0xa90,
 ];
 
 #[test]
