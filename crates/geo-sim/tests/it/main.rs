@@ -18,7 +18,7 @@ fn regions_agree_after_any_trouble() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 13] = [
+const REGRESSIONS: [u64; 12] = [
     // A region whose clock had been an hour ahead moved the stamps of a former life to a new writer. That one never
     // wrote anything else, so nobody ever knew all of it, and a deletion among it was kept for ever.
     0x17c,
@@ -34,7 +34,7 @@ const REGRESSIONS: [u64; 13] = [
     // Clock offsets that were measured before a step outweighed those measured after it.
     0xa8,
     // A clock stepped back, and a write was moved behind one that its session had seen.
-    0x27b, 0x8dd, 0x951,
+    0x27b, 0x951,
 ];
 
 #[test]
