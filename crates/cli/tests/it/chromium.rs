@@ -14,6 +14,9 @@ use crate::market::Process;
 /// Longer than any page takes.
 const LONG: Duration = testkit::DEADLINE;
 
+/// The error code of an evaluation that a navigation interrupts.
+const SERVER_ERROR: i64 = -32000;
+
 /// A browser without a screen.
 pub(crate) struct Chromium {
     _process: Process,
@@ -65,7 +68,15 @@ impl Chromium {
         })
     }
 
+    /// Calls a method that must succeed, and returns its result.
     fn call(&mut self, session: Option<&str>, method: &str, params: &Value) -> Value {
+        let mut answer = self.exchange(session, method, params);
+        assert!(answer.get("error").is_none(), "{method}: {answer}");
+        answer["result"].take()
+    }
+
+    /// Calls a method, and returns the whole response.
+    fn exchange(&mut self, session: Option<&str>, method: &str, params: &Value) -> Value {
         self.calls += 1;
         let mut message = json!({"id": self.calls, "method": method, "params": params});
         if let Some(session) = session {
@@ -78,10 +89,9 @@ impl Chromium {
             let mut answer = Vec::new();
             self.output.read_until(0, &mut answer).unwrap();
             assert_eq!(answer.pop(), Some(0), "the browser has ended");
-            let mut answer: Value = serde_json::from_slice(&answer).unwrap();
+            let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == self.calls {
-                assert!(answer.get("error").is_none(), "{method}: {answer}");
-                return answer["result"].take();
+                return answer;
             }
         }
     }
@@ -121,11 +131,15 @@ impl Chromium {
         assert!(is_there || self.wait_for(tab, "document.readyState == 'complete'", LONG));
     }
 
-    /// What an expression is on the page; nothing while the page changes.
+    /// Evaluates an expression on the page. Returns null during a navigation.
     pub(crate) fn ask(&mut self, tab: &Tab, expression: &str) -> Value {
         let params = json!({"expression": expression, "returnByValue": true});
-        let mut answer = self.call(Some(&tab.session), "Runtime.evaluate", &params);
-        answer["result"]["value"].take()
+        let mut answer = self.exchange(Some(&tab.session), "Runtime.evaluate", &params);
+        match answer["error"]["code"].as_i64() {
+            None => answer["result"]["result"]["value"].take(),
+            Some(SERVER_ERROR) => Value::Null,
+            Some(_) => panic!("{expression}: {answer}"),
+        }
     }
 
     fn wait_for(&mut self, tab: &Tab, condition: &str, most: Duration) -> bool {

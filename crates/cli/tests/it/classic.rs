@@ -88,7 +88,7 @@ impl Five {
         }
     }
 
-    /// Asks one node once.
+    /// Asks one node once. Returns `None` if it is down or unavailable.
     async fn ask(&self, at: usize, request: &str) -> Option<ServeClientReply> {
         let address = format!("http://{}", self.cluster.grpc(at));
         let channel = Endpoint::from_shared(address).expect("an address");
@@ -96,8 +96,11 @@ impl Five {
         let request = ServeClientArgs {
             request: request.to_owned(),
         };
-        let reply = client.serve_client(request).await;
-        Some(reply.expect("the request is understood").into_inner())
+        match client.serve_client(request).await {
+            // A restarted node refuses everybody until a leader confirms that there are no users.
+            Err(status) if status.code() == tonic::Code::Unavailable => None,
+            reply => Some(reply.expect("the request is understood").into_inner()),
+        }
     }
 
     /// As the original's client: asks whoever is said to lead until there is a success.
