@@ -346,9 +346,6 @@ impl Settings {
 
     /// Fills in the defaults.
     pub(crate) fn into_node(self) -> Result<Node> {
-        let listener = |chosen: Option<String>, port: u16| {
-            chosen.unwrap_or_else(|| format!("127.0.0.1:{port}"))
-        };
         let default = Config::default();
         let resp_listen = listener(self.resp_listen, 6379);
         let http_listen = listener(self.http_listen, 8379);
@@ -420,6 +417,11 @@ impl Settings {
             http_listen,
         })
     }
+}
+
+/// The configured listen address, or the default port on loopback.
+fn listener(configured: Option<String>, port: u16) -> String {
+    configured.unwrap_or_else(|| format!("127.0.0.1:{port}"))
 }
 
 /// The certificates in a directory, if one is named.

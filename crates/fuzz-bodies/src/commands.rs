@@ -79,6 +79,7 @@ fn apply(commands: &[u8], count: usize) -> Vec<Reply> {
 
 fn commands() -> Vec<Command<'static>> {
     let mut commands = puts();
+    commands.extend(reads());
     commands.extend(changes());
     commands.extend(removals());
     commands
@@ -122,9 +123,8 @@ fn puts() -> Vec<Command<'static>> {
     ]
 }
 
-fn changes() -> Vec<Command<'static>> {
-    let (key, deadline) = (KEY, Deadline::After(10));
-    let condition = ExpireCondition::IfSooner;
+fn reads() -> Vec<Command<'static>> {
+    let key = KEY;
     vec![
         Command::Get { key },
         Command::Look {
@@ -137,6 +137,13 @@ fn changes() -> Vec<Command<'static>> {
             reads: vec![Command::Keys { pattern: b"k*" }],
             ..ShardRead::default()
         })),
+    ]
+}
+
+fn changes() -> Vec<Command<'static>> {
+    let (key, deadline) = (KEY, Deadline::After(10));
+    let condition = ExpireCondition::IfSooner;
+    vec![
         Command::Transaction(Box::new(Transaction {
             compares: vec![Compare::exists(key), Compare::version(b"a", 1)],
             then: vec![Command::Get { key }, Command::Persist { key }],

@@ -1,6 +1,6 @@
 //! The request router: runs a client's batch wherever its keys are, in order.
 //!
-//! A batch is cut into *steps* (see [`plan`]) that run one after the other. A group refuses a
+//! A batch is cut into *steps* (see [`plan()`]) that run one after the other. A group refuses a
 //! command whose keys are locked or have moved; refused commands are retried before the next step
 //! starts. A step never contains a command that could overtake a refused one on a shared key, so
 //! a retry cannot reorder the batch.

@@ -84,14 +84,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(Table {
         name: "mud",
         title: "The text game",
-        method: format!(
-            "{players} telnet players each send one command per second: half look, a fifth\n\
-             move to the next room, and the rest talk, read and check their inventory. The\n\
-             world has 1,024 rooms and is fully persistent. The game, the players and the\n\
-             account database share one machine. Evennia runs {EVENNIA_PLAYERS} of its own\n\
-             bots (dummyrunner, profile `looker`), which look once per second; its latency\n\
-             is the mean that they report."
-        ),
+        method: method(players),
         rows: vec![
             commands,
             answers,
@@ -113,6 +106,17 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         ],
         command: format!("cargo xtask bench mud --rounds {}", args.rounds),
     })
+}
+
+fn method(players: u64) -> String {
+    format!(
+        "{players} telnet players each send one command per second: half look, a fifth\n\
+             move to the next room, and the rest talk, read and check their inventory. The\n\
+             world has 1,024 rooms and is fully persistent. The game, the players and the\n\
+             account database share one machine. Evennia runs {EVENNIA_PLAYERS} of its own\n\
+             bots (dummyrunner, profile `looker`), which look once per second; its latency\n\
+             is the mean that they report."
+    )
 }
 
 /// Makes an empty directory.

@@ -61,6 +61,19 @@ fn commands() -> Vec<Command<'static>> {
             expected: vec![(key, 300), (value, 0)],
             writes: vec![(key, Some(value)), (value, None)],
         })),
+        once(Some(16_383)),
+        Command::Transaction(Box::default()),
+        Command::Transaction(Box::new(transaction(key, value))),
+    ];
+    all.extend(reads(key, value));
+    all.extend(puts(key, value));
+    all.extend(appends(key, value));
+    all.extend(expiries(key).chain(locks(key)));
+    all
+}
+
+fn reads(key: &'static [u8], value: &'static [u8]) -> Vec<Command<'static>> {
+    vec![
         Command::Look {
             key,
             with_value: true,
@@ -83,14 +96,7 @@ fn commands() -> Vec<Command<'static>> {
             count: 10,
             pattern: b"k*",
         },
-        once(Some(16_383)),
-        Command::Transaction(Box::default()),
-        Command::Transaction(Box::new(transaction(key, value))),
-    ];
-    all.extend(puts(key, value));
-    all.extend(appends(key, value));
-    all.extend(expiries(key).chain(locks(key)));
-    all
+    ]
 }
 
 fn once(previous: Option<u16>) -> Command<'static> {
