@@ -2,6 +2,8 @@
 
 use std::process::{Child, Stdio};
 
+use tokio::signal::unix::{self, SignalKind};
+
 use crate::lab::{Lab, Process, count, eventually, failed, succeeded};
 
 /// A run whose first map is at work and takes long.
@@ -29,6 +31,9 @@ fn start(lab: &Lab) -> Process {
 
 #[test]
 fn a_run_that_is_asked_to_stop_leaves_nothing_behind() {
+    // Under `nohup`, children inherit an ignored SIGHUP. A handled one is reset to the default.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _hangup = runtime.block_on(async { unix::signal(SignalKind::hangup()).unwrap() });
     let lab = Lab::new(1);
     for signal in ["-INT", "-TERM", "-HUP"] {
         let mut run = start(&lab);
