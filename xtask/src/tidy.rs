@@ -16,7 +16,6 @@ mod files;
 mod layers;
 mod manifests;
 mod markdown;
-mod modules;
 mod sources;
 
 pub(crate) use manifests::CORES;
@@ -181,7 +180,6 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     sources::check_module_docs,
     sources::check_ascii,
     sources::check_listeners,
-    modules::check,
 ];
 
 fn check(tree: &Tree) -> Vec<Finding> {

@@ -7,6 +7,13 @@ use core::ops::BitOr;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+/// The permission to change members, leaders and cluster settings. gRPC's `Admin` service has no
+/// commands of its own.
+pub const ADMINISTRATION: &str = "kontiki.admin";
+
+/// The permission to submit `MapReduce` and k-means jobs, which run programs on the workers.
+pub const JOBS: &str = "kontiki.jobs";
+
 /// Categories of commands.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Categories(u32);

@@ -16,6 +16,8 @@
     reason = "generated code"
 )]
 
+pub mod reason;
+
 /// Package `kontiki.kv.v1`: keys and values.
 pub mod kv {
     /// The first version of the package.

@@ -1,25 +1,14 @@
-//! The database node: Raft driver, peer transport, RESP, gRPC and HTTP front doors, client library.
+//! The database as one library: the node, its frontends and its client under one roof, and the
+//! [`store`] in which other services keep their state.
 
 pub mod accounts;
-pub mod client;
-pub mod config;
-pub mod grpc;
 pub mod http;
-pub mod line_server;
-pub mod lock;
-pub mod log_lines;
-pub mod log_text;
-pub mod node;
-mod readiness;
-pub mod resp_server;
-pub mod service;
-pub mod shards;
-mod snapshot;
 pub mod store;
-pub mod survivor;
-mod trace;
-mod transport;
-pub mod visitors;
 
+pub use kv_client::{client, lock, service};
+pub use kv_grpc as grpc;
+pub use kv_line as line_server;
+pub use kv_node::{api, config, log_lines, log_text, node, shards, survivor, visitors};
 #[doc(hidden)]
-pub use transport::{fuzz_frames, fuzz_frames_samples};
+pub use kv_node::{fuzz_frames, fuzz_frames_samples};
+pub use kv_resp as resp_server;

@@ -35,6 +35,7 @@
 mod embedded;
 mod error;
 mod location;
+mod lock;
 mod remote;
 mod txn;
 
@@ -45,7 +46,7 @@ use listen::Boxed;
 use tokio::time::{Instant, sleep};
 
 use crate::lock::{Lock, LockOptions};
-pub(crate) use embedded::Embedded;
+use embedded::Embedded;
 pub use error::StoreError;
 pub use location::{Location, LocationError};
 use remote::Remote;

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use accounts::name::{NameError, fold};
 use accounts::people::{Account, Known, Token, Use};
+use kv_node::accounts::{Attempt, Busy, Passwords, sha256};
 use parking_lot::Mutex;
 use thiserror::Error;
 use unicode_normalization::UnicodeNormalization as _;
 
-use super::passwords::{Attempt, Busy, Passwords, sha256};
 use crate::store::{Found, Store, StoreError, Txn};
 
 /// The longest password.

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::config::{Cluster, Config, OnFatal};
 use crate::grpc;
-use crate::lock::{Keeper, Lock, LockOptions};
+use crate::lock::{Lock, LockOptions};
 use crate::node::{ExecuteError, Handle, Node, ReadError};
 use crate::store::remote::refused;
 use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
@@ -70,7 +70,10 @@ impl Embedded {
             node: Arc::new(running),
             fence: None,
         };
-        if timeout(PATIENCE, handle.wait_ready()).await.is_err() {
+        if timeout(PATIENCE, handle.monitor().wait_ready())
+            .await
+            .is_err()
+        {
             let reason = format!("{} did not become ready in time", dir.display());
             let reason = reason.into();
             return Err(store.failure().unwrap_or(StoreError::Failed { reason }));
@@ -149,8 +152,7 @@ impl Embedded {
         name: Bytes,
         options: &LockOptions,
     ) -> Result<Option<Lock>, StoreError> {
-        let keeper = Keeper::Store(self.clone());
-        let taken = Lock::take(keeper, name, options).await;
+        let taken = Lock::take(Arc::new(self.clone()), name, options).await;
         taken.map_err(|failed| self.failure().unwrap_or_else(|| refused(failed)))
     }
 
@@ -208,7 +210,7 @@ impl Embedded {
             return Ok(());
         };
         let failure = self.failure();
-        handle.shutdown().await;
+        handle.admin().shutdown().await;
         drop(node);
         handle.released().await;
         failure.map_or(Ok(()), Err)
@@ -245,7 +247,7 @@ impl Embedded {
         let mut pause = PAUSE_MIN;
         let mut waited = Duration::ZERO;
         loop {
-            let error = match handle.execute(batch.clone()).await {
+            let error = match handle.database().execute(batch.clone()).await {
                 Ok(replies) => {
                     let reply = replies.into_iter().next();
                     return match reply.expect("the node answers each command") {
@@ -289,24 +291,28 @@ impl Embedded {
         let damaged = |error: EngineError| StoreError::Failed {
             reason: error.to_string().into(),
         };
-        if let Some(guard) = handle.try_read() {
+        if let Some(guard) = handle.database().try_read() {
             let found = read(&guard.view()).map_err(damaged)?;
             if guard.confirm() {
                 return Ok(found);
             }
         }
-        handle.read_barrier().await.map_err(|error| match error {
-            ReadError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),
-            ReadError::NoLeader { .. }
-            | ReadError::Overloaded
-            | ReadError::Behind
-            | ReadError::TooOld { .. }
-            | ReadError::TimedOut => {
-                let what = error.to_string().into();
-                self.failure().unwrap_or(StoreError::Unavailable { what })
-            }
-        })?;
-        read(&handle.view()).map_err(damaged)
+        handle
+            .database()
+            .read_barrier()
+            .await
+            .map_err(|error| match error {
+                ReadError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),
+                ReadError::NoLeader { .. }
+                | ReadError::Overloaded
+                | ReadError::Behind
+                | ReadError::TooOld { .. }
+                | ReadError::TimedOut => {
+                    let what = error.to_string().into();
+                    self.failure().unwrap_or(StoreError::Unavailable { what })
+                }
+            })?;
+        read(&handle.database().view()).map_err(damaged)
     }
 }
 

@@ -44,7 +44,7 @@ async fn metrics_health_and_the_page() {
     }
     let page = include_str!("../../../../docs/metrics.md");
     let shown = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let counted = include_str!("../../src/node/telemetry.rs")
+    let counted = include_str!("../../../kv-node/src/node/telemetry.rs")
         .split("!(\"")
         .skip(1);
     let names = shown.chain(counted).map(|rest| {

@@ -1,0 +1,197 @@
+//! Connections to the nodes, and which of them leads.
+
+use core::sync::atomic::{AtomicUsize, Ordering};
+use core::time::Duration;
+use std::sync::Arc;
+
+use kv_proto::reason::LEADER_KEY;
+use listen::Tls;
+use listen::grpc::Connector;
+use parking_lot::Mutex;
+use thiserror::Error;
+use tonic::metadata::MetadataMap;
+use tonic::transport::{Channel, Endpoint};
+
+use super::stranger::Search;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection whose peer is gone without a word is found out after these two together.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// What a server may send at once: a piece of a backup, so that it need not be cut in sixteen.
+const FRAME_BYTES: u32 = 512 << 10;
+
+/// Nodes that a client keeps connections to, those it heard of included.
+const NODES_MAX: usize = 64;
+
+/// An address that can't be used.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+pub enum AddressError {
+    /// None was given.
+    #[error("no address was given; write host:port of a node's gRPC door")]
+    Missing,
+    /// Not an address.
+    #[error("{0:?} is not an address; write host:port of a node's gRPC door")]
+    Malformed(Box<str>),
+}
+
+/// A connection to try.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub(super) address: String,
+    pub(super) channel: Channel,
+    node: usize,
+}
+
+#[derive(Debug)]
+struct Node {
+    address: String,
+    channels: Vec<Channel>,
+}
+
+#[derive(Debug)]
+struct State {
+    nodes: Vec<Node>,
+    /// The node to ask first: the leader, if it is known.
+    preferred: usize,
+}
+
+/// Connections to all known nodes. Clones share them.
+#[derive(Clone, Debug)]
+pub(super) struct Channels {
+    state: Arc<Mutex<State>>,
+    /// Counts calls, to spread them over the connections of a node.
+    next: Arc<AtomicUsize>,
+    connections: usize,
+    tls: Option<Tls>,
+}
+
+impl Channels {
+    pub(super) fn new(
+        addresses: &[String],
+        connections: usize,
+        tls: Option<Tls>,
+    ) -> Result<Self, AddressError> {
+        if addresses.is_empty() {
+            return Err(AddressError::Missing);
+        }
+        let nodes = addresses
+            .iter()
+            .map(|address| connect(address, connections, tls.as_ref()))
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            state: Arc::new(Mutex::new(State {
+                nodes,
+                preferred: 0,
+            })),
+            next: Arc::default(),
+            connections,
+            tls,
+        })
+    }
+
+    /// The connection to use next.
+    pub(super) fn preferred(&self) -> Target {
+        let state = self.state.lock();
+        let next = self.next.fetch_add(1, Ordering::Relaxed);
+        target(&state, state.preferred, next)
+    }
+
+    /// A connection to the node that was named first.
+    pub(super) fn nearest(&self) -> Target {
+        let next = self.next.fetch_add(1, Ordering::Relaxed);
+        target(&self.state.lock(), 0, next)
+    }
+
+    /// One connection to each known node.
+    pub(super) fn all(&self) -> Vec<Target> {
+        let state = self.state.lock();
+        (0..state.nodes.len())
+            .map(|node| target(&state, node, 0))
+            .collect()
+    }
+
+    /// How many nodes are known.
+    pub(super) fn count(&self) -> usize {
+        self.state.lock().nodes.len()
+    }
+
+    /// What a call finds out on the way.
+    pub(super) const fn search(&self) -> Search {
+        Search::new(self.tls.is_some())
+    }
+
+    /// Remembers the leader that an answer names. False if it names none, or the same.
+    pub(super) fn learn(&self, metadata: &MetadataMap) -> bool {
+        let Some(leader) = metadata
+            .get(LEADER_KEY)
+            .and_then(|value| value.to_str().ok())
+        else {
+            return false;
+        };
+        let mut state = self.state.lock();
+        let before = state.preferred;
+        if let Some(node) = state.nodes.iter().position(|node| node.address == leader) {
+            state.preferred = node;
+        } else if state.nodes.len() < NODES_MAX
+            && let Ok(node) = connect(leader, self.connections, self.tls.as_ref())
+        {
+            state.nodes.push(node);
+            state.preferred = state.nodes.len() - 1;
+        }
+        state.preferred != before
+    }
+
+    /// Asks another node than this one next, unless another was found already.
+    pub(super) fn avoid(&self, target: &Target) {
+        let mut state = self.state.lock();
+        if state.preferred == target.node {
+            state.preferred = (target.node + 1) % state.nodes.len();
+        }
+    }
+}
+
+fn target(state: &State, node: usize, next: usize) -> Target {
+    let Node { address, channels } = &state.nodes[node];
+    Target {
+        address: address.clone(),
+        channel: channels[next % channels.len()].clone(),
+        node,
+    }
+}
+
+/// Connections to a node, made when they are first used.
+fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node, AddressError> {
+    let malformed = || AddressError::Malformed(address.into());
+    // As other tools for gRPC write it.
+    let scheme = if tls.is_some() { "https://" } else { "http://" };
+    let address = address.strip_prefix(scheme).unwrap_or(address);
+    let address = address.strip_suffix('/').unwrap_or(address);
+    let is_address = address
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    if !is_address {
+        return Err(malformed());
+    }
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|_| malformed())?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES);
+    let channels = (0..connections.max(1))
+        .map(|_| match tls {
+            None => endpoint.connect_lazy(),
+            Some(tls) => endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), address)),
+        })
+        .collect();
+    Ok(Node {
+        address: address.to_owned(),
+        channels,
+    })
+}

@@ -1,0 +1,240 @@
+//! Locks: the calls, each of which can be repeated at any node.
+
+use core::future::Future;
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::Claimant;
+use kv_proto::kv::v1 as kv_pb;
+use kv_proto::kv::v1::operation::Operation as Kind;
+use kv_proto::lock::v1 as pb;
+use kv_proto::lock::v1::lock_client::LockClient;
+use pb::release_request::Who;
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Code, Request};
+
+use super::{Answer, Client, Failed, PAUSE_MIN, in_time};
+use crate::lock::{Call, Lock, LockOptions, LockService};
+
+impl Client {
+    /// The same client, whose writes all take effect only while a lock is held under this token. The
+    /// others fail, see [`Failed::is_fenced`].
+    #[must_use]
+    pub fn fenced(&self, lock: impl Into<Bytes>, token: u64) -> Self {
+        let lock = lock.into();
+        Self {
+            fence: Some(kv_pb::Fence { lock, token }),
+            ..self.clone()
+        }
+    }
+
+    /// Adds this client's fence to a write that has none.
+    pub(super) fn put_fence(&self, fence: &mut Option<kv_pb::Fence>) {
+        if fence.is_none() {
+            fence.clone_from(&self.fence);
+        }
+    }
+
+    /// Adds it to an operation, if that writes.
+    pub(super) fn put_fence_into(&self, operation: &mut kv_pb::Operation) {
+        match &mut operation.operation {
+            Some(Kind::Put(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::Append(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::Delete(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::CompareAndSet(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::Increment(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::Txn(it)) => self.put_fence(&mut it.fence),
+            Some(Kind::Get(_) | Kind::List(_)) | None => {}
+        }
+    }
+
+    /// Takes a lock and holds it until it is released or dropped; `None` if it wasn't free in time.
+    ///
+    /// # Errors
+    ///
+    /// When no node could tell in time, or the request can't be right.
+    pub async fn lock(
+        &self,
+        name: impl Into<Bytes>,
+        options: &LockOptions,
+    ) -> Result<Option<Lock>, Failed> {
+        Lock::take(Arc::new(self.clone()), name.into(), options).await
+    }
+
+    /// Who holds a lock.
+    ///
+    /// # Errors
+    ///
+    /// When no node could tell in time.
+    pub async fn inspect_lock(
+        &self,
+        name: impl Into<Bytes>,
+    ) -> Result<Option<pb::InspectResponse>, Failed> {
+        let name = name.into();
+        let request = || {
+            (
+                pb::InspectRequest { name: name.clone() },
+                self.attempt_timeout,
+            )
+        };
+        let found = self.call_lock(self.timeout, request, |mut client, request| async move {
+            client.inspect(request).await
+        });
+        Ok(Some(found.await?).filter(|found| found.token != 0))
+    }
+
+    pub(crate) async fn acquire_lock(
+        &self,
+        name: &Bytes,
+        owner: &Bytes,
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Option<u64>, Failed> {
+        let until = Instant::now() + wait;
+        let request = || {
+            let wait = until.saturating_duration_since(Instant::now());
+            let request = pb::AcquireRequest {
+                name: name.clone(),
+                owner: owner.clone(),
+                ttl_ms: millis(ttl),
+                wait_ms: millis(wait),
+            };
+            // The server answers a little before the call's time is over.
+            (request, wait + wait / 16 + self.attempt_timeout)
+        };
+        let patience = wait + self.timeout;
+        let taken = self.call_lock(patience, request, |mut client, request| async move {
+            client.acquire(request).await
+        });
+        Ok(Some(taken.await?.token).filter(|token| *token != 0))
+    }
+
+    pub(crate) async fn renew_lock(
+        &self,
+        name: &Bytes,
+        token: u64,
+        ttl: Duration,
+    ) -> Result<(), Failed> {
+        let request = || {
+            let request = pb::RenewRequest {
+                name: name.clone(),
+                token,
+                ttl_ms: millis(ttl),
+            };
+            (request, self.attempt_timeout)
+        };
+        let renewed = self.call_lock(self.timeout, request, |mut client, request| async move {
+            client.renew(request).await
+        });
+        renewed.await.map(|pb::RenewResponse {}| ())
+    }
+
+    /// Frees the lock that is held under this token, whoever took it; false if it isn't held so.
+    ///
+    /// # Errors
+    ///
+    /// When no node could tell in time.
+    pub async fn release_lock(&self, name: impl Into<Bytes>, token: u64) -> Result<bool, Failed> {
+        self.release(name.into(), Who::Token(token)).await
+    }
+
+    /// Gives up whatever an owner has of a lock: the lock, or a place in its queue. Whether it was the
+    /// lock.
+    ///
+    /// # Errors
+    ///
+    /// When no node could tell in time.
+    pub async fn leave_lock(
+        &self,
+        name: impl Into<Bytes>,
+        owner: impl Into<Bytes>,
+    ) -> Result<bool, Failed> {
+        self.release(name.into(), Who::Owner(owner.into())).await
+    }
+
+    async fn release(&self, name: Bytes, who: Who) -> Result<bool, Failed> {
+        let request = || {
+            let request = pb::ReleaseRequest {
+                name: name.clone(),
+                who: Some(who.clone()),
+            };
+            (request, self.attempt_timeout)
+        };
+        let released = self.call_lock(self.timeout, request, |mut client, request| async move {
+            client.release(request).await
+        });
+        released.await.map(|response| response.released)
+    }
+
+    /// Asks until there is an answer or the time is over. `request` says how long its answer may take.
+    async fn call_lock<Q: Clone, R, F: Future<Output = Answer<R>>>(
+        &self,
+        patience: Duration,
+        request: impl Fn() -> (Q, Duration),
+        call: impl Fn(LockClient<Channel>, Request<Q>) -> F,
+    ) -> Result<R, Failed> {
+        let deadline = Instant::now() + patience;
+        let mut pause = PAUSE_MIN;
+        let mut search = self.channels.search();
+        loop {
+            let target = self.channels.preferred();
+            let (request, span) = request();
+            let request = self.request(&request, span);
+            let answer = call(LockClient::new(target.channel.clone()), request);
+            let status = match in_time(span, answer).await {
+                Ok(response) => {
+                    self.channels.learn(response.metadata());
+                    return Ok(response.into_inner());
+                }
+                Err(status) => status,
+            };
+            let hopeless = matches!(
+                status.code(),
+                Code::InvalidArgument
+                    | Code::FailedPrecondition
+                    | Code::Internal
+                    | Code::PermissionDenied
+                    | Code::Unauthenticated
+                    | Code::Unimplemented
+            );
+            let is_late = Instant::now() + pause > deadline;
+            if let Some(failed) = self
+                .give_up(&mut search, &target, &status, hopeless, is_late)
+                .await
+            {
+                return Err(failed);
+            }
+            self.move_on(&target, &status, &mut pause).await;
+        }
+    }
+}
+
+impl LockService for Client {
+    fn acquire<'a>(
+        &'a self,
+        name: &'a Bytes,
+        owner: &'a Bytes,
+        options: &'a LockOptions,
+    ) -> Call<'a, Option<u64>> {
+        Box::pin(self.acquire_lock(name, owner, options.ttl, options.wait))
+    }
+
+    fn renew<'a>(&'a self, name: &'a Bytes, token: u64, ttl: Duration) -> Call<'a, ()> {
+        Box::pin(self.renew_lock(name, token, ttl))
+    }
+
+    fn release<'a>(&'a self, name: &'a Bytes, who: Claimant<'a>) -> Call<'a, bool> {
+        match who {
+            Claimant::Token(token) => Box::pin(self.release_lock(name.clone(), token)),
+            Claimant::Owner(owner) => {
+                Box::pin(self.leave_lock(name.clone(), Bytes::copy_from_slice(owner)))
+            }
+        }
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,238 @@
+//! A lock that this process holds: taken from a cluster or a node in the process, renewed for as long
+//! as it is kept.
+//!
+//! Whoever holds a lock can lose it: the process may be frozen, or cut off from the cluster, for longer
+//! than the lock lasts. [`Lock::lost`] tells that soon, and no program can be told in time. So writes that
+//! nobody else may make carry the lock's token, and the store refuses them once it is lost:
+//! [`crate::client::Client::fenced`], `kv::store::Store::fenced`.
+
+use core::fmt::Debug;
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::Claimant;
+use listen::Boxed;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::client::Failed;
+use crate::client::session::unique_id;
+
+/// A lock is renewed after this part of its time, and a renewal that failed is repeated after the other.
+const RENEWED_AFTER: u32 = 3;
+const REPEATED_AFTER: u32 = 20;
+
+/// How to take a lock.
+#[derive(Clone, Debug)]
+pub struct LockOptions {
+    /// How long the lock outlives its holder: 100 ms to a day.
+    pub ttl: Duration,
+    /// How long to wait for it; zero: not at all.
+    pub wait: Duration,
+    /// Who takes it: up to 256 bytes, shown to whoever asks who holds the lock. Nobody else may use them, for
+    /// who has a lock and asks again has it still. `None`: some are drawn each time.
+    pub owner: Option<Bytes>,
+}
+
+impl Default for LockOptions {
+    /// 10 s, waiting 30 s for it.
+    fn default() -> Self {
+        Self {
+            ttl: Duration::from_secs(10),
+            wait: Duration::from_secs(30),
+            owner: None,
+        }
+    }
+}
+
+/// The result of a call to a [`LockService`].
+pub type Call<'a, T> = Boxed<'a, Result<T, Failed>>;
+
+/// Grants locks: a remote cluster, or a node in this process.
+pub trait LockService: Debug + Send + Sync {
+    /// Acquires a lock and returns its fencing token; `None` if it was not free in time.
+    fn acquire<'a>(
+        &'a self,
+        name: &'a Bytes,
+        owner: &'a Bytes,
+        options: &'a LockOptions,
+    ) -> Call<'a, Option<u64>>;
+
+    /// Extends a lock that is held with this token.
+    fn renew<'a>(&'a self, name: &'a Bytes, token: u64, ttl: Duration) -> Call<'a, ()>;
+
+    /// Releases a lock or leaves its queue. Returns whether the lock was held.
+    fn release<'a>(&'a self, name: &'a Bytes, who: Claimant<'a>) -> Call<'a, bool>;
+}
+
+/// A lock that is held until this is dropped, or it is lost.
+#[derive(Debug)]
+pub struct Lock {
+    name: Bytes,
+    token: u64,
+    lost: watch::Receiver<Option<Arc<str>>>,
+    /// Closing it ends the renewals and frees the lock.
+    stop: Option<oneshot::Sender<()>>,
+    renewals: JoinHandle<Result<(), Failed>>,
+}
+
+impl Lock {
+    /// Acquires a lock; `None` if it was not free in time.
+    ///
+    /// # Errors
+    ///
+    /// When the service refuses the request or cannot be reached.
+    pub async fn take(
+        service: Arc<dyn LockService>,
+        name: Bytes,
+        options: &LockOptions,
+    ) -> Result<Option<Self>, Failed> {
+        let owner = options.owner.clone().unwrap_or_else(unique_id);
+        let mut claim = Claim {
+            service: Arc::clone(&service),
+            name: name.clone(),
+            owner: owner.clone(),
+            is_settled: false,
+        };
+        let began = Instant::now();
+        let Some(token) = service.acquire(&name, &owner, options).await? else {
+            claim.is_settled = true;
+            return Ok(None);
+        };
+        let mut sure_until = began + options.ttl;
+        if began.elapsed() > options.ttl / RENEWED_AFTER {
+            // Nobody knows how long ago it was our turn.
+            let sent = Instant::now();
+            match service.renew(&name, token, options.ttl).await {
+                Ok(()) => sure_until = sent + options.ttl,
+                Err(error) if error.is_fenced() => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        claim.is_settled = true;
+        let (lose, lost) = watch::channel(None);
+        let (stop, stopped) = oneshot::channel();
+        let renewals = Renewals {
+            service,
+            name: name.clone(),
+            token,
+            ttl: options.ttl,
+            sure_until,
+            lose,
+        };
+        Ok(Some(Self {
+            name,
+            token,
+            lost,
+            stop: Some(stop),
+            renewals: tokio::spawn(renewals.run(stopped)),
+        }))
+    }
+
+    /// The name of the lock.
+    #[must_use]
+    pub const fn name(&self) -> &Bytes {
+        &self.name
+    }
+
+    /// Its token, for writes that are refused once the lock is lost.
+    #[must_use]
+    pub const fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Returns when the lock is lost, and why.
+    pub async fn lost(&mut self) -> Arc<str> {
+        let lost = self.lost.wait_for(Option::is_some).await;
+        let why = lost.ok().and_then(|why| why.clone());
+        why.unwrap_or_else(|| "nobody renews it any more".into())
+    }
+
+    /// Frees the lock, so that the next one needn't wait until it ends.
+    ///
+    /// # Errors
+    ///
+    /// When no node could tell in time whether it is free. It ends by itself then.
+    pub async fn release(mut self) -> Result<(), Failed> {
+        drop(self.stop.take());
+        match self.renewals.await {
+            Ok(released) => released,
+            // The runtime is on its way out.
+            Err(_) => Ok(()),
+        }
+    }
+}
+
+/// Somebody who wants a lock. If they stop asking without an answer it may come to them all the same:
+/// then it goes to the next one at once.
+struct Claim {
+    service: Arc<dyn LockService>,
+    name: Bytes,
+    owner: Bytes,
+    is_settled: bool,
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if self.is_settled {
+            return;
+        }
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let Self {
+                service,
+                name,
+                owner,
+                ..
+            } = self;
+            let (service, name, owner) = (Arc::clone(service), name.clone(), owner.clone());
+            runtime.spawn(async move { service.release(&name, Claimant::Owner(&owner)).await });
+        }
+    }
+}
+
+/// What keeps a lock.
+struct Renewals {
+    service: Arc<dyn LockService>,
+    name: Bytes,
+    token: u64,
+    ttl: Duration,
+    /// Until then the lock is held, whatever becomes of messages.
+    sure_until: Instant,
+    lose: watch::Sender<Option<Arc<str>>>,
+}
+
+impl Renewals {
+    /// Renews the lock until it is lost or `stopped`; then frees it.
+    async fn run(mut self, mut stopped: oneshot::Receiver<()>) -> Result<(), Failed> {
+        let mut pause = self.ttl / RENEWED_AFTER;
+        loop {
+            tokio::select! {
+                // Nothing is ever sent: it closes.
+                _ = &mut stopped => {
+                    let who = Claimant::Token(self.token);
+                    return self.service.release(&self.name, who).await.map(drop);
+                }
+                () = sleep(pause) => {}
+            }
+            let sent = Instant::now();
+            let renewed = self.service.renew(&self.name, self.token, self.ttl);
+            let why = match timeout_at(self.sure_until, renewed).await {
+                Ok(Ok(())) => {
+                    self.sure_until = sent + self.ttl;
+                    pause = self.ttl / RENEWED_AFTER;
+                    continue;
+                }
+                Ok(Err(error)) if !error.is_fenced() && Instant::now() < self.sure_until => {
+                    pause = self.ttl / REPEATED_AFTER;
+                    continue;
+                }
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "it could not be renewed in time".to_owned(),
+            };
+            self.lose.send_replace(Some(why.into()));
+            return Ok(());
+        }
+    }
+}

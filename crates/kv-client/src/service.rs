@@ -1,0 +1,288 @@
+//! The listener of a service that has no users of its own: its flags and its access control.
+//!
+//! Remote callers present a certificate. With `--users`, a cluster authenticates and authorizes
+//! each caller by its own rules, and is asked again for as long as the caller is active: see
+//! [`Users`].
+
+mod call;
+mod users;
+
+use core::future::{Future, ready};
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use std::path::PathBuf;
+
+use accounts::commands::JOBS;
+use clap::Args;
+use kv_proto::accounts::v1::AdmitRequest;
+use listen::grpc::Peer;
+use listen::{
+    Arrivals, Demand, Entrance, HTTP_REFUSAL, Identity, Reach, Speech, Tls, TlsError, bind, is_here,
+};
+use thiserror::Error;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tower_layer::Layer;
+pub use users::Users;
+
+/// How a service listens, the same way on every command line.
+#[derive(Args, Clone, Debug, Default)]
+pub struct ServiceArgs {
+    /// Allow listening on non-loopback addresses without TLS or authentication
+    #[arg(long)]
+    pub insecure_listen: bool,
+    /// Enable TLS with ca.crt, tls.crt and tls.key from this directory. Allows listening on any
+    /// address; remote callers need a certificate
+    #[arg(long, value_name = "DIR")]
+    pub tls_dir: Option<PathBuf>,
+    /// With --tls-dir: admit clients with these certificate common names, in addition to nodes
+    #[arg(
+        long,
+        value_name = "NAME,..",
+        value_delimiter = ',',
+        requires = "tls_dir"
+    )]
+    pub allow: Vec<String>,
+    /// Admit nodes, and users of the cluster at these gRPC addresses who have the permission
+    /// `kontiki.jobs`
+    #[arg(
+        long,
+        value_name = "ADDR,..",
+        value_delimiter = ',',
+        conflicts_with = "allow"
+    )]
+    pub users: Vec<String>,
+}
+
+/// How a service listens. Clones share the certificates. It is a layer in front of everything that is served.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceDoor {
+    /// Who may reach it; an address that is too open is refused.
+    pub reach: Reach,
+    /// Encryption, if there is any.
+    pub tls: Option<Tls>,
+    /// Whose certificates will do, besides those of nodes.
+    pub allow: Vec<String>,
+    /// Who knows the users, if only those may come in.
+    pub users: Option<Users>,
+}
+
+/// Why there can't be a door.
+#[derive(Debug, Error)]
+pub enum ServiceError {
+    /// The certificates are of no use.
+    #[error("cannot set up TLS")]
+    Tls(#[from] TlsError),
+    /// The cluster with the users doesn't answer, or doesn't tell.
+    #[error("cannot query the users of the cluster at {addresses}")]
+    Users {
+        /// Where it was asked.
+        addresses: String,
+        /// Why.
+        #[source]
+        source: Box<dyn core::error::Error + Send + Sync>,
+    },
+}
+
+impl ServiceError {
+    /// What to do about it.
+    #[must_use]
+    pub const fn hint(&self) -> &'static str {
+        match self {
+            Self::Tls(error) => error.hint(),
+            Self::Users { .. } => {
+                "--users names gRPC ports of its nodes; a node's certificate in --tls-dir will do to ask them, or \
+                 KONTIKI_USER with the right to `acl|dryrun`"
+            }
+        }
+    }
+}
+
+impl ServiceArgs {
+    /// Reads the certificates, and finds the users.
+    ///
+    /// # Errors
+    ///
+    /// When they are of no use, or the cluster doesn't answer.
+    pub async fn door(&self) -> Result<ServiceDoor, ServiceError> {
+        let tls = self.tls_dir.as_deref();
+        let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
+        let tls = tls.transpose()?;
+        let users = if self.users.is_empty() {
+            None
+        } else {
+            if let Some(tls) = &tls {
+                tls.authorize_members(&self.users);
+            }
+            let found = Users::open(&self.users, tls.as_ref()).await;
+            Some(found.map_err(|source| ServiceError::Users {
+                addresses: self.users.join(","),
+                source,
+            })?)
+        };
+        Ok(ServiceDoor {
+            reach: Reach::of_flags(self.insecure_listen, tls.is_some()),
+            tls,
+            allow: self.allow.clone(),
+            users,
+        })
+    }
+}
+
+impl ServiceDoor {
+    /// Listens at `host:port` for clients of gRPC.
+    ///
+    /// # Errors
+    ///
+    /// When others could reach it than may, or it can't be had.
+    pub fn open(&self, address: &str) -> Result<Arrivals, listen::Error> {
+        let listener = bind(address, self.reach)?.listener()?;
+        let entrance = Entrance {
+            reach: self.reach,
+            tls: self.tls.clone(),
+            speech: Speech::Http2,
+            refusal: HTTP_REFUSAL,
+            guests: None,
+        };
+        Ok(Arrivals::new(listener, entrance))
+    }
+
+    /// Whether somebody may come in without a question to anybody else.
+    fn lets_in(&self, peer: &Peer) -> bool {
+        let is_known = match peer.identity.as_deref() {
+            Some(Identity::Node) => true,
+            Some(Identity::Client(name)) => self.allow.iter().any(|it| *it.as_bytes() == **name),
+            None => false,
+        };
+        is_known || self.users.is_none() && self.is_near(peer)
+    }
+
+    /// Whether it is on this machine, or in a network in which everybody is trusted.
+    fn is_near(&self, peer: &Peer) -> bool {
+        let is_here = peer.address.is_some_and(|it| is_here(it, peer.local));
+        // Without encryption whoever gets here may be here.
+        is_here || self.reach != Reach::Known
+    }
+
+    /// What a cluster is asked about whoever calls.
+    fn question(&self, peer: &Peer, headers: &http::HeaderMap) -> AdmitRequest {
+        let certificate = match peer.identity.as_deref() {
+            Some(Identity::Client(name)) => name.to_vec(),
+            _ => Vec::new(),
+        };
+        let authorization = headers.get(http::header::AUTHORIZATION);
+        let authorization = authorization.map_or_else(Vec::new, |it| it.as_bytes().to_vec());
+        let address = peer.address.map(|it| it.ip().to_string());
+        AdmitRequest {
+            command: JOBS.to_owned(),
+            certificate: certificate.into(),
+            authorization: authorization.into(),
+            address: address.unwrap_or_default(),
+            is_near: self.is_near(peer),
+        }
+    }
+}
+
+/// What somebody hears who isn't let in.
+fn refusal(peer: &Peer) -> Status {
+    match peer.identity.as_deref() {
+        Some(Identity::Client(name)) => Status::permission_denied(format!(
+            "{name} may not use this service: add the name to --allow, or a node's host to nodes.allow",
+            name = String::from_utf8_lossy(name)
+        )),
+        _ => Status::unauthenticated(
+            "say who you are: a certificate belongs into --tls-dir, `kontiki cert client` makes one",
+        ),
+    }
+}
+
+/// Services behind a [`ServiceDoor`].
+#[derive(Clone, Debug)]
+pub struct Guarded<S> {
+    door: ServiceDoor,
+    inner: S,
+}
+
+impl<S> Layer<S> for ServiceDoor {
+    type Service = Guarded<S>;
+
+    fn layer(&self, inner: S) -> Guarded<S> {
+        let door = self.clone();
+        Guarded { door, inner }
+    }
+}
+
+type Answering<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
+
+/// Looks at every call.
+impl<S> Service<http::Request<Body>> for Guarded<S>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+    S::Error: Send,
+{
+    type Response = http::Response<Body>;
+    type Error = S::Error;
+    type Future = Answering<S::Error>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let peer = request.extensions().get::<Peer>().cloned();
+        let peer = peer.unwrap_or_default();
+        if self.door.lets_in(&peer) {
+            return Box::pin(self.inner.call(request));
+        }
+        let Some(users) = self.door.users.clone() else {
+            return Box::pin(ready(Ok(refusal(&peer).into_http())));
+        };
+        let question = self.door.question(&peer, request.headers());
+        // The one that was ready is used up.
+        let next = self.inner.clone();
+        let inner = core::mem::replace(&mut self.inner, next);
+        Box::pin(async move {
+            match users.admit(question).await {
+                Ok(pass) => call::serve(inner, request, pass).await,
+                Err(status) => Ok(status.into_http()),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn others_than_this_machine_are_let_in_by_their_certificates() {
+        let far = |identity: Option<Identity>| Peer {
+            address: Some("10.0.0.2:5".parse().unwrap()),
+            local: Some("10.0.0.1:7480".parse().unwrap()),
+            identity: identity.map(Arc::new),
+        };
+        let client = |name: &str| Some(Identity::Client(name.as_bytes().into()));
+        let mut door = ServiceDoor {
+            reach: Reach::Known,
+            allow: vec!["ann".to_owned()],
+            ..ServiceDoor::default()
+        };
+        assert!(door.lets_in(&far(Some(Identity::Node))));
+        assert!(door.lets_in(&far(client("ann"))));
+        assert!(!door.lets_in(&far(client("bob"))));
+        assert!(!door.lets_in(&far(None)));
+        let near = Peer {
+            address: Some("10.0.0.1:5".parse().unwrap()),
+            ..far(None)
+        };
+        assert!(door.lets_in(&near));
+        let refused = refusal(&far(client("bob")));
+        assert!(refused.message().starts_with("bob may not"), "{refused}");
+        door.reach = Reach::Anybody;
+        assert!(door.lets_in(&far(None)));
+    }
+}

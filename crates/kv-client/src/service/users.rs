@@ -1,0 +1,154 @@
+//! Authentication of a service's callers against the users of a cluster.
+
+use core::error::Error;
+use core::time::Duration;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use accounts::commands::JOBS;
+use accounts::password::Digest;
+use kv_proto::accounts::v1::AdmitRequest;
+use listen::Tls;
+use parking_lot::Mutex;
+use prost::Message as _;
+use ring::digest::{SHA256, digest};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use crate::client::{Client, Failed, Options};
+
+/// How often the cluster is asked about somebody who is there.
+const LOOK_PERIOD: Duration = Duration::from_millis(400);
+
+/// How long somebody who comes may have to wait.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node that is silent for so long is left for another one.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Without an answer for so long nobody is let in any more: what was known may have changed.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The users of a cluster, for a service. Clones share what they know.
+#[derive(Clone, Debug)]
+pub struct Users(Arc<Shared>);
+
+/// That somebody may come in. Once there is a status in it, that is over, and this is why.
+pub(super) type Pass = watch::Receiver<Option<Status>>;
+
+#[derive(Debug)]
+struct Shared {
+    client: Client,
+    /// Of those who are here, by what is asked about them.
+    passes: Mutex<HashMap<Digest, Pass>>,
+}
+
+impl Users {
+    /// Those of a cluster, by gRPC addresses of its nodes. The service says who it is with its own certificate, and with
+    /// what the environment says, as [`Options::from_environment`] reads it.
+    ///
+    /// # Errors
+    ///
+    /// When no node answers, or the service may not ask.
+    pub async fn open(
+        addresses: &[String],
+        tls: Option<&Tls>,
+    ) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let mut options = Options::from_environment(addresses)?;
+        options.tls = tls.cloned().or(options.tls);
+        (options.timeout, options.attempt_timeout) = (TIMEOUT, ATTEMPT_TIMEOUT);
+        let users = Self(Arc::new(Shared {
+            client: Client::new(&options)?,
+            passes: Mutex::default(),
+        }));
+        // Whoever this is: that there is an answer matters.
+        let anybody = AdmitRequest {
+            command: JOBS.to_owned(),
+            ..AdmitRequest::default()
+        };
+        users.ask(&anybody, false).await?;
+        Ok(users)
+    }
+
+    /// Lets somebody in, or says why not.
+    pub(super) async fn admit(&self, question: AdmitRequest) -> Result<Pass, Status> {
+        let mark = digest(&SHA256, &question.encode_to_vec());
+        let mark: [u8; 32] = mark.as_ref().try_into().expect("SHA-256 has 32 bytes");
+        let known = self.0.passes.lock().get(&mark).cloned();
+        if let Some(pass) = known {
+            return Ok(pass);
+        }
+        let is_password = !question.authorization.is_empty();
+        let refusal = self.ask(&question, is_password).await;
+        if let Some(refusal) = refusal.map_err(|failed| unknown(&failed))? {
+            return Err(refusal);
+        }
+        let mut passes = self.0.passes.lock();
+        // Another call may have asked the same meanwhile.
+        if let Some(pass) = passes.get(&mark) {
+            return Ok(pass.clone());
+        }
+        let (sender, pass) = watch::channel(None);
+        passes.insert(mark, pass.clone());
+        drop(passes);
+        tokio::spawn(self.clone().watch_over(question, mark, sender));
+        Ok(pass)
+    }
+
+    /// Asks again and again, for as long as the pass is used.
+    async fn watch_over(
+        self,
+        question: AdmitRequest,
+        mark: Digest,
+        pass: watch::Sender<Option<Status>>,
+    ) {
+        let refusal = loop {
+            sleep(LOOK_PERIOD).await;
+            {
+                let mut passes = self.0.passes.lock();
+                // The one in the list is left.
+                if pass.receiver_count() == 1 {
+                    passes.remove(&mark);
+                    return;
+                }
+            }
+            match timeout(PATIENCE, self.ask(&question, false)).await {
+                Ok(Ok(None)) => {}
+                Ok(Ok(Some(refusal))) => break refusal,
+                Ok(Err(failed)) => break unknown(&failed),
+                Err(_) => break unknown(&"no answer in time"),
+            }
+        };
+        self.0.passes.lock().remove(&mark);
+        pass.send_replace(Some(refusal));
+    }
+
+    /// Why somebody isn't let in; `None` if it is.
+    async fn ask(&self, question: &AdmitRequest, once: bool) -> Result<Option<Status>, Failed> {
+        let answer = self.0.client.admit(question.clone(), once).await?;
+        let code = Code::from(answer.code);
+        if code == Code::Ok {
+            return Ok(None);
+        }
+        // The node doesn't know what the service's clients are like.
+        let says_nothing = question.authorization.is_empty();
+        let text = match str::from_utf8(&question.certificate) {
+            Ok("") if code == Code::Unauthenticated && says_nothing => {
+                "say who you are: with a certificate in --tls-dir, or KONTIKI_USER and its password"
+                    .to_owned()
+            }
+            Ok(name) if code == Code::Unauthenticated && says_nothing => {
+                format!("{name} is no user of the cluster, or switched off")
+            }
+            _ => answer.message,
+        };
+        Ok(Some(Status::new(code, text)))
+    }
+}
+
+/// What somebody hears whom the cluster can't tell anything about.
+fn unknown(why: &dyn core::fmt::Display) -> Status {
+    let text = format!("cannot check your permissions with the cluster: {why}");
+    Status::unavailable(text)
+}

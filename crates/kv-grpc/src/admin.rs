@@ -1,0 +1,279 @@
+//! The service `Admin`.
+
+use accounts::commands::ADMINISTRATION;
+use kv_node::node::{AdminError, Handle, LineStatus, MemberStatus, Role};
+use kv_node::shards::DegradedGroup;
+use kv_node::visitors::{Door, Doors, Visits};
+use kv_proto::admin::v1 as pb;
+use raft::Zone;
+use stdx::NodeId;
+use tonic::{Request, Response, Status};
+
+use super::backup::{self, Backups, Pieces};
+use super::deadline::within;
+use super::guard::allow;
+use super::{lease, status};
+
+/// Serves operators.
+#[derive(Debug)]
+pub(super) struct AdminService {
+    pub(super) handle: Handle,
+    pub(super) backups: Backups,
+}
+
+type Answer<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl pb::admin_server::Admin for AdminService {
+    async fn status(&self, _request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
+        allow(&self.handle, "info")?;
+        Ok(Response::new(describe(&self.handle)))
+    }
+
+    async fn add_member(
+        &self,
+        request: Request<pb::AddMemberRequest>,
+    ) -> Answer<pb::AddMemberResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let node = node_id(body.node_id)?;
+            let valid = body
+                .address
+                .rsplit_once(':')
+                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+            if !valid {
+                return Err(Status::invalid_argument(format!(
+                    "{:?} is not an address; write host:port",
+                    body.address
+                )));
+            }
+            self.done(self.handle.admin().add_member(node, &body.address).await)?;
+            Ok(pb::AddMemberResponse {})
+        })
+        .await
+    }
+
+    async fn promote(&self, request: Request<pb::PromoteRequest>) -> Answer<pb::PromoteResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            self.done(self.handle.admin().promote(node_id(body.node_id)?).await)?;
+            Ok(pb::PromoteResponse {})
+        })
+        .await
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<pb::RemoveMemberRequest>,
+    ) -> Answer<pb::RemoveMemberResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            self.done(
+                self.handle
+                    .admin()
+                    .remove_member(node_id(body.node_id)?)
+                    .await,
+            )?;
+            Ok(pb::RemoveMemberResponse {})
+        })
+        .await
+    }
+
+    async fn transfer_leadership(
+        &self,
+        request: Request<pb::TransferLeadershipRequest>,
+    ) -> Answer<pb::TransferLeadershipResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let to = Some(NodeId::new(body.to)).filter(|&node| node != NodeId::ZERO);
+            let leader = self.done(self.handle.admin().transfer(to).await)?;
+            Ok(pb::TransferLeadershipResponse {
+                leader: leader.get(),
+            })
+        })
+        .await
+    }
+
+    async fn set_lease(
+        &self,
+        request: Request<pb::SetLeaseRequest>,
+    ) -> Answer<pb::SetLeaseResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let policy = lease::from_wire(body.policy.unwrap_or_default())?;
+            self.done(self.handle.admin().set_lease(policy).await)?;
+            Ok(pb::SetLeaseResponse {})
+        })
+        .await
+    }
+
+    async fn change_zones(
+        &self,
+        request: Request<pb::ChangeZonesRequest>,
+    ) -> Answer<pb::ChangeZonesResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let zone = |name: String| {
+                let zone = name.parse::<Zone>();
+                zone.map_err(|error| Status::invalid_argument(format!("{name:?}: {error}")))
+            };
+            let preferred = body
+                .preferred
+                .map(|list| list.zones.into_iter().map(zone).collect::<Result<_, _>>())
+                .transpose()?;
+            let commit = body
+                .commit
+                .map(|count| {
+                    u8::try_from(count)
+                        .map_err(|_| Status::invalid_argument("so many zones there can't be"))
+                })
+                .transpose()?;
+            self.done(self.handle.admin().change_zones(preferred, commit).await)?;
+            Ok(pb::ChangeZonesResponse {})
+        })
+        .await
+    }
+
+    type BackupStream = Pieces;
+
+    async fn backup(&self, request: Request<pb::BackupRequest>) -> Answer<Pieces> {
+        allow(&self.handle, ADMINISTRATION)?;
+        let pieces = self.backups.begin(&self.handle, request.into_inner());
+        pieces.await.map(Response::new)
+    }
+
+    async fn restore(&self, request: Request<pb::RestoreRequest>) -> Answer<pb::RestoreResponse> {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            backup::restore(&self.handle, body).await
+        })
+        .await
+    }
+}
+
+impl AdminService {
+    fn done<T>(&self, result: Result<T, AdminError>) -> Result<T, Status> {
+        result.map_err(|error| status::of_admin(&error, &self.handle))
+    }
+}
+
+fn node_id(number: u64) -> Result<NodeId, Status> {
+    match number {
+        0 => Err(Status::invalid_argument("a node id must be 1 or more")),
+        number => Ok(NodeId::new(number)),
+    }
+}
+
+fn role(role: Role) -> pb::Role {
+    match role {
+        Role::Follower => pb::Role::Follower,
+        Role::PreCandidate => pb::Role::PreCandidate,
+        Role::Candidate => pb::Role::Candidate,
+        Role::Leader => pb::Role::Leader,
+        Role::Learner => pb::Role::Learner,
+    }
+}
+
+fn describe(handle: &Handle) -> pb::StatusResponse {
+    let (status, levels) = (handle.monitor().status(), handle.monitor().feature_levels());
+    pb::StatusResponse {
+        node_id: status.node_id.get(),
+        cluster_id: status.cluster_id.into(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        role: role(status.role).into(),
+        term: status.term.get(),
+        leader: status.leader.map_or(0, NodeId::get),
+        leader_address: status
+            .leader_address
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        last_index: status.last_index.get(),
+        committed: status.committed.get(),
+        applied: status.applied.get(),
+        first_index: status.first_index.get(),
+        members: status
+            .members
+            .into_iter()
+            .map(|it| member(it, handle))
+            .collect(),
+        disk: Some(pb::Disk {
+            wal_bytes: status.disk.wal_bytes,
+            wal_segments: status.disk.wal_segments,
+            engine_bytes: status.disk.engine_bytes,
+        }),
+        data: Some(pb::Data {
+            keys: status.data.keys,
+            memory_bytes: status.data.memory_bytes,
+        }),
+        uptime_ms: u64::try_from(status.uptime.as_millis()).unwrap_or(u64::MAX),
+        has_lease: status.has_lease,
+        lease_policy: Some(lease::to_wire(status.lease_policy)),
+        preferred_zones: status.preferred_zones.iter().map(Zone::to_string).collect(),
+        commit_zones: status.commit_zones.into(),
+        trouble: status.trouble.unwrap_or_default().into(),
+        line: line(status.line),
+        doors: doors(&status.doors),
+        feature_level: levels.enabled,
+        feature_level_supported: levels.supported,
+        degraded_groups: handle
+            .monitor()
+            .health()
+            .degraded
+            .iter()
+            .map(degraded)
+            .collect(),
+    }
+}
+
+fn doors(doors: &Doors) -> Vec<pb::Door> {
+    let doors = Door::ALL.into_iter().zip(doors);
+    let door = |(door, visits): (Door, &Visits)| pb::Door {
+        name: door.name().to_owned(),
+        active: visits.active,
+        dropped: visits.dropped,
+    };
+    doors.map(door).collect()
+}
+
+fn line(line: LineStatus) -> Option<pb::LineDoor> {
+    line.address.map(|address| pb::LineDoor {
+        address: address.to_string(),
+        active: line.active,
+        dropped: line.dropped,
+        answers_dropped: line.answers_dropped,
+    })
+}
+
+fn degraded(group: &DegradedGroup) -> pb::DegradedGroup {
+    pb::DegradedGroup {
+        group: group.group.get(),
+        slots: group.slots as u64,
+        replicas_wanted: group.replicas_wanted as u64,
+        replicas_live: group.replicas_live as u64,
+        available: group.is_available,
+    }
+}
+
+fn member(member: MemberStatus, handle: &Handle) -> pb::Member {
+    pb::Member {
+        node_id: member.node_id.get(),
+        address: member
+            .address
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        voter: member.voter,
+        matched: member.matched.get(),
+        lag: member.lag,
+        state: member.state.to_owned(),
+        zone: member.zone.map(|zone| zone.to_string()).unwrap_or_default(),
+        clock_ahead_ms: member.clock_ahead_ms,
+        lost_data: handle.monitor().has_lost_data(member.node_id),
+    }
+}

@@ -1,0 +1,273 @@
+//! `Admin.Backup` and `Admin.Restore`.
+//!
+//! A backup is the engine's snapshot as it is: the node copies, and whoever asked compresses. Those of several groups
+//! become one on the way. A restore is a command in the log for each step, so any node takes it, and it survives whatever
+//! a write does.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use accounts::commands::ADMINISTRATION;
+use engine::EngineError;
+use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
+use kv_node::api::{BackupSource, Monitor, SupplyError};
+use kv_node::node::Handle;
+use kv_proto::admin::v1 as pb;
+use kv_proto::reason::failed;
+use pb::RestoreOutcome as Outcome;
+use pb::restore_request::Step;
+use rustix::process::setpriority_process;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use super::guard::Revocable;
+use super::status;
+
+/// Backups that a node sends at once: each keeps old data on its disk.
+const BACKUPS_MAX: usize = 2;
+/// Bytes of one piece: a block of the file, which whoever writes it needn't put together then.
+const PIECE_BYTES: usize = 256 << 10;
+/// While others write, one piece goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
+const PIECE_PERIOD: Duration = Duration::from_micros(1_940);
+/// So long after a write more are expected, and so much of a delay is made up for.
+const LOOK_PERIOD: Duration = Duration::from_millis(20);
+/// Pieces that wait for the client.
+const PIECES_MAX: usize = 8;
+/// Niceness of a thread that sends a backup: where processors are short, it gets a quarter of what a request gets.
+const NICENESS: i32 = 5;
+
+pub(super) type Pieces = Revocable<ReceiverStream<Result<pb::BackupResponse, Status>>>;
+
+/// The backups of a node.
+#[derive(Debug)]
+pub(super) struct Backups {
+    permits: Arc<Semaphore>,
+    /// The door is closing.
+    closing: watch::Receiver<bool>,
+}
+
+impl Backups {
+    pub(super) fn new(closing: watch::Receiver<bool>) -> Self {
+        Self {
+            permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            closing,
+        }
+    }
+
+    /// Begins a backup of everything that was acknowledged before.
+    pub(super) async fn begin(
+        &self,
+        handle: &Handle,
+        request: pb::BackupRequest,
+    ) -> Result<Pieces, Status> {
+        if request.stale && handle.database().is_sharded() {
+            let text = "of several groups, only what all of them have at one moment can be backed up: not --stale";
+            return Err(failed(Code::FailedPrecondition, text, "SHARDED"));
+        }
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let permit = permit.map_err(|_| {
+            let text = format!("this node sends {BACKUPS_MAX} backups already: ask another one");
+            failed(Code::ResourceExhausted, text, "OVERLOADED")
+        })?;
+        if !request.stale {
+            let confirmed = handle.database().read_barrier().await;
+            confirmed.map_err(|error| status::of_read(error, handle))?;
+        }
+        if handle.database().view().is_restoring() {
+            let text = "a backup is being restored: there is nothing to back up until that is done";
+            return Err(failed(Code::FailedPrecondition, text, "RESTORING"));
+        }
+        let data = handle.admin().backup().await;
+        let data = data.map_err(|error| of_supply(&error, handle))?;
+        let (pieces, receiver) = mpsc::channel(PIECES_MAX);
+        let sending = Sending {
+            begun: pb::BackupBegun {
+                cluster_id: format!("{:016x}", handle.monitor().cluster_id()),
+                node_id: handle.monitor().node_id().get(),
+                ..pb::BackupBegun::default()
+            },
+            pieces,
+            monitor: handle.monitor().clone(),
+            closing: self.closing.clone(),
+            _permit: permit,
+        };
+        let thread = thread::Builder::new().name("backup".to_owned());
+        let begun = thread.spawn(move || {
+            // Of the calling thread alone, on Linux (see setpriority(2)). Elsewhere all are as nice as before.
+            #[cfg(target_os = "linux")]
+            if let Err(error) = setpriority_process(None, NICENESS) {
+                tracing::debug!(%error, "a backup runs with the priority of requests");
+            }
+            sending.run(data);
+        });
+        begun.map_err(|error| {
+            let text = format!("no thread could be started for the backup: {error}");
+            failed(Code::ResourceExhausted, text, "OVERLOADED")
+        })?;
+        Ok(Revocable::new(
+            handle,
+            ADMINISTRATION,
+            ReceiverStream::new(receiver),
+        ))
+    }
+}
+
+/// A backup on its way.
+struct Sending {
+    begun: pb::BackupBegun,
+    pieces: mpsc::Sender<Result<pb::BackupResponse, Status>>,
+    closing: watch::Receiver<bool>,
+    monitor: Monitor,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Sending {
+    fn run(self, data: BackupSource) {
+        let sent = self.send(data);
+        if let Err(status) = sent {
+            // The client may be gone, which is fine.
+            drop(self.pieces.blocking_send(Err(status)));
+        }
+    }
+
+    fn send(&self, data: BackupSource) -> Result<(), Status> {
+        let data_bytes = data.bytes();
+        let mut snapshot = data.snapshot().map_err(|error| refuse(&error))?;
+        let mut begun = Some(pb::BackupBegun {
+            revision: snapshot.index().get(),
+            data_bytes,
+            ..self.begun.clone()
+        });
+        let mut pace = Pace::new(Instant::now(), self.monitor.applied_bytes());
+        loop {
+            thread::sleep(pace.pause(Instant::now(), || self.monitor.applied_bytes()));
+            if *self.closing.borrow() {
+                let text = "the node is shutting down: begin again at another one";
+                return Err(failed(Code::Unavailable, text, "SHUTTING_DOWN"));
+            }
+            let mut data = Vec::with_capacity(PIECE_BYTES);
+            let read = snapshot.append_to(&mut data, PIECE_BYTES);
+            read.map_err(|error| Status::internal(format!("storage failed: {error}")))?;
+            if data.is_empty() {
+                return Ok(());
+            }
+            let piece = pb::BackupResponse {
+                begun: begun.take(),
+                data: data.into(),
+            };
+            if self.pieces.blocking_send(Ok(piece)).is_err() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// When the pieces of a backup go.
+struct Pace {
+    looked: Instant,
+    applied_bytes: u64,
+    is_busy: bool,
+    due: Instant,
+}
+
+impl Pace {
+    const fn new(now: Instant, applied_bytes: u64) -> Self {
+        Self {
+            looked: now,
+            applied_bytes,
+            is_busy: true,
+            due: now,
+        }
+    }
+
+    /// How long to wait before the next piece.
+    fn pause(&mut self, now: Instant, applied_bytes: impl FnOnce() -> u64) -> Duration {
+        if now >= self.looked + LOOK_PERIOD {
+            let before = std::mem::replace(&mut self.applied_bytes, applied_bytes());
+            self.is_busy = before != self.applied_bytes;
+            self.due = self.due.max(now - LOOK_PERIOD);
+            self.looked = now;
+        }
+        self.due = if self.is_busy {
+            self.due + PIECE_PERIOD
+        } else {
+            now
+        };
+        self.due.saturating_duration_since(now)
+    }
+}
+
+fn of_supply(error: &SupplyError, handle: &Handle) -> Status {
+    match error {
+        SupplyError::Execute(error) => status::of_execute(*error, handle),
+        other => failed(Code::Unavailable, other.to_string(), "NO_SNAPSHOT"),
+    }
+}
+
+fn refuse(error: &EngineError) -> Status {
+    if error.is_disk_full() {
+        let text = format!("no backup can be made here: {error}");
+        return failed(Code::ResourceExhausted, text, "DISK_FULL");
+    }
+    status::of_engine(error)
+}
+
+/// Runs a step of a restore.
+pub(super) async fn restore(
+    handle: &Handle,
+    request: pb::RestoreRequest,
+) -> Result<pb::RestoreResponse, Status> {
+    let id = request.id;
+    let step = match &request.step {
+        Some(Step::Begin(state)) => RestoreStep::Begin { state },
+        Some(Step::Records(records)) => RestoreStep::Records { records },
+        Some(Step::End(count)) => RestoreStep::End { count: *count },
+        Some(Step::Abandon(pb::RestoreAbandon {})) => RestoreStep::Abandon,
+        None => return Err(Status::invalid_argument("the request has no step")),
+    };
+    let begins = matches!(step, RestoreStep::Begin { .. });
+    let mut batch = Batch::new();
+    batch.push(&Command::Restore(Restore {
+        id,
+        step: step.clone(),
+    }));
+    // Nothing may be in the log that a node can't apply.
+    if let Err(error) = Command::decode(&mut batch.bytes()) {
+        let text = format!("the backup can't be restored by this release: {error}");
+        return Err(Status::invalid_argument(text));
+    }
+    let reply = handle.admin().restore(id, step).await;
+    let reply = reply.map_err(|error| status::of_execute(error, handle))?;
+    let (outcome, count) = match &reply {
+        Reply::Ok => (Outcome::Done, 0),
+        Reply::Nil => (Outcome::GivenUp, 0),
+        Reply::Integer(count) if begins => (Outcome::NotEmpty, *count),
+        Reply::Integer(count) => (Outcome::Incomplete, *count),
+        other => return Err(Status::internal(format!("an unexpected answer: {other:?}"))),
+    };
+    Ok(pb::RestoreResponse {
+        outcome: outcome.into(),
+        count: u64::try_from(count).unwrap_or(0),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_pauses_only_while_others_write() {
+        let began = Instant::now();
+        let (mut pace, mut now) = (Pace::new(began, 0), began);
+        for written in 1..=100 {
+            now += pace.pause(now, || written);
+        }
+        assert_eq!(now - began, 100 * PIECE_PERIOD);
+        for _ in 0..1_000 {
+            now += pace.pause(now, || 100);
+        }
+        assert!(now - began < 100 * PIECE_PERIOD + 3 * LOOK_PERIOD);
+    }
+}

@@ -1,0 +1,126 @@
+//! Charges partially received messages to their client's memory quota.
+
+use core::pin::Pin;
+use core::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::{Frame, SizeHint};
+use kv_proto::reason::failed;
+use listen::Held;
+use tonic::body::Body;
+use tonic::{Code, Status};
+
+use super::status::rejected;
+
+/// Before each message: whether it is packed, and its length.
+const HEAD_BYTES: usize = 5;
+
+/// What a client says in a call.
+pub(super) struct Counted {
+    body: Body,
+    held: Held,
+    message: Message,
+}
+
+/// How far a message has arrived.
+#[derive(Debug, Default)]
+struct Message {
+    head: [u8; HEAD_BYTES],
+    head_bytes: usize,
+    arrived: usize,
+    missing: usize,
+}
+
+impl Counted {
+    /// The same body, counted.
+    pub(super) fn body(body: Body, held: Held) -> Body {
+        let message = Message::default();
+        Body::new(Self {
+            body,
+            held,
+            message,
+        })
+    }
+}
+
+impl http_body::Body for Counted {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(piece) = frame.data_ref()
+        {
+            let bytes = self.message.take(piece);
+            if let Err(error) = self.held.set(bytes) {
+                let status = failed(Code::ResourceExhausted, error.to_string(), "OVERLOADED");
+                return Poll::Ready(Some(Err(rejected(status))));
+            }
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Message {
+    /// Goes on with what has arrived; how many bytes of a message are there that isn't whole.
+    fn take(&mut self, mut piece: &[u8]) -> usize {
+        while !piece.is_empty() {
+            if self.missing == 0 {
+                let count = piece.len().min(HEAD_BYTES - self.head_bytes);
+                let (head, rest) = piece.split_at(count);
+                self.head[self.head_bytes..][..count].copy_from_slice(head);
+                (self.head_bytes, piece) = (self.head_bytes + count, rest);
+                if self.head_bytes == HEAD_BYTES {
+                    let [_, length @ ..] = self.head;
+                    self.missing = u32::from_be_bytes(length) as usize;
+                    (self.head_bytes, self.arrived) = (0, 0);
+                }
+            } else {
+                let count = piece.len().min(self.missing);
+                (self.arrived, self.missing) = (self.arrived + count, self.missing - count);
+                piece = &piece[count..];
+            }
+        }
+        if self.missing == 0 { 0 } else { self.arrived }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_not_whole_counts_however_it_arrives() {
+        let messages = [
+            &[0, 0, 0, 0, 3, 1, 2, 3][..],
+            &[0, 0, 0, 0, 0],
+            &[0, 0, 0, 1, 0],
+            &[7; 256],
+        ];
+        let all = messages.concat();
+        for size in 1..all.len() {
+            let mut message = Message::default();
+            let mut held = 0;
+            for piece in all.chunks(size) {
+                held = message.take(piece);
+            }
+            assert_eq!(held, 0, "{size}");
+        }
+        let mut message = Message::default();
+        assert_eq!(message.take(&all[..7]), 2);
+        assert_eq!(message.take(&all[7..20]), 2);
+        assert_eq!(message.take(&all[20..100]), 82);
+    }
+}

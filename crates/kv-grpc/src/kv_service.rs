@@ -1,0 +1,403 @@
+//! The service `Kv`.
+
+use core::sync::atomic::{AtomicBool, Ordering};
+use core::time::Duration;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::{EngineError, ReadView};
+use kv_core::{Batch, Reply};
+use kv_node::accounts::scope_tokens;
+use kv_node::node::{Freshness, Handle, Scope};
+use kv_proto::kv::v1 as pb;
+use pb::operation::Operation;
+use pb::operation_result::Result as OperationResult;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::deadline::{read_within, within};
+use super::operations::{check_key, decode, encode, failure, listing, query, value, weight};
+use super::stats::{GrpcStats, Method};
+use super::{guard, pipeline, status, txn, watch};
+
+/// Operations of one batch or transaction.
+pub(super) const OPERATIONS_MAX: usize = 10_000;
+
+/// Serves keys and values.
+#[derive(Clone, Debug)]
+pub(super) struct KvService {
+    pub(super) handle: Handle,
+    pub(super) stats: Arc<GrpcStats>,
+    /// The door is closing: calls must come to an end.
+    pub(super) closing: tokio::sync::watch::Receiver<bool>,
+}
+
+type Answer<T> = Result<Response<T>, Status>;
+
+#[tonic::async_trait]
+impl pb::kv_server::Kv for KvService {
+    async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = within(&metadata, async {
+            match self.one(Operation::Put(body)).await? {
+                OperationResult::Put(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::Put, 1, answer.await)
+    }
+
+    async fn get(&self, request: Request<pb::GetRequest>) -> Answer<pb::GetResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = read_within(&metadata, async {
+            check_key(&body.key)?;
+            if !self.handle.database().is_sharded() {
+                let scope = Scope::Keys(&[&body.key]);
+                let freshness = freshness(body.consistency, body.max_staleness_ms)?;
+                let read = |view: &ReadView<'_>| get(view, &body.key);
+                if let Some(found) = self.read(freshness, scope, read).await? {
+                    return Ok(found);
+                }
+            }
+            match self.one(Operation::Get(body)).await? {
+                OperationResult::Get(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::Get, 1, answer.await)
+    }
+
+    async fn append(&self, request: Request<pb::AppendRequest>) -> Answer<pb::AppendResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = within(&metadata, async {
+            match self.one(Operation::Append(body)).await? {
+                OperationResult::Append(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::Append, 1, answer.await)
+    }
+
+    async fn delete(&self, request: Request<pb::DeleteRequest>) -> Answer<pb::DeleteResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = within(&metadata, async {
+            match self.one(Operation::Delete(body)).await? {
+                OperationResult::Delete(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::Delete, 1, answer.await)
+    }
+
+    async fn compare_and_set(
+        &self,
+        request: Request<pb::CompareAndSetRequest>,
+    ) -> Answer<pb::CompareAndSetResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = within(&metadata, async {
+            match self.one(Operation::CompareAndSet(body)).await? {
+                OperationResult::CompareAndSet(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::CompareAndSet, 1, answer.await)
+    }
+
+    async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let answer = read_within(&metadata, async {
+            if !self.handle.database().is_sharded() {
+                let scope = Scope::Prefix(&body.prefix);
+                let freshness = freshness(body.consistency, body.max_staleness_ms)?;
+                guard::allow_read(&self.handle, scope)?;
+                let prepared = self.handle.database().prepare_listing(&query(&body)).await;
+                prepared.map_err(|error| status::of_engine(&error))?;
+                let read = |view: &ReadView<'_>| list(view, &body);
+                if let Some(found) = self.read(freshness, scope, read).await? {
+                    return Ok(found);
+                }
+            }
+            match self.one(Operation::List(body)).await? {
+                OperationResult::List(done) => Ok(done),
+                other => Err(unexpected(&other)),
+            }
+        });
+        self.counted(Method::List, 1, answer.await)
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let count = (body.success.len() + body.failure.len()) as u64;
+        let answer = within(&metadata, async {
+            let mut batch = Batch::new();
+            txn::encode(&body, &mut batch)?;
+            let replies = self.execute(batch).await?;
+            txn::decode(&body, replies)
+        });
+        self.counted(Method::Txn, count, answer.await)
+    }
+
+    async fn batch(&self, request: Request<pb::BatchRequest>) -> Answer<pb::BatchResponse> {
+        let (metadata, _, body) = request.into_parts();
+        let count = body.operations.len() as u64;
+        let answer = within(&metadata, self.run(body)).await;
+        self.counted(Method::Batch, count, answer)
+    }
+
+    type PipelineStream = ReceiverStream<Result<pb::BatchResponse, Status>>;
+
+    async fn pipeline(
+        &self,
+        request: Request<Streaming<pb::BatchRequest>>,
+    ) -> Answer<Self::PipelineStream> {
+        let (answers, stream) = mpsc::channel(pipeline::ANSWERS_MAX);
+        let serving = pipeline::serve(self.clone(), request.into_inner(), answers);
+        tokio::spawn(guard::for_caller(serving));
+        self.counted(
+            Method::Pipeline,
+            0,
+            Ok(Response::new(ReceiverStream::new(stream))),
+        )
+    }
+
+    type WatchStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Answer<Self::WatchStream> {
+        let begun = watch::begin(self, request.into_inner()).await;
+        let answer = begun.map(|watch| {
+            let (answers, stream) = mpsc::channel(watch::ANSWERS_MAX);
+            let serving = watch.serve(self.handle.clone(), self.closing.clone(), answers);
+            tokio::spawn(guard::for_caller(serving));
+            Response::new(ReceiverStream::new(stream))
+        });
+        self.counted(Method::Watch, 0, answer)
+    }
+}
+
+impl KvService {
+    fn counted<T>(&self, method: Method, operations: u64, mut answer: Answer<T>) -> Answer<T> {
+        self.stats.record(method, operations, answer.is_err());
+        if let Ok(response) = &mut answer {
+            // So that clients go to the leader next time.
+            status::name_leader(response.metadata_mut(), &self.handle);
+        }
+        answer
+    }
+
+    /// Counts operations of a pipeline, which is one call however long it lasts.
+    pub(super) fn count_pipelined(&self, operations: usize) {
+        self.stats.add_operations(operations as u64);
+    }
+
+    /// Runs one write.
+    async fn one(&self, operation: Operation) -> Result<OperationResult, Status> {
+        let mut batch = Batch::new();
+        encode(&operation, &mut batch)?;
+        let replies = self.execute(batch).await?;
+        let reply = replies
+            .first()
+            .ok_or_else(|| Status::internal("a reply is missing"))?;
+        decode(&operation, reply)
+    }
+
+    async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, Status> {
+        guard::allow_batch(&self.handle, &batch)?;
+        let user = guard::caller(&self.handle)?;
+        let batch = scope_tokens(&self.handle, user.as_deref(), batch);
+        self.handle
+            .database()
+            .execute(batch)
+            .await
+            .map_err(|error| status::of_execute(error, &self.handle))
+    }
+
+    /// Reads with the freshness that was asked for; `None` if some keys have gone to other groups meanwhile.
+    async fn read<T>(
+        &self,
+        freshness: Freshness,
+        scope: Scope<'_>,
+        read: impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
+    ) -> Result<Option<T>, Status> {
+        guard::allow_read(&self.handle, scope)?;
+        let is_partial = AtomicBool::new(false);
+        let read = |view: &ReadView<'_>| {
+            is_partial.store(!view.has_all_slots(), Ordering::Relaxed);
+            read(view)
+        };
+        let found = self.read_from_view(freshness, scope, &read).await?;
+        Ok((!is_partial.into_inner()).then_some(found))
+    }
+
+    async fn read_from_view<T>(
+        &self,
+        freshness: Freshness,
+        scope: Scope<'_>,
+        read: &impl Fn(&ReadView<'_>) -> Result<T, EngineError>,
+    ) -> Result<T, Status> {
+        let failed = |error: EngineError| status::of_engine(&error);
+        let now = match freshness {
+            Freshness::Linearizable => self.handle.database().read_now(scope, read),
+            Freshness::Within(bound) => self.handle.database().read_within(bound, read),
+            Freshness::Any => read(&self.handle.database().view()).map(Some),
+        };
+        if let Some(found) = now.map_err(failed)? {
+            return Ok(found);
+        }
+        let waited = match freshness {
+            Freshness::Within(bound) => self.handle.database().wait_for_proof(bound).await,
+            Freshness::Linearizable | Freshness::Any => self.handle.database().read_barrier().await,
+        };
+        waited.map_err(|error| status::of_read(error, &self.handle))?;
+        read(&self.handle.database().view()).map_err(failed)
+    }
+
+    /// Runs a batch: neighbouring writes together, each read behind the writes before it.
+    pub(super) async fn run(&self, request: pb::BatchRequest) -> Result<pb::BatchResponse, Status> {
+        let operations = request.operations;
+        let count = weight(&operations);
+        if count > OPERATIONS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "{count} operations exceed the limit of {OPERATIONS_MAX}"
+            )));
+        }
+        let mut results = Vec::with_capacity(operations.len());
+        let mut rest = operations.as_slice();
+        while !rest.is_empty() {
+            let is_read =
+                |operation: &pb::Operation| matches!(operation.operation, Some(Operation::Get(_)));
+            let reads = is_read(&rest[0]);
+            let end = rest
+                .iter()
+                .position(|next| is_read(next) != reads)
+                .unwrap_or(rest.len());
+            let (segment, tail) = rest.split_at(end);
+            if reads && !self.handle.database().is_sharded() {
+                self.run_reads(segment, &mut results).await;
+            } else {
+                self.run_writes(segment, &mut results).await;
+            }
+            rest = tail;
+        }
+        let results = results
+            .into_iter()
+            .map(|result| pb::OperationResult {
+                result: Some(result.unwrap_or_else(|status| failure(&status))),
+            })
+            .collect();
+        Ok(pb::BatchResponse { results })
+    }
+
+    async fn run_reads(
+        &self,
+        segment: &[pb::Operation],
+        results: &mut Vec<Result<OperationResult, Status>>,
+    ) {
+        let requests: Vec<&pb::GetRequest> = segment
+            .iter()
+            .filter_map(|operation| match &operation.operation {
+                Some(Operation::Get(get)) => Some(get),
+                _ => None,
+            })
+            .collect();
+        // The strictest of the segment serves them all.
+        let wishes: Result<Vec<Freshness>, Status> = requests
+            .iter()
+            .map(|get| freshness(get.consistency, get.max_staleness_ms))
+            .collect();
+        let freshness = match wishes {
+            Ok(wishes) => wishes.into_iter().min().unwrap_or_default(),
+            Err(status) => {
+                results.extend(segment.iter().map(|_| Err(status.clone())));
+                return;
+            }
+        };
+        let read = |view: &ReadView<'_>| {
+            requests
+                .iter()
+                .map(|request| get(view, &request.key))
+                .collect::<Result<Vec<_>, EngineError>>()
+        };
+        let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
+        match self.read(freshness, Scope::Keys(&keys), read).await {
+            Ok(Some(found)) => {
+                results.extend(found.into_iter().map(|get| Ok(OperationResult::Get(get))));
+            }
+            Ok(None) => self.run_writes(segment, results).await,
+            Err(status) => results.extend(segment.iter().map(|_| Err(status.clone()))),
+        }
+    }
+
+    async fn run_writes(
+        &self,
+        segment: &[pb::Operation],
+        results: &mut Vec<Result<OperationResult, Status>>,
+    ) {
+        let mut batch = Batch::new();
+        let encoded: Vec<Result<(), Status>> = segment
+            .iter()
+            .map(|operation| match &operation.operation {
+                Some(operation) => encode(operation, &mut batch),
+                None => Err(Status::invalid_argument("an operation is missing")),
+            })
+            .collect();
+        let outcome = if batch.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.execute(batch).await
+        };
+        let mut replies = outcome.as_ref().map(|replies| replies.iter());
+        for (operation, encoded) in segment.iter().zip(encoded) {
+            let result = match (encoded, &mut replies, &operation.operation) {
+                (Err(refused), _, _) => Err(refused),
+                (Ok(()), Err(status), _) => Err(Status::clone(status)),
+                (Ok(()), Ok(replies), Some(operation)) => match replies.next() {
+                    Some(reply) => decode(operation, reply),
+                    None => Err(Status::internal("a reply is missing")),
+                },
+                (Ok(()), Ok(_), None) => Err(Status::internal("an operation is missing")),
+            };
+            results.push(result);
+        }
+    }
+}
+
+fn unexpected(result: &OperationResult) -> Status {
+    Status::internal(format!("the reply has the wrong kind: {result:?}"))
+}
+
+fn freshness(consistency: i32, max_staleness_ms: u64) -> Result<Freshness, Status> {
+    let consistency = pb::Consistency::try_from(consistency)
+        .map_err(|_| Status::invalid_argument(format!("unknown consistency {consistency}")))?;
+    Ok(match (consistency, max_staleness_ms) {
+        (pb::Consistency::Unspecified | pb::Consistency::Linearizable, _) => {
+            Freshness::Linearizable
+        }
+        (pb::Consistency::Stale, _) => Freshness::Any,
+        (pb::Consistency::BoundedStale, 0) => {
+            return Err(Status::invalid_argument(
+                "a bounded read says how old the answer may be: max_staleness_ms is missing",
+            ));
+        }
+        (pb::Consistency::BoundedStale, millis) => Freshness::Within(Duration::from_millis(millis)),
+    })
+}
+
+fn get(view: &ReadView<'_>, key: &[u8]) -> Result<pb::GetResponse, EngineError> {
+    let found = view.get(key)?;
+    Ok(pb::GetResponse {
+        value: found.map(|found| {
+            value(
+                view.time(),
+                Bytes::copy_from_slice(&found.value),
+                found.meta,
+            )
+        }),
+    })
+}
+
+fn list(view: &ReadView<'_>, request: &pb::ListRequest) -> Result<pb::ListResponse, EngineError> {
+    let page = listing(view.list(&query(request))?, request.keys_only);
+    let revision = view.applied().get();
+    Ok(pb::ListResponse { revision, ..page })
+}

@@ -1,0 +1,178 @@
+//! The gRPC door: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards` and `Classic`, with reflection and health.
+//!
+//! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
+//! confirmation. Only changes of members and of the leader must be sent to the leader; the error
+//! says where that is, in the metadata key `kontiki-leader`.
+
+mod accounts_service;
+mod admin;
+mod backup;
+mod classic;
+mod deadline;
+mod fuzz;
+mod guard;
+mod health;
+mod held;
+mod incoming;
+mod kv_service;
+mod lease;
+mod lock_service;
+mod operations;
+mod pipeline;
+mod shards_service;
+mod stats;
+mod status;
+pub mod txn;
+mod watch;
+
+use core::future::Future;
+use core::time::Duration;
+use std::sync::Arc;
+
+use kv_core::limits::BATCH_BYTES_MAX;
+use kv_node::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX as OPEN_BYTES_MAX;
+use kv_node::exposition::{Collector, Exposition};
+use kv_node::node::Handle;
+use kv_proto::accounts::v1::accounts_server::AccountsServer;
+use kv_proto::admin::v1::admin_server::AdminServer;
+use kv_proto::classic::v1::classic_server::ClassicServer;
+use kv_proto::kv::v1::kv_server::KvServer;
+use kv_proto::lock::v1::lock_server::LockServer;
+use kv_proto::shard::v1::shards_server::ShardsServer;
+use listen::Boxed;
+use thiserror::Error;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tonic::transport::Server;
+
+pub use fuzz::fuzz_requests;
+pub use kv_proto::reason::{LEADER_KEY, OUTCOME_KEY, OUTCOME_REJECTED};
+use stats::GrpcStats;
+
+/// Bytes of one message: the largest batch, and what is around it.
+const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
+
+/// Calls under way on one connection; more wait in the client.
+const STREAMS_MAX: u32 = 1_024;
+
+/// Bytes that a client may send before the server has looked at them.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+
+/// Idle connections are asked whether they are still there.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+
+/// Why the door stopped.
+#[derive(Debug, Error)]
+pub enum GrpcError {
+    /// The descriptions of the services can't be read: a mistake in the build.
+    #[error("the reflection service could not be made")]
+    Reflection(#[source] tonic_reflection::server::Error),
+    /// Serving failed.
+    #[error("the gRPC door failed")]
+    Serve(#[source] tonic::transport::Error),
+}
+
+/// What the gRPC door counts, shared with the HTTP door's metrics.
+#[derive(Clone, Debug, Default)]
+pub struct GrpcMetrics(Arc<GrpcStats>);
+
+impl Collector for GrpcMetrics {
+    fn collect(&self, text: &mut Exposition) {
+        self.0.collect(text);
+    }
+}
+
+/// Serves connections as they come in, until `shutdown`; then calls under way are finished. Encrypted ones, if the
+/// node has any, come by themselves.
+///
+/// # Errors
+///
+/// When the services can't be made or the server fails.
+pub async fn serve(
+    handle: Handle,
+    incoming: mpsc::Receiver<TcpStream>,
+    metrics: GrpcMetrics,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), GrpcError> {
+    listen::serve_until(shutdown, |stopped| {
+        serve_all(handle, incoming, metrics, stopped)
+    })
+    .await
+}
+
+fn serve_all(
+    handle: Handle,
+    incoming: mpsc::Receiver<TcpStream>,
+    metrics: GrpcMetrics,
+    shutdown: Boxed<'static, ()>,
+) -> Boxed<'static, Result<(), GrpcError>> {
+    Box::pin(async move {
+        let incoming = incoming::Incoming {
+            plain: incoming,
+            others: handle.admission().take_grpc_streams(),
+            visitors: handle.admission().connections().clone(),
+        };
+        let described = || {
+            tonic_reflection::server::Builder::configure()
+                .register_encoded_file_descriptor_set(kv_proto::FILE_DESCRIPTOR_SET)
+                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        };
+        let reflection = described().build_v1().map_err(GrpcError::Reflection)?;
+        // Many tools know only the older version: grpc_cli, and Postman and grpcui of some years ago.
+        let older_reflection = described().build_v1alpha().map_err(GrpcError::Reflection)?;
+        let (reporter, health) = tonic_health::server::health_reporter();
+        let (closing, is_closing) = tokio::sync::watch::channel(false);
+        let shutdown = async {
+            shutdown.await;
+            // Calls that would never end by themselves end now.
+            closing.send_replace(true);
+        };
+        let kv_closing = is_closing.clone();
+        let kv = kv_service::KvService {
+            handle: handle.clone(),
+            stats: metrics.0,
+            closing: is_closing.clone(),
+        };
+        let classic = ClassicServer::new(classic::ClassicService { kv: kv.clone() });
+        let kv = KvServer::new(kv)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let admin = AdminServer::new(admin::AdminService {
+            handle: handle.clone(),
+            backups: backup::Backups::new(is_closing),
+        })
+        .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let lock = LockServer::new(lock_service::LockService {
+            handle: handle.clone(),
+            closing: kv_closing,
+        });
+        let accounts = AccountsServer::new(accounts_service::AccountsService {
+            handle: handle.clone(),
+        });
+        let shards = ShardsServer::new(shards_service::ShardsService {
+            handle: handle.clone(),
+        });
+        let server = Server::builder()
+            .layer(guard::Guard(handle.clone()))
+            .max_concurrent_streams(STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .http2_keepalive_interval(Some(KEEPALIVE))
+            .add_service(kv)
+            .add_service(lock)
+            .add_service(admin)
+            .add_service(accounts)
+            .add_service(shards)
+            .add_service(classic)
+            // These three need no authentication.
+            .add_service(health.max_decoding_message_size(OPEN_BYTES_MAX))
+            .add_service(reflection.max_decoding_message_size(OPEN_BYTES_MAX))
+            .add_service(older_reflection.max_decoding_message_size(OPEN_BYTES_MAX))
+            .serve_with_incoming_shutdown(incoming, shutdown);
+        tokio::select! {
+            served = server => served.map_err(GrpcError::Serve),
+            never = health::report(handle, reporter) => match never {},
+        }
+    })
+}

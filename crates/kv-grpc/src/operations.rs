@@ -1,0 +1,314 @@
+//! Operations as commands of the state machine, and its replies as their answers.
+
+use bytes::Bytes;
+use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX, REQUEST_NAME_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_core::{
+    AppendReturning, Batch, ClusterTime, Command, Condition, Deadline, Expiry, Fence, ListPage,
+    ListQuery, Meta, Put, Reply, ReplyError, RequestName, Returning, hash_slot,
+};
+use kv_node::api::ANSWER_KEPT;
+use kv_node::node::locks;
+use kv_proto::kv::v1 as pb;
+use pb::operation::Operation;
+use pb::operation_result::Result as OperationResult;
+use tonic::Status;
+
+use super::{status, txn};
+
+pub(super) fn failure(status: &Status) -> OperationResult {
+    OperationResult::Failure(pb::Failure {
+        code: status.code() as i32,
+        message: status.message().to_owned(),
+    })
+}
+
+pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
+    match key.len() {
+        0 => Err(Status::invalid_argument("the key is empty")),
+        1..=KEY_BYTES_MAX => Ok(()),
+        bytes => Err(Status::invalid_argument(format!(
+            "the key of {bytes} bytes exceeds the limit of {KEY_BYTES_MAX}"
+        ))),
+    }
+}
+
+pub(super) fn check_value(value: &[u8]) -> Result<(), Status> {
+    if value.len() <= VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "the value of {} bytes exceeds the limit of {VALUE_BYTES_MAX}",
+        value.len()
+    )))
+}
+
+/// The terms of an operation.
+pub(super) const fn terms(operation: &Operation) -> Terms<'_> {
+    let (once, fence) = match operation {
+        Operation::Put(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::Append(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::Delete(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::CompareAndSet(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::Increment(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::Txn(it) => (it.once.as_ref(), it.fence.as_ref()),
+        Operation::Get(_) | Operation::List(_) => (None, None),
+    };
+    Terms { once, fence }
+}
+
+/// What operations count against the limit of a batch.
+pub(super) fn weight(operations: &[pb::Operation]) -> usize {
+    let weight = |operation: &pb::Operation| match &operation.operation {
+        Some(Operation::Txn(it)) => (it.compare.len() + it.success.len() + it.failure.len()).max(1),
+        _ => 1,
+    };
+    operations.iter().map(weight).sum()
+}
+
+/// What an operation may be wrapped in.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Terms<'a> {
+    /// Its name, if it may be repeated.
+    pub(super) once: Option<&'a pb::Once>,
+    /// The lock that must be held.
+    pub(super) fence: Option<&'a pb::Fence>,
+}
+
+impl Terms<'_> {
+    pub(super) const fn is_none(self) -> bool {
+        self.once.is_none() && self.fence.is_none()
+    }
+}
+
+/// Adds the only command of `request` to a batch, on its terms if it has some. The name is outside: a
+/// repeated request gets its answer whatever became of the lock.
+pub(super) fn push_on_terms(
+    terms: Terms<'_>,
+    request: &Batch,
+    batch: &mut Batch,
+) -> Result<(), Status> {
+    let Some(fence) = terms.fence else {
+        return push_named(terms.once, request, batch);
+    };
+    locks::check_name(&fence.lock).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let mut fenced = Batch::new();
+    let (name, token) = (&*fence.lock, fence.token);
+    fenced.push_fenced(Fence { name, token }, request);
+    push_named(terms.once, &fenced, batch)
+}
+
+fn push_named(once: Option<&pb::Once>, request: &Batch, batch: &mut Batch) -> Result<(), Status> {
+    let Some(once) = once else {
+        batch.append(request);
+        return Ok(());
+    };
+    if once.session.is_empty() || once.session.len() > REQUEST_NAME_BYTES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "a session is named by 1 to {REQUEST_NAME_BYTES_MAX} bytes"
+        )));
+    }
+    let previous = Some(&*once.previous_key).filter(|key| !key.is_empty());
+    let name = RequestName {
+        bytes: &once.session,
+        sequence: once.sequence,
+        previous: previous.map(hash_slot),
+        keep_ms: u64::try_from(ANSWER_KEPT.as_millis()).unwrap_or(u64::MAX),
+    };
+    batch.push_once(name, request);
+    Ok(())
+}
+
+/// Adds an operation to a batch as one command, or nothing if it can't be right.
+pub(super) fn encode(operation: &Operation, batch: &mut Batch) -> Result<(), Status> {
+    let terms = terms(operation);
+    if terms.is_none() {
+        return encode_plain(operation, batch);
+    }
+    let mut request = Batch::new();
+    encode_plain(operation, &mut request)?;
+    push_on_terms(terms, &request, batch)
+}
+
+fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> {
+    match operation {
+        Operation::Get(get) => {
+            check_key(&get.key)?;
+            batch.push(&Command::Look {
+                key: &get.key,
+                with_value: true,
+            });
+        }
+        Operation::List(list) => {
+            for key in [&list.prefix, &list.after] {
+                if key.len() > KEY_BYTES_MAX {
+                    check_key(key)?;
+                }
+            }
+            batch.push(&Command::List(query(list)));
+        }
+        Operation::Increment(increment) => {
+            check_key(&increment.key)?;
+            batch.push(&Command::Increment {
+                key: &increment.key,
+                by: increment.by,
+            });
+        }
+        Operation::Put(put) => {
+            check_key(&put.key)?;
+            check_value(&put.value)?;
+            let expiry = expiry(put.expiry.as_ref())?;
+            let returning = if put.return_version {
+                Returning::Version
+            } else {
+                Returning::Status
+            };
+            batch.push(&Command::Put(Put {
+                expiry,
+                returning,
+                ..Put::new(&put.key, &put.value)
+            }));
+        }
+        Operation::Append(append) => {
+            check_key(&append.key)?;
+            check_value(&append.value)?;
+            batch.push(&Command::Append {
+                key: &append.key,
+                value: &append.value,
+                returning: AppendReturning::NewLength,
+            });
+        }
+        Operation::Delete(delete) => {
+            delete.keys.iter().try_for_each(|key| check_key(key))?;
+            batch.push(&Command::Delete {
+                keys: delete.keys.iter().map(|key| &**key).collect(),
+            });
+        }
+        Operation::CompareAndSet(set) => {
+            check_key(&set.key)?;
+            check_value(&set.value)?;
+            batch.push(&Command::Put(Put {
+                condition: condition(set.expected.as_ref()),
+                returning: Returning::Version,
+                ..Put::new(&set.key, &set.value)
+            }));
+        }
+        Operation::Txn(request) => txn::encode_plain(request, batch)?,
+    }
+    Ok(())
+}
+
+fn expiry(requested: Option<&pb::put_request::Expiry>) -> Result<Expiry, Status> {
+    Ok(match requested {
+        None | Some(pb::put_request::Expiry::KeepExpiry(false)) => Expiry::Clear,
+        Some(pb::put_request::Expiry::KeepExpiry(true)) => Expiry::Keep,
+        Some(pb::put_request::Expiry::ExpireAfterMs(millis)) => {
+            let millis = i64::try_from(*millis).ok().filter(|&millis| millis > 0);
+            let millis = millis
+                .ok_or_else(|| Status::invalid_argument("expire_after_ms must be above zero"))?;
+            Expiry::Set(Deadline::After(millis))
+        }
+    })
+}
+
+fn condition(expected: Option<&pb::compare_and_set_request::Expected>) -> Condition<'_> {
+    match expected {
+        None => Condition::IfVersion(0),
+        Some(pb::compare_and_set_request::Expected::Version(version)) => {
+            Condition::IfVersion(*version)
+        }
+        Some(pb::compare_and_set_request::Expected::ExpectedValue(value)) => {
+            Condition::IfValue(value)
+        }
+    }
+}
+
+/// The answer to an operation from the state machine's reply.
+pub(super) fn decode(operation: &Operation, reply: &Reply) -> Result<OperationResult, Status> {
+    Ok(match (operation, reply) {
+        (Operation::CompareAndSet(_), Reply::Version(version)) => swapped(true, *version),
+        (
+            Operation::CompareAndSet(_),
+            Reply::Error(
+                ReplyError::VersionMismatch { current } | ReplyError::ValueMismatch { current },
+            ),
+        ) => swapped(false, *current),
+        (_, Reply::Error(error)) => return Err(status::of_reply(*error)),
+        (Operation::Put(_), Reply::Ok) => OperationResult::Put(pb::PutResponse { version: 0 }),
+        (Operation::Put(_), Reply::Version(version)) => {
+            OperationResult::Put(pb::PutResponse { version: *version })
+        }
+        (Operation::Append(_), Reply::Integer(length)) => {
+            OperationResult::Append(pb::AppendResponse {
+                length: count(*length),
+            })
+        }
+        (Operation::Delete(_), Reply::Integer(deleted)) => {
+            OperationResult::Delete(pb::DeleteResponse {
+                deleted: count(*deleted),
+            })
+        }
+        (Operation::Increment(_), Reply::Integer(sum)) => {
+            OperationResult::Increment(pb::IncrementResponse { value: *sum })
+        }
+        (Operation::Get(_), Reply::Seen(seen)) => OperationResult::Get(pb::GetResponse {
+            value: seen
+                .record
+                .as_ref()
+                .map(|(meta, bytes)| value(seen.time, bytes.clone(), *meta)),
+        }),
+        (Operation::List(list), Reply::Listing(page)) => {
+            OperationResult::List(listing(ListPage::clone(page), list.keys_only))
+        }
+        (Operation::Txn(request), Reply::Transaction(done)) => {
+            OperationResult::Txn(txn::answer(request, done))
+        }
+        (_, other) => return Err(Status::internal(format!("unexpected reply {other:?}"))),
+    })
+}
+
+const fn swapped(stored: bool, version: u64) -> OperationResult {
+    OperationResult::CompareAndSet(pb::CompareAndSetResponse { stored, version })
+}
+
+fn count(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+pub(super) const fn value(time: ClusterTime, bytes: Bytes, meta: Meta) -> pb::Value {
+    pb::Value {
+        value: bytes,
+        version: meta.version,
+        expires_at_ms: time.expiry_date_ms(meta),
+    }
+}
+
+pub(super) fn query(request: &pb::ListRequest) -> ListQuery<'_> {
+    ListQuery {
+        prefix: &request.prefix,
+        after: Some(&*request.after).filter(|after| !after.is_empty()),
+        limit: match usize::try_from(request.limit) {
+            Ok(limit @ 1..=LIST_ITEMS_MAX) => limit,
+            _ => LIST_ITEMS_MAX,
+        },
+        keys_only: request.keys_only,
+    }
+}
+
+/// A page as clients get it. It ended after so many bytes that a message stays far below the 4 MiB
+/// which they take, unless a single value is that long.
+pub(super) fn listing(page: ListPage, keys_only: bool) -> pb::ListResponse {
+    let next = match page.items.last() {
+        Some(last) if page.more => last.key.clone(),
+        _ => Bytes::new(),
+    };
+    let time = page.time;
+    let entries = page.items.into_iter().map(|item| pb::Entry {
+        key: item.key,
+        value: (!keys_only).then(|| value(time, item.value, item.meta)),
+    });
+    pb::ListResponse {
+        entries: entries.collect(),
+        next,
+        revision: 0,
+    }
+}

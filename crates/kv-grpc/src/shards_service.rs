@@ -1,0 +1,205 @@
+//! The service `Shards`.
+
+use accounts::commands::ADMINISTRATION;
+use kv_core::SlotSet;
+use kv_node::node::Handle;
+use kv_node::shards::{Departure, ShardError};
+use kv_proto::shard::v1 as pb;
+use pb::change_request::Change;
+use shard_core::{CONTROLLER, ChangeError, Configuration, Homes, Sizing};
+use stdx::{GroupId, NodeId};
+use tonic::{Request, Response, Status};
+
+use super::deadline::within;
+use super::guard::allow;
+use super::status;
+
+/// Serves operators who spread the data.
+#[derive(Debug)]
+pub(super) struct ShardsService {
+    pub(super) handle: Handle,
+}
+
+type Answer = Result<Response<pb::Configuration>, Status>;
+
+#[tonic::async_trait]
+impl pb::shards_server::Shards for ShardsService {
+    async fn query(&self, request: Request<pb::QueryRequest>) -> Answer {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, "info")?;
+            let number = Some(body.number).filter(|&number| number != 0);
+            let found = self.handle.admin().shards(number).await;
+            found
+                .map(|configuration| describe(&self.handle, &configuration))
+                .map_err(|error| refused(&error, &self.handle))
+        })
+        .await
+    }
+
+    async fn change(&self, request: Request<pb::ChangeRequest>) -> Answer {
+        let (metadata, _, body) = request.into_parts();
+        within(&metadata, async {
+            allow(&self.handle, ADMINISTRATION)?;
+            let change = body.change;
+            let change = change.ok_or_else(|| Status::invalid_argument("nothing to change"))?;
+            let moved = match &change {
+                Change::Move(it) => slots_of(&it.slots)?,
+                _ => SlotSet::default(),
+            };
+            let homes = self.handle.monitor().homes();
+            let change = |present: &Configuration| apply(present, &change, &moved, &homes);
+            let changed = if body.dry_run {
+                let present = self.handle.admin().shards(None).await;
+                present.and_then(|present| Ok(change(&present)?))
+            } else {
+                self.handle.admin().change_shards(change).await
+            };
+            changed
+                .map(|configuration| describe(&self.handle, &configuration))
+                .map_err(|error| refused(&error, &self.handle))
+        })
+        .await
+    }
+}
+
+fn apply(
+    present: &Configuration,
+    change: &Change,
+    moved: &SlotSet,
+    homes: &Homes,
+) -> Result<Configuration, ChangeError> {
+    let replicas = |count: u32| usize::try_from(count).ok().filter(|&count| count > 0);
+    match change {
+        Change::Join(join) => {
+            let nodes = || join.nodes.iter().copied().map(NodeId::new).collect();
+            let one = |it: &Configuration, group| match join.nodes[..] {
+                [] => it.join_anywhere(group, homes, replicas(join.replicas)),
+                _ => it.join(group, nodes()),
+            };
+            present.join_several(GroupId::new(join.group), join.count.max(1), one)
+        }
+        Change::Place(place) => {
+            let nodes = place.nodes.iter().copied().map(NodeId::new);
+            present.place(GroupId::new(place.group), nodes.collect())
+        }
+        Change::Spread(spread) => present.spread_nodes(homes, replicas(spread.replicas)),
+        Change::Drain(drain) => {
+            present.drain(NodeId::new(drain.node), homes, replicas(drain.replicas))
+        }
+        Change::Evacuate(it) => present.evacuate(NodeId::new(it.node), homes),
+        Change::Refill(it) => present.refill(NodeId::new(it.node)),
+        Change::Leave(leave) => present.leave(GroupId::new(leave.group)),
+        Change::Move(to) => present.assign(moved, GroupId::new(to.group)),
+        Change::Balance(balance) => match &balance.sizing {
+            Some(sizing) => Ok(present.size_by_load(sizing_of(sizing)?)),
+            None if balance.by_load => Ok(present.balance_by_load()),
+            None => Ok(present.balance()),
+        },
+        Change::Stay(pb::Stay {}) => Ok(present.stay().unwrap_or_else(|| present.clone())),
+    }
+}
+
+fn sizing_of(sizing: &pb::Sizing) -> Result<Sizing, ChangeError> {
+    let chosen = |count: u64| Some(count).filter(|&count| count > 0);
+    let (requests, bytes) = (chosen(sizing.requests), chosen(sizing.bytes));
+    Sizing::new(sizing.least, sizing.most, requests, bytes)
+}
+
+fn slots_of(ranges: &[pb::SlotRange]) -> Result<SlotSet, Status> {
+    let texts: Vec<_> = ranges
+        .iter()
+        .map(|range| format!("{}-{}", range.first, range.last))
+        .collect();
+    let slots = texts.join(",").parse::<SlotSet>();
+    slots.map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn refused(error: &ShardError, handle: &Handle) -> Status {
+    match error {
+        ShardError::Read(error) => status::of_read(*error, handle),
+        ShardError::Execute(error) => status::of_execute(*error, handle),
+        ShardError::Refused(error) => status::of_reply(*error),
+        ShardError::Forgotten(_) => Status::not_found(error.to_string()),
+        ShardError::Contended => status::rejected(Status::unavailable(error.to_string())),
+        ShardError::Members(_) => Status::unavailable(error.to_string()),
+        ShardError::Change(ChangeError::Range { .. } | ChangeError::Full { .. }) => {
+            Status::invalid_argument(error.to_string())
+        }
+        ShardError::Change(_) | ShardError::Stranger(_) => {
+            Status::failed_precondition(error.to_string())
+        }
+    }
+}
+
+fn controller(handle: &Handle) -> Option<pb::Controller> {
+    let nodes = handle.monitor().controller_nodes();
+    (!nodes.is_empty()).then(|| pb::Controller {
+        nodes: nodes.into_iter().map(NodeId::get).collect(),
+        leader: handle
+            .monitor()
+            .leader_of(CONTROLLER)
+            .map_or(0, NodeId::get),
+    })
+}
+
+fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration {
+    let ranges = |slots: Option<&SlotSet>| {
+        let ranges = slots.into_iter().flat_map(SlotSet::ranges);
+        ranges
+            .map(|(first, last)| pb::SlotRange {
+                first: first.into(),
+                last: last.into(),
+            })
+            .collect()
+    };
+    let (held, wanted) = (configuration.held_by_each(), configuration.wanted_of_each());
+    let groups = configuration.groups.iter().map(|(id, group)| pb::Group {
+        id: id.get(),
+        nodes: group.nodes.iter().map(|node| node.get()).collect(),
+        takes_part: group.takes_part,
+        slots: ranges(held.get(id)),
+        wanted: ranges(wanted.get(id)),
+        leader: handle.monitor().leader_of(*id).map_or(0, NodeId::get),
+        before: group.before.iter().map(|node| node.get()).collect(),
+        replicas_wanted: u32::try_from(configuration.replicas_wanted(*id)).unwrap_or(u32::MAX),
+    });
+    let departures = handle.monitor().departures(configuration).into_iter();
+    let departures = departures.map(|(group, departure)| {
+        let Departure {
+            slots_left,
+            progress,
+        } = departure;
+        // Slots without data take time, too, and nobody knows how much.
+        let is_known = progress.began_ms > 0 && (progress.left > 0 || slots_left == 0);
+        let left_ms = progress.time_left().filter(|_| is_known);
+        pb::Departure {
+            group: group.get(),
+            slots: progress.slots,
+            slots_left,
+            bytes: progress.bytes + progress.copied,
+            bytes_left: progress.left,
+            bytes_per_second: progress.rate,
+            left_ms: left_ms.and_then(|left| u64::try_from(left.as_millis()).ok()),
+            writes_waited_us: progress.waited_us,
+            began_ms: progress.began_ms,
+            told_ms: progress.told_ms,
+        }
+    });
+    pb::Configuration {
+        number: configuration.number,
+        controller: controller(handle),
+        departures: departures.collect(),
+        groups: groups.collect(),
+        by_load: configuration.by_load,
+        newcomers: configuration.newcomers.iter().map(|it| it.get()).collect(),
+        drained: configuration.drained.iter().map(|it| it.get()).collect(),
+        sizing: configuration.sizing.map(|sizing| pb::Sizing {
+            least: sizing.least(),
+            most: sizing.most(),
+            requests: sizing.requests(),
+            bytes: sizing.bytes(),
+        }),
+        unsettled: u32::try_from(configuration.unsettled().len()).unwrap_or(u32::MAX),
+    }
+}

@@ -1,0 +1,140 @@
+//! Transactions: one command of the log each.
+
+use kv_core::{Batch, Compare, Operand, Relation, Reply, TransactionReply};
+use kv_proto::kv::v1 as pb;
+use pb::compare::{Relation as PbRelation, With};
+use pb::operation::Operation;
+use tonic::Status;
+
+use super::kv_service::OPERATIONS_MAX;
+use super::operations::{self, Terms, check_key, check_value, failure, push_on_terms};
+use super::status;
+
+/// Adds a transaction to a batch, or nothing if it can't be right.
+///
+/// # Errors
+///
+/// The status that a gRPC client would get.
+pub fn encode(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status> {
+    let terms = Terms {
+        once: request.once.as_ref(),
+        fence: request.fence.as_ref(),
+    };
+    if terms.is_none() {
+        return encode_plain(request, batch);
+    }
+    let mut transaction = Batch::new();
+    encode_plain(request, &mut transaction)?;
+    push_on_terms(terms, &transaction, batch)
+}
+
+/// The same without the terms on which it may run.
+pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Result<(), Status> {
+    let operations = request.success.len() + request.failure.len();
+    for (count, what) in [
+        (operations, "operations"),
+        (request.compare.len(), "comparisons"),
+    ] {
+        if count > OPERATIONS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "{count} {what} exceed the limit of {OPERATIONS_MAX} in a transaction"
+            )));
+        }
+    }
+    let compares = request.compare.iter().map(compare);
+    let compares = compares.collect::<Result<Vec<_>, _>>()?;
+    let list = |name, list: &[pb::Operation]| {
+        let mut commands = Batch::new();
+        for (at, operation) in list.iter().enumerate() {
+            let encoded = match &operation.operation {
+                Some(Operation::Txn(_)) => Err(Status::invalid_argument(
+                    "a transaction can't stand inside another one",
+                )),
+                Some(operation) if !operations::terms(operation).is_none() => Err(
+                    Status::invalid_argument("only the transaction itself has `once` and `fence`"),
+                ),
+                Some(operation) => operations::encode(operation, &mut commands),
+                None => Err(Status::invalid_argument("it says nothing")),
+            };
+            // Nobody counts ten thousand of them.
+            encoded.map_err(|error| {
+                Status::new(
+                    error.code(),
+                    format!("{name} operation {}: {}", at + 1, error.message()),
+                )
+            })?;
+        }
+        Ok::<_, Status>(commands)
+    };
+    let (then, otherwise) = (
+        list("success", &request.success)?,
+        list("failure", &request.failure)?,
+    );
+    batch.push_transaction(&compares, &then, &otherwise);
+    Ok(())
+}
+
+fn compare(compare: &pb::Compare) -> Result<Compare<'_>, Status> {
+    check_key(&compare.key)?;
+    let key = &*compare.key;
+    let stated = PbRelation::try_from(compare.relation)
+        .map_err(|_| Status::invalid_argument(format!("unknown relation {}", compare.relation)))?;
+    let relation = match stated {
+        PbRelation::Unspecified | PbRelation::Equal => Relation::Equal,
+        PbRelation::NotEqual => Relation::NotEqual,
+        PbRelation::Less => Relation::Less,
+        PbRelation::Greater => Relation::Greater,
+    };
+    let with = match &compare.with {
+        Some(With::Version(version)) => Operand::Version(*version),
+        Some(With::Value(value)) => {
+            check_value(value)?;
+            Operand::Value(value)
+        }
+        None | Some(With::Exists(_)) if stated != PbRelation::Unspecified => {
+            return Err(Status::invalid_argument(
+                "a relation needs a version or a value to compare with",
+            ));
+        }
+        None | Some(With::Exists(true)) => return Ok(Compare::exists(key)),
+        Some(With::Exists(false)) => return Ok(Compare::version(key, 0)),
+    };
+    Ok(Compare {
+        key,
+        relation,
+        with,
+    })
+}
+
+/// The answer from the state machine's reply.
+///
+/// # Errors
+///
+/// The status that a gRPC client would get.
+pub fn decode(request: &pb::TxnRequest, replies: Vec<Reply>) -> Result<pb::TxnResponse, Status> {
+    match replies.into_iter().next() {
+        Some(Reply::Transaction(done)) => Ok(answer(request, &done)),
+        Some(Reply::Error(error)) => Err(status::of_reply(error)),
+        _ => Err(Status::internal("a transaction's reply is missing")),
+    }
+}
+
+/// What a transaction did.
+pub(super) fn answer(request: &pb::TxnRequest, done: &TransactionReply) -> pb::TxnResponse {
+    let operations = if done.succeeded {
+        &request.success
+    } else {
+        &request.failure
+    };
+    let results = operations.iter().zip(&done.replies);
+    let results = results.filter_map(|(operation, reply)| {
+        let result = operations::decode(operation.operation.as_ref()?, reply);
+        Some(pb::OperationResult {
+            result: Some(result.unwrap_or_else(|status| failure(&status))),
+        })
+    });
+    pb::TxnResponse {
+        succeeded: done.succeeded,
+        results: results.collect(),
+    }
+}

@@ -1,0 +1,315 @@
+//! `Kv.Watch`: changes, in order, for as long as the client wants them.
+
+use bytes::Bytes;
+use kv_core::limits::KEY_BYTES_MAX;
+use kv_core::{Change, Piece, Revision};
+use kv_node::node::watches::{Watch, WatchError, is_watched};
+use kv_node::node::{HOME_GROUP, Handle, Scope};
+use kv_node::shards::follow::{FollowError, Following, Places};
+use kv_proto::kv::v1 as pb;
+use kv_proto::reason::failed;
+use pb::change::Type;
+use stdx::{GroupId, LogIndex};
+use tokio::sync::{mpsc, watch};
+use tonic::{Code, Status};
+
+use super::kv_service::KvService;
+use super::{guard, status};
+
+/// Answers that wait for the client.
+pub(super) const ANSWERS_MAX: usize = 4;
+
+/// An answer ends after so many changes or bytes, at the next change.
+const CHANGES_MAX: usize = 10_000;
+const ANSWER_BYTES_AIM: usize = 1 << 20;
+
+type Answers = mpsc::Sender<Result<pb::WatchResponse, Status>>;
+
+/// A call of `Watch` that was accepted.
+#[derive(Debug)]
+pub(super) struct Begun {
+    changes: Changes,
+    prefix: Bytes,
+}
+
+/// Where changes come from.
+#[derive(Debug)]
+enum Changes {
+    /// The only group there is.
+    One {
+        watch: Watch,
+        /// Whether the client would understand several.
+        several_groups: bool,
+    },
+    All(Box<Following>),
+}
+
+/// Checks a request. What was acknowledged before it is history then, and not news.
+pub(super) async fn begin(service: &KvService, request: pb::WatchRequest) -> Result<Begun, Status> {
+    let prefix = request.prefix.clone();
+    if prefix.len() > KEY_BYTES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "a prefix of {} bytes: keys have at most {KEY_BYTES_MAX}",
+            prefix.len()
+        )));
+    }
+    let handle = &service.handle;
+    guard::allow_read(handle, Scope::Prefix(&prefix))?;
+    // This node may have yet to hear that there are several groups.
+    handle
+        .database()
+        .read_barrier()
+        .await
+        .map_err(|error| status::of_read(error, handle))?;
+    check_origin(&request.origin, handle)?;
+    let several_groups = request.several_groups;
+    let changes = if several_groups && handle.database().was_sharded() {
+        let followed = handle
+            .database()
+            .watch_all(prefix.clone(), places(&request))
+            .await;
+        followed.map(Box::new).map(Changes::All)
+    } else {
+        status::check_one_group(handle, "this watch")?;
+        let from = Some(LogIndex::new(request.from_revision)).filter(|from| *from > LogIndex::ZERO);
+        let watch = handle.database().watch(prefix.clone(), from).await;
+        watch.map(|watch| Changes::One {
+            watch,
+            several_groups,
+        })
+    };
+    let changes = changes.map_err(|error| refused(&error, handle))?;
+    Ok(Begun { changes, prefix })
+}
+
+/// Identifies this cluster's history by the random ids of its members' data directories. The cluster
+/// id would not do: it comes from a name, which a restored cluster often shares.
+fn origin(handle: &Handle) -> Bytes {
+    let stores = handle.monitor().data_directory_ids();
+    stores.into_iter().flat_map(u64::to_le_bytes).collect()
+}
+
+/// Members come and go, so one common directory is enough.
+fn check_origin(theirs: &[u8], handle: &Handle) -> Result<(), Status> {
+    let own = handle.monitor().data_directory_ids();
+    let (stores, _) = theirs.as_chunks();
+    if theirs.is_empty()
+        || stores
+            .iter()
+            .any(|it| own.contains(&u64::from_le_bytes(*it)))
+    {
+        return Ok(());
+    }
+    let text = "the watch began in another cluster, which this one has replaced: list the keys, and \
+                watch from there";
+    Err(failed(Code::OutOfRange, text, "HISTORY_GONE"))
+}
+
+/// The places that a client goes on from, if it names any.
+fn places(request: &pb::WatchRequest) -> Option<Places> {
+    let others = request.places.iter().map(|it| (it.group, it.revision));
+    let all = others.chain([(HOME_GROUP.get(), request.from_revision)]);
+    let named = all.filter(|(_, revision)| *revision > 0);
+    let named = named.map(|(group, revision)| (GroupId::new(group), LogIndex::new(revision)));
+    let places: Places = named.collect();
+    (!places.is_empty()).then_some(places)
+}
+
+fn refused(error: &FollowError, handle: &Handle) -> Status {
+    let text = error.to_string();
+    match error {
+        FollowError::Watch(WatchError::Gone(_)) | FollowError::Ended(_) => {
+            failed(Code::OutOfRange, text, "HISTORY_GONE")
+        }
+        FollowError::Watch(WatchError::TooMany) => {
+            failed(Code::ResourceExhausted, text, "OVERLOADED")
+        }
+        FollowError::Future { .. } => Status::invalid_argument(text),
+        FollowError::Read(error) => status::of_read(*error, handle),
+        FollowError::Execute(error) => status::of_execute(*error, handle),
+        FollowError::Away { .. } | FollowError::Watch(WatchError::Left) => {
+            failed(Code::Unavailable, text, "GROUP_AWAY")
+        }
+    }
+}
+
+impl Changes {
+    /// The next ones, and whose they are.
+    async fn next(&mut self) -> Result<(u64, Piece), FollowError> {
+        match self {
+            Self::One { watch, .. } => Ok((0, watch.next().await?)),
+            Self::All(following) => {
+                let (group, piece) = following.next().await?;
+                Ok((group.get(), piece))
+            }
+        }
+    }
+
+    /// Why nothing can be told from this change on, if it can't: another group knows what follows.
+    fn end_at(&self, change: &Change<'_>) -> Option<Status> {
+        match (self, change) {
+            (Self::One { several_groups, .. }, Change::Left { .. } | Change::Came { .. }) => {
+                Some(if *several_groups {
+                    sharded()
+                } else {
+                    let text = "other groups had some of the keys then: list the keys, and watch from there";
+                    failed(Code::OutOfRange, text, "HISTORY_GONE")
+                })
+            }
+            _ => None,
+        }
+    }
+
+    /// Says that everything that the client wants to know comes behind this.
+    fn begun(&self) -> pb::WatchResponse {
+        let before = |place: LogIndex| place.get().saturating_sub(1);
+        match self {
+            Self::One { watch, .. } => pb::WatchResponse {
+                revision: before(watch.place()),
+                ..pb::WatchResponse::default()
+            },
+            Self::All(following) => {
+                let places = following.places();
+                let home = places.get(&HOME_GROUP).copied();
+                let places = places.iter().map(|(group, next)| pb::Place {
+                    group: group.get(),
+                    revision: next.get(),
+                });
+                pb::WatchResponse {
+                    revision: home.map_or(0, before),
+                    group: HOME_GROUP.get(),
+                    places: places.collect(),
+                    ..pb::WatchResponse::default()
+                }
+            }
+        }
+    }
+}
+
+fn sharded() -> Status {
+    let text = "the data is in several groups now: begin again";
+    failed(Code::Unavailable, text, "SHARDED")
+}
+
+impl Begun {
+    /// Runs until the client goes away, the history is gone, or the door closes.
+    pub(super) async fn serve(
+        self,
+        handle: Handle,
+        mut closing: watch::Receiver<bool>,
+        answers: Answers,
+    ) {
+        let prefix = self.prefix.clone();
+        let is_one = matches!(self.changes, Changes::One { .. });
+        let end = tokio::select! {
+            forbidden = guard::until_forbidden(&handle, &prefix) => Some(forbidden),
+            () = handle.database().until_sharded(), if is_one => Some(sharded()),
+            end = self.tell(&handle, &answers) => end,
+            _ = closing.wait_for(|closing| *closing) => Some(failed(
+                Code::Unavailable,
+                "the node is shutting down: go on at another one",
+                "SHUTTING_DOWN",
+            )),
+            () = answers.closed() => None,
+        };
+        if let Some(status) = end {
+            // The client may be gone, which is fine.
+            drop(answers.send(Err(status)).await);
+        }
+    }
+
+    /// `None` when the client is gone.
+    async fn tell(mut self, handle: &Handle, answers: &Answers) -> Option<Status> {
+        let mut sent = origin(handle);
+        let begun = pb::WatchResponse {
+            origin: sent.clone(),
+            ..self.changes.begun()
+        };
+        answers.send(Ok(begun)).await.ok()?;
+        loop {
+            let (group, piece) = match self.changes.next().await {
+                Ok(told) => told,
+                Err(error) => return Some(refused(&error, handle)),
+            };
+            let mut answer = Answer::new(group);
+            for revision in &piece.revisions {
+                let before = revision.index.get().saturating_sub(1);
+                for change in Change::all(&revision.changes) {
+                    if !is_watched(&change, &self.prefix) {
+                        continue;
+                    }
+                    if let Some(end) = self.changes.end_at(&change) {
+                        return Some(end);
+                    }
+                    if answer.is_full() {
+                        answers.send(Ok(answer.take(before))).await.ok()?;
+                    }
+                    answer.push(revision, &change);
+                }
+            }
+            let (mut last, current) = (answer.take(piece.through.get()), origin(handle));
+            if current != sent {
+                sent = current;
+                last.origin = sent.clone();
+            }
+            answers.send(Ok(last)).await.ok()?;
+        }
+    }
+}
+
+/// Changes for one message.
+#[derive(Debug)]
+struct Answer {
+    group: u64,
+    changes: Vec<pb::Change>,
+    bytes: usize,
+}
+
+impl Answer {
+    const fn new(group: u64) -> Self {
+        Self {
+            group,
+            changes: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.changes.len() >= CHANGES_MAX || self.bytes >= ANSWER_BYTES_AIM
+    }
+
+    /// Adds a change, which shares its memory with the history.
+    fn push(&mut self, revision: &Revision, change: &Change<'_>) {
+        let shared = |part: &[u8]| revision.changes.slice_ref(part);
+        let (kind, key, value, version) = match *change {
+            Change::Put {
+                key,
+                value,
+                version,
+            } => (Type::Put, shared(key), shared(value), version),
+            Change::Deleted { key, version } => (Type::Delete, shared(key), Bytes::new(), version),
+            Change::Expired { key, version } => (Type::Expire, shared(key), Bytes::new(), version),
+            Change::Cleared => (Type::Clear, Bytes::new(), Bytes::new(), 0),
+            // Of no matter to keys: they are as they were.
+            Change::Left { .. } | Change::Came { .. } => return,
+        };
+        self.bytes += key.len() + value.len();
+        self.changes.push(pb::Change {
+            revision: revision.index.get(),
+            r#type: kind.into(),
+            key,
+            value,
+            version,
+        });
+    }
+
+    fn take(&mut self, revision: u64) -> pb::WatchResponse {
+        let group = self.group;
+        pb::WatchResponse {
+            revision,
+            changes: core::mem::replace(self, Self::new(group)).changes,
+            group,
+            ..pb::WatchResponse::default()
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The frontends' counters and the node's state in Prometheus's text format. The node's own
+//! counters come from the process's recorder.
+
+use kv_node::exposition::Exposition;
+use kv_node::node::{LineStatus, NodeStatus, lease_policy_name};
+use kv_node::shards::Health;
+use kv_node::visitors::{Door, Doors, Visits};
+use listen::Tls;
+
+use crate::Sources;
+
+/// Everything that isn't in the recorder.
+pub(super) fn render(sources: &Sources) -> String {
+    let mut text = Exposition::default();
+    for frontend in &sources.frontends {
+        frontend.collect(&mut text);
+    }
+    let status = sources.handle.monitor().status();
+    doors(&status.doors, &mut text);
+    if status.line.address.is_some() {
+        line(&status.line, &mut text);
+    }
+    node(&status, &mut text);
+    health(&sources.handle.monitor().health(), &mut text);
+    let levels = sources.handle.monitor().feature_levels();
+    let help = "The feature level that the cluster uses.";
+    text.one("kontiki_feature_level", "gauge", help, levels.enabled);
+    let help = "The newest feature level that this node supports.";
+    text.one(
+        "kontiki_feature_level_supported",
+        "gauge",
+        help,
+        levels.supported,
+    );
+    let tls = sources.handle.admission().tls();
+    if let Some(ends_at) = tls.and_then(Tls::ends_at) {
+        text.one(
+            "kontiki_certificate_ends_seconds",
+            "gauge",
+            "Expiry of this node's certificate, as Unix time.",
+            ends_at,
+        );
+    }
+    text.into_text()
+}
+
+fn health(health: &Health, text: &mut Exposition) {
+    for (name, help, value) in [
+        (
+            "kontiki_groups_under_replicated",
+            "Groups that serve with fewer live replicas than they should have.",
+            health.groups_under_replicated(),
+        ),
+        (
+            "kontiki_groups_unavailable",
+            "Groups without a leader or a live majority.",
+            health.groups_unavailable(),
+        ),
+        (
+            "kontiki_slots_unavailable",
+            "Slots of unavailable groups.",
+            health.slots_unavailable(),
+        ),
+    ] {
+        text.one(name, "gauge", help, value);
+    }
+}
+
+fn doors(doors: &Doors, text: &mut Exposition) {
+    type Count = fn(&Visits) -> u64;
+    let counts: [(&str, &str, &str, Count); 2] = [
+        ("kontiki_clients", "gauge", "Clients connected.", |door| {
+            door.active
+        }),
+        (
+            "kontiki_clients_dropped_total",
+            "counter",
+            "Clients whose connection ended.",
+            |door| door.dropped,
+        ),
+    ];
+    for (name, kind, help, count) in counts {
+        text.head(name, kind, help);
+        for (door, visits) in Door::ALL.into_iter().zip(doors) {
+            let label = format!("door=\"{}\"", door.name());
+            text.sample(name, &label, count(visits));
+        }
+    }
+}
+
+fn line(line: &LineStatus, text: &mut Exposition) {
+    for (name, kind, help, value) in [
+        (
+            "kontiki_line_connections",
+            "gauge",
+            "Connected line protocol clients.",
+            line.active,
+        ),
+        (
+            "kontiki_line_connections_dropped_total",
+            "counter",
+            "Line protocol connections closed.",
+            line.dropped,
+        ),
+        (
+            "kontiki_line_connections_refused_total",
+            "counter",
+            "Line protocol connections refused over the limit.",
+            line.refused,
+        ),
+        (
+            "kontiki_line_requests_total",
+            "counter",
+            "Lines received.",
+            line.requests,
+        ),
+        (
+            "kontiki_line_errors_total",
+            "counter",
+            "Lines answered with an error.",
+            line.errors,
+        ),
+        (
+            "kontiki_line_answers_dropped_total",
+            "counter",
+            "Answers dropped because a client did not read them.",
+            line.answers_dropped,
+        ),
+    ] {
+        text.one(name, kind, help, value);
+    }
+}
+
+/// The numbers of a node's status: name, what it is, value.
+fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 15] {
+    let NodeStatus { disk, data, .. } = status;
+    [
+        ("raft_term", "The current term.", status.term.get()),
+        (
+            "raft_last_index",
+            "The last index of the log.",
+            status.last_index.get(),
+        ),
+        (
+            "raft_durable_index",
+            "The last index on this disk.",
+            status.durable.get(),
+        ),
+        (
+            "raft_committed_index",
+            "The last committed index.",
+            status.committed.get(),
+        ),
+        (
+            "raft_applied_index",
+            "The last applied index.",
+            status.applied.get(),
+        ),
+        (
+            "raft_first_index",
+            "The first index still in the log.",
+            status.first_index.get(),
+        ),
+        (
+            "raft_has_lease",
+            "Whether this node holds a read lease.",
+            u64::from(status.has_lease),
+        ),
+        ("wal_bytes", "Bytes of the log on disk.", disk.wal_bytes),
+        ("wal_segments", "Files of the log.", disk.wal_segments),
+        (
+            "disk_full",
+            "Whether this node refuses writes because its disk is full.",
+            u64::from(disk.full),
+        ),
+        (
+            "engine_disk_bytes",
+            "Bytes of the engine on disk.",
+            disk.engine_bytes,
+        ),
+        ("engine_keys", "Keys.", data.keys),
+        (
+            "engine_memory_bytes",
+            "Memory for keys and values.",
+            data.memory_bytes,
+        ),
+        ("watches", "Watches of this node.", status.watches),
+        (
+            "uptime_seconds",
+            "Seconds since the start.",
+            status.uptime.as_secs(),
+        ),
+    ]
+}
+
+fn node(status: &NodeStatus, text: &mut Exposition) {
+    for (name, help, value) in gauges(status) {
+        text.one(&format!("kontiki_{name}"), "gauge", help, value);
+    }
+    let name = "kontiki_raft_role";
+    text.head(
+        name,
+        "gauge",
+        "The role this node plays: 1 for the one it has.",
+    );
+    text.sample(name, &format!("role=\"{}\"", status.role.name()), 1);
+    let name = "kontiki_raft_lease_policy";
+    text.head(name, "gauge", "1 for the lease policy in force.");
+    let policy = lease_policy_name(status.lease_policy);
+    text.sample(name, &format!("policy=\"{policy}\""), 1);
+    let name = "kontiki_clock_ahead_seconds";
+    text.head(
+        name,
+        "gauge",
+        "Offset of a member's wall clock from the cluster's; negative if behind.",
+    );
+    for member in &status.members {
+        if let Some(ahead_ms) = member.clock_ahead_ms {
+            let label = format!("peer=\"{}\"", member.node_id.get());
+            text.sample(name, &label, ahead_ms as f64 / 1e3);
+        }
+    }
+    let name = "kontiki_raft_peer_lag_entries";
+    text.head(
+        name,
+        "gauge",
+        "Entries that a member still lacks; known to the leader.",
+    );
+    for member in &status.members {
+        text.sample(
+            name,
+            &format!("peer=\"{}\"", member.node_id.get()),
+            member.lag,
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! What the line door asks of the store besides batches of writes.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use engine::EngineError;
+use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::{Batch, Command, Condition, Expiry, Put, Reply, ReplyError};
+use kv_node::accounts::{Busy, Forbidden};
+use kv_node::node::{ExecuteError, Handle, ReadError};
+use thiserror::Error;
+
+use super::request::Nonsense;
+use super::values;
+
+/// Why a request was not done, or may not have been.
+#[derive(Debug, Error)]
+pub(super) enum Failure {
+    #[error(transparent)]
+    Nonsense(#[from] Nonsense),
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Refused(#[from] ReplyError),
+    #[error("say who you are first, with Auth, your name and your password")]
+    NotSignedIn,
+    #[error("no such user, or another password")]
+    WrongPassword,
+    #[error("this node can't make sure that your rights are still the same, try another one")]
+    Blind,
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Busy(#[from] Busy),
+    #[error("the key's values would exceed {VALUE_BYTES_MAX} bytes in all")]
+    Full,
+    #[error("others change the key again and again: try later")]
+    Contended,
+    #[error("storage failed: {0}")]
+    Storage(#[from] EngineError),
+    #[error("internal error: unexpected reply {0:?}")]
+    Internal(Option<Reply>),
+}
+
+/// Whether a write was done.
+pub(super) fn written(reply: Option<Reply>) -> Result<(), Failure> {
+    match reply {
+        Some(Reply::Ok | Reply::Integer(_)) => Ok(()),
+        Some(Reply::Error(ReplyError::TooLarge)) => Err(Failure::Full),
+        Some(Reply::Error(error)) => Err(error.into()),
+        other => Err(Failure::Internal(other)),
+    }
+}
+
+/// What a read in the log has found; an empty string if there is nothing.
+pub(super) fn found(reply: Reply) -> Result<Bytes, Failure> {
+    match reply {
+        Reply::Value(found) => Ok(found.unwrap_or_default()),
+        Reply::Error(error) => Err(error.into()),
+        other => Err(Failure::Internal(Some(other))),
+    }
+}
+
+/// What is applied here: a key's version, and the string that it holds. Version 0 and an empty string if
+/// there is none.
+pub(super) fn look(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
+    let view = handle.database().view();
+    if !view.has_all_slots() {
+        return Err(ReplyError::Elsewhere.into());
+    }
+    let found = view.get(key)?;
+    Ok(found.map_or_else(
+        || (0, Bytes::new()),
+        |found| (found.meta.version, Bytes::from(found.value.into_owned())),
+    ))
+}
+
+/// The same as it certainly is, wherever it is.
+async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
+    if !handle.database().is_sharded() {
+        handle.database().read_barrier().await?;
+        return look(handle, key);
+    }
+    let mut batch = Batch::new();
+    let with_value = true;
+    batch.push(&Command::Look { key, with_value });
+    match handle.database().execute(batch).await?.pop() {
+        Some(Reply::Seen(seen)) => Ok(seen
+            .record
+            .map_or_else(|| (0, Bytes::new()), |(meta, value)| (meta.version, value))),
+        Some(Reply::Error(error)) => Err(error.into()),
+        other => Err(Failure::Internal(other)),
+    }
+}
+
+/// How many bytes a key holds here.
+pub(super) fn held_bytes(handle: &Handle, key: &[u8]) -> Result<usize, EngineError> {
+    let view = handle.database().view();
+    let found = view.get(key)?;
+    Ok(found.map_or(0, |found| found.value.len()))
+}
+
+/// Replaces one of a key's values: reads, computes, and writes if nobody else has written meanwhile; else
+/// again, as long as a write may take.
+pub(super) async fn update(
+    handle: &Handle,
+    key: &[u8],
+    old: &[u8],
+    new: &[u8],
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    while began.elapsed() < handle.database().execute_timeout() {
+        let (version, stored) = present(handle, key).await?;
+        let value = values::updated(&stored, old, new);
+        if value.len() > VALUE_BYTES_MAX {
+            return Err(Failure::Full);
+        }
+        let mut batch = Batch::new();
+        batch.push(&Command::Put(Put {
+            expiry: Expiry::Keep,
+            condition: Condition::IfVersion(version),
+            ..Put::new(key, &value)
+        }));
+        let reply = handle.database().execute(batch).await?.pop();
+        if !matches!(
+            reply,
+            Some(Reply::Error(ReplyError::VersionMismatch { .. }))
+        ) {
+            return written(reply);
+        }
+    }
+    Err(Failure::Contended)
+}

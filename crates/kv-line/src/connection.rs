@@ -1,0 +1,428 @@
+//! One client: requests run and are answered in their order.
+//!
+//! What has arrived runs together where it can. Puts and Deletes become one batch, which is one proposal, and
+//! the Gets between them go into the log with them. Gets without writes before them share one confirmation
+//! that this node is up to date. An Update runs alone.
+//!
+//! An idle connection holds no input buffer.
+
+use core::fmt::Display;
+use core::mem;
+use std::io;
+use std::net::SocketAddr;
+
+use accounts::commands::Access;
+use bytes::{Bytes, BytesMut};
+use kv_core::{AppendReturning, Batch, Command};
+use kv_node::accounts::{Bounds, Caller, Place, UNAUTHENTICATED_REQUEST_BYTES_MAX};
+use kv_node::node::{Handle, ReadError};
+use kv_node::shards::Order;
+use listen::{Held, ReadHalf, Stream, TooMuch};
+use thiserror::Error;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::watch;
+
+use super::access::{self, Failure, written};
+use super::lines::{Line, Lines};
+use super::outlet::{Outlet, stopped};
+use super::request::{Nonsense, Request, parse};
+use super::{limits, values};
+
+/// Why a connection ended.
+#[derive(Debug, Error)]
+pub(super) enum End {
+    #[error("it hung up")]
+    HungUp,
+    #[error("it speaks HTTP")]
+    Http,
+    #[error("this node closes its doors")]
+    Closing,
+    #[error(transparent)]
+    TooMuch(#[from] TooMuch),
+    #[error("the connection broke: {0}")]
+    Broken(#[from] io::Error),
+}
+
+/// A request that runs with others.
+struct Pending {
+    /// The number of its line.
+    line: u64,
+    what: What,
+}
+
+enum What {
+    /// It has a command in the batch.
+    Write,
+    /// It has one if there are writes in the batch.
+    Get(Bytes),
+    /// It has its place among the answers.
+    Nonsense(Nonsense),
+    /// The same, for a request that may not run.
+    Refused(Failure),
+}
+
+/// A client's connection.
+pub(super) struct Connection {
+    handle: Handle,
+    caller: Caller,
+    /// For counting wrong passwords.
+    source: String,
+    reader: ReadHalf,
+    /// What the client takes up here, if there is a limit.
+    held: Option<Held>,
+    lines: Lines,
+    /// Lines so far.
+    count: u64,
+    pending: Vec<Pending>,
+    /// The commands of `pending`. Empty if it has no writes.
+    batch: Batch,
+    /// Bytes that the reads in `batch` may bring back.
+    read_bytes: usize,
+    outlet: Outlet,
+    stopping: watch::Receiver<bool>,
+}
+
+impl Connection {
+    pub(super) fn new(
+        handle: Handle,
+        stream: Stream,
+        client: SocketAddr,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let local = stream.socket().local_addr().ok();
+        let place = Place::of(client, local, handle.admission().reach());
+        let caller = handle
+            .admission()
+            .permissions()
+            .newcomer(place, stream.identity());
+        let (reader, writer) = stream.into_split();
+        let guests = handle.admission().quotas();
+        let held = guests.and_then(|guests| guests.hold(client));
+        Self {
+            caller,
+            source: client.ip().to_string(),
+            outlet: Outlet::new(writer, client, handle.clone(), stopping.clone()),
+            handle,
+            reader,
+            held,
+            lines: Lines::new(limits::LINE_BYTES_MAX),
+            count: 0,
+            pending: Vec::new(),
+            batch: Batch::new(),
+            read_bytes: 0,
+            stopping,
+        }
+    }
+
+    /// Serves until the client leaves or the door closes.
+    pub(super) async fn run(mut self) -> End {
+        let end = loop {
+            self.lines.set_limit(match self.caller.who() {
+                Some(_) => limits::LINE_BYTES_MAX,
+                None => UNAUTHENTICATED_REQUEST_BYTES_MAX,
+            });
+            if let Some(line) = self.lines.take() {
+                self.count += 1;
+                if self.begin(line).await {
+                    continue;
+                }
+                break End::Http;
+            }
+            self.execute().await;
+            if let Err(end) = self.fill().await {
+                break end;
+            }
+        };
+        if matches!(end, End::HungUp) && self.lines.has_rest() {
+            // It may be the half of a longer value.
+            self.count += 1;
+            self.wait(What::Nonsense(Nonsense::Unfinished));
+        }
+        self.execute().await;
+        self.outlet.finish().await;
+        end
+    }
+
+    /// Runs a line's request, or lets it wait for others: whether there may be more lines.
+    async fn begin(&mut self, line: Line) -> bool {
+        if self.pending.len() >= limits::BATCH_REQUESTS_MAX
+            || self.batch.bytes().len() >= limits::BATCH_BYTES_AIM
+        {
+            self.execute().await;
+        }
+        let request = match &line {
+            Line::Whole(line) => parse(line).map(|request| (request, line)),
+            Line::TooLong if self.caller.who().is_none() => {
+                self.wait(What::Refused(Failure::NotSignedIn));
+                return true;
+            }
+            Line::TooLong => Err(Nonsense::TooLong),
+        };
+        if let Ok((request, _)) = &request
+            && let Err(why) = self.check(request).await
+        {
+            self.wait(What::Refused(why));
+            return true;
+        }
+        match request {
+            Ok((Request::Auth { name, password }, _)) => {
+                self.execute().await;
+                if let Err(why) = self.sign_in(name, password).await {
+                    self.fail(self.count, why).await;
+                }
+            }
+            Ok((Request::Put { key, value }, _)) => {
+                let value = &[value, b"\n"].concat();
+                let returning = AppendReturning::NewLength;
+                self.write(&Command::Append {
+                    key,
+                    value,
+                    returning,
+                })
+                .await;
+            }
+            Ok((Request::Delete { key }, _)) => {
+                self.write(&Command::Delete { keys: vec![key] }).await;
+            }
+            Ok((Request::Get { key }, line)) => self.read(line.slice_ref(key)).await,
+            Ok((Request::Update { key, old, new }, _)) => {
+                self.execute().await;
+                self.handle.admission().line_counters().requests += 1;
+                let updating = access::update(&self.handle, key, old, new);
+                if let Err(why) = self.outlet.meanwhile(updating).await {
+                    self.fail(self.count, why).await;
+                }
+            }
+            Err(nonsense) => {
+                self.wait(What::Nonsense(nonsense));
+                return nonsense != Nonsense::Http;
+            }
+        }
+        true
+    }
+
+    /// Whether the client may have this done.
+    async fn check(&mut self, request: &Request<'_>) -> Result<(), Failure> {
+        let permissions = self.handle.admission().permissions();
+        if !permissions.is_present(&self.caller) {
+            permissions.refresh(&mut self.caller);
+        }
+        if matches!(request, Request::Auth { .. }) {
+            return Ok(());
+        }
+        let known = self.caller.who().ok_or(Failure::NotSignedIn)?;
+        if !permissions.are_in_use() {
+            return Ok(());
+        }
+        if !self.handle.admission().users_are_fresh().await {
+            return Err(Failure::Blind);
+        }
+        let catalogue = &permissions.catalogue;
+        let bounds = Bounds { catalogue, known };
+        let (command, key, access) = match *request {
+            Request::Get { key } => ("get", key, Access::READ),
+            Request::Put { key, .. } => ("append", key, Access::WRITE),
+            Request::Delete { key } => ("del", key, Access::WRITE),
+            Request::Update { key, .. } => ("set", key, Access::BOTH),
+            Request::Auth { .. } => return Ok(()),
+        };
+        Ok(bounds.allow(command, &[key], access)?)
+    }
+
+    async fn sign_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
+        let permissions = self.handle.admission().permissions();
+        if !self.handle.admission().users_are_fresh().await {
+            return Err(Failure::Blind);
+        }
+        let place = self.caller.place();
+        let signed_in = permissions
+            .sign_in(place, &self.source, name, password)
+            .await?;
+        self.caller = signed_in.ok_or(Failure::WrongPassword)?;
+        Ok(())
+    }
+
+    fn wait(&mut self, what: What) {
+        let line = self.count;
+        self.pending.push(Pending { line, what });
+    }
+
+    /// Adds a write to the batch.
+    async fn write(&mut self, command: &Command<'_>) {
+        if self.batch.is_empty() {
+            // Reads without writes before them need no place in the log.
+            self.execute().await;
+        }
+        self.batch.push(command);
+        self.wait(What::Write);
+    }
+
+    /// Adds a read to the batch if it has writes.
+    async fn read(&mut self, key: Bytes) {
+        if !self.batch.is_empty() && !self.push_read(&key) {
+            self.execute().await;
+        }
+        self.wait(What::Get(key));
+    }
+
+    /// Lets the log answer a read, unless that may be too much for it or people read it.
+    fn push_read(&mut self, key: &[u8]) -> bool {
+        let Ok(held) = access::held_bytes(&self.handle, key) else {
+            return false;
+        };
+        // The writes before it may all be to this key.
+        let bytes = held + self.batch.bytes().len();
+        if self.read_bytes + bytes > limits::READ_BYTES_IN_BATCH_MAX
+            || !self.handle.database().logs_reads()
+        {
+            return false;
+        }
+        self.read_bytes += bytes;
+        self.batch.push(&Command::Get { key });
+        true
+    }
+
+    /// Runs and answers what waits.
+    async fn execute(&mut self) {
+        if self.pending.is_empty() {
+            return;
+        }
+        let pending = mem::take(&mut self.pending);
+        self.handle.admission().line_counters().requests += pending.len() as u64;
+        self.read_bytes = 0;
+        let is_sharded = self.handle.database().is_sharded();
+        if is_sharded && self.batch.is_empty() {
+            // They go wherever their keys are.
+            for pending in &pending {
+                if let What::Get(key) = &pending.what {
+                    self.batch.push(&Command::Get { key });
+                }
+            }
+        }
+        let executing = self
+            .handle
+            .database()
+            .execute_ordered(mem::take(&mut self.batch), Order::Strict);
+        let (replies, failure) = match self.outlet.meanwhile(executing).await {
+            Ok(replies) => (replies, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        // Without replies there were no writes, or they failed; reads may succeed all the same.
+        let reads_here = replies.is_empty();
+        let mut replies = replies.into_iter();
+        let is_read = |pending: &Pending| matches!(pending.what, What::Get(_));
+        let confirmed = if is_sharded {
+            Err(ReadError::NoLeader { leader: None })
+        } else if reads_here && pending.iter().any(is_read) {
+            self.outlet
+                .meanwhile(self.handle.database().read_barrier())
+                .await
+        } else {
+            Ok(())
+        };
+        for Pending { line, what } in pending {
+            let done = match (what, failure) {
+                (What::Nonsense(nonsense), _) => Err(nonsense.into()),
+                (What::Refused(why), _) => Err(why),
+                (What::Write, Some(error)) => Err(error.into()),
+                (What::Write, None) => written(replies.next()),
+                (What::Get(key), _) => {
+                    let stored = match (replies.next(), confirmed) {
+                        (Some(reply), _) => access::found(reply),
+                        (None, Ok(())) => access::look(&self.handle, &key).map(|(_, found)| found),
+                        (None, Err(error)) => Err(error.into()),
+                    };
+                    self.tell(&key, stored).await
+                }
+            };
+            if let Err(why) = done {
+                self.fail(line, why).await;
+            }
+        }
+    }
+
+    /// Answers with a key's values.
+    async fn tell(&mut self, key: &[u8], stored: Result<Bytes, Failure>) -> Result<(), Failure> {
+        for value in values::of(&stored?) {
+            self.outlet.answer(&[key, b":", value]).await;
+        }
+        Ok(())
+    }
+
+    /// Answers that a line's request was not done.
+    async fn fail(&mut self, line: u64, why: Failure) {
+        self.handle.admission().line_counters().errors += 1;
+        self.outlet
+            .answer(&[error_line(line, &why).as_bytes()])
+            .await;
+    }
+
+    /// Waits for input.
+    async fn fill(&mut self) -> Result<(), End> {
+        // What was done is gone.
+        let _less = self.hold();
+        self.read_more().await?;
+        if let Err(error) = self.hold() {
+            let text = error_line(self.count + 1, &error);
+            self.outlet.answer(&[text.as_bytes()]).await;
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
+    /// Notes how much of a line is here.
+    fn hold(&mut self) -> Result<(), TooMuch> {
+        let bytes = self.lines.input().len();
+        self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
+    }
+
+    async fn read_more(&mut self) -> Result<(), End> {
+        let Self {
+            reader,
+            lines,
+            stopping,
+            outlet,
+            ..
+        } = self;
+        let reading = async {
+            tokio::select! {
+                biased;
+                () = stopped(stopping) => Err(End::Closing),
+                bytes = read(reader, lines.input()) => match bytes? {
+                    0 => Err(End::HungUp),
+                    _ => Ok(()),
+                },
+            }
+        };
+        outlet.meanwhile(reading).await
+    }
+}
+
+async fn read(reader: &mut ReadHalf, input: &mut BytesMut) -> io::Result<usize> {
+    if input.is_empty() {
+        *input = BytesMut::new();
+        reader.readable().await?;
+    }
+    input.reserve(limits::READ_BYTES);
+    reader.read_buf(input).await
+}
+
+/// An answer that says why there is no other. It holds no colon, which all values have before them.
+fn error_line(line: u64, why: &impl Display) -> String {
+    format!("ERR line {line}, {why}")
+        .replace(':', ";")
+        .replace('\n', " ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kv_node::node::ExecuteError;
+
+    #[test]
+    fn errors_are_one_line_without_a_colon() {
+        let why = Failure::from(ExecuteError::NoLeader { leader: None });
+        assert_eq!(error_line(7, &why), "ERR line 7, no leader; try again");
+        assert_eq!(error_line(1, &"a\nb"), "ERR line 1, a b");
+    }
+}

@@ -1,0 +1,165 @@
+//! The way of answers to a client.
+//!
+//! What the client doesn't take at once waits in a [`Queue`], and is sent whenever the connection waits for
+//! something else. When that is full the connection waits for the client, so one that reads gets everything,
+//! however slowly. One that takes nothing for [`PATIENCE`] isn't reading: its requests run on, and their
+//! answers are dropped until it does.
+
+use core::future::{Future, poll_fn};
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, ready};
+use core::time::Duration;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use kv_node::node::Handle;
+use listen::WriteHalf;
+use tokio::io::AsyncWrite as _;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::limits::{ANSWERS_MAX, PATIENCE};
+use super::queue::Queue;
+
+/// Sends answers to one client.
+pub(super) struct Outlet {
+    pipe: Pipe,
+    client: SocketAddr,
+    handle: Handle,
+    stopping: watch::Receiver<bool>,
+    /// Whether answers were dropped before.
+    has_dropped: bool,
+}
+
+/// The queue and the socket that it flows into.
+struct Pipe {
+    writer: WriteHalf,
+    queue: Queue,
+    /// Since when the client has taken nothing, although there is something.
+    stuck_since: Option<Instant>,
+    /// Nothing can be sent any more. What the client has asked for before is done all the same, and how
+    /// the connection ended is told by reading from it.
+    is_broken: bool,
+}
+
+impl Pipe {
+    /// Sends some of what waits: whether there was something to send.
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<bool> {
+        let text = self.queue.front();
+        if text.is_empty() {
+            return Poll::Ready(false);
+        }
+        match Pin::new(&mut self.writer).poll_write(context, text) {
+            Poll::Ready(Ok(bytes)) if bytes > 0 => {
+                self.stuck_since = None;
+                self.queue.sent(bytes);
+            }
+            Poll::Ready(_) => {
+                self.is_broken = true;
+                self.queue = Queue::default();
+            }
+            Poll::Pending => {
+                self.stuck_since.get_or_insert_with(Instant::now);
+                return Poll::Pending;
+            }
+        }
+        Poll::Ready(true)
+    }
+
+    /// Sends all that waits.
+    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while ready!(self.poll_send(context)) {}
+        // What was encrypted may wait for the socket. Whether that breaks is told by reading from it.
+        Pin::new(&mut self.writer).poll_flush(context).map(drop)
+    }
+}
+
+impl Outlet {
+    pub(super) fn new(
+        writer: WriteHalf,
+        client: SocketAddr,
+        handle: Handle,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        Self {
+            pipe: Pipe {
+                writer,
+                queue: Queue::default(),
+                stuck_since: None,
+                is_broken: false,
+            },
+            client,
+            handle,
+            stopping,
+            has_dropped: false,
+        }
+    }
+
+    /// Answers with a line that consists of some parts; waits or drops it if too many do already.
+    pub(super) async fn answer(&mut self, parts: &[&[u8]]) {
+        let bytes = parts.iter().map(|part| part.len()).sum::<usize>() + 1;
+        if self.make_room(bytes).await {
+            if !self.pipe.is_broken {
+                self.pipe.queue.push(parts);
+            }
+            return;
+        }
+        self.pipe.queue.skip();
+        self.handle.admission().line_counters().answers_dropped += 1;
+        if !self.has_dropped {
+            self.has_dropped = true;
+            tracing::warn!(
+                "line client {} does not read: {ANSWERS_MAX} answers wait for it, more are dropped",
+                self.client
+            );
+        }
+    }
+
+    /// Waits until there is room, unless the client doesn't read: whether there is.
+    async fn make_room(&mut self, bytes: usize) -> bool {
+        let Self { pipe, stopping, .. } = self;
+        while !pipe.queue.has_room(bytes) {
+            let stuck = pipe.stuck_since.map(|since| since.elapsed());
+            let patience = PATIENCE.saturating_sub(stuck.unwrap_or_default());
+            let sending = poll_fn(|context| match pipe.poll_send(context) {
+                Poll::Pending if patience == Duration::ZERO => Poll::Ready(false),
+                sending => sending,
+            });
+            tokio::select! {
+                biased;
+                has_sent = sending => if !has_sent { return false },
+                () = sleep(patience) => return false,
+                () = stopped(stopping) => return false,
+            }
+        }
+        true
+    }
+
+    /// Sends what waits while something else is waited for.
+    pub(super) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            // Done or not, the work decides how long this takes.
+            let _drained = self.pipe.poll_drain(context);
+            work.as_mut().poll(context)
+        })
+        .await
+    }
+
+    /// Sends what waits, as long as the node serves; then only what the client takes at once.
+    pub(super) async fn finish(&mut self) {
+        let Self { pipe, stopping, .. } = self;
+        tokio::select! {
+            biased;
+            () = poll_fn(|context| pipe.poll_drain(context)) => {}
+            () = stopped(stopping) => {}
+        }
+        pipe.writer.close().await;
+    }
+}
+
+/// Returns when the door closes.
+pub(super) async fn stopped(stopping: &mut watch::Receiver<bool>) {
+    // An error means that the server was dropped: time to stop as well.
+    drop(stopping.wait_for(|stop| *stop).await);
+}

@@ -1,0 +1,211 @@
+//! Starting and stopping the door, and taking connections in.
+
+use std::io;
+use std::net::SocketAddr;
+
+use kv_node::node::Handle;
+use kv_node::visitors::{self, CLIENTS_MAX, Registration};
+use listen::{Connection as Arrival, Entrance, Listener, Reach, Speech};
+use socket2::SockRef;
+use thiserror::Error;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinHandle, JoinSet};
+
+use super::connection::Connection;
+use super::limits;
+use super::outlet::stopped;
+
+/// What can be chosen about the door.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Where to listen, `host:port`; port 0 takes a free one. Default `127.0.0.1:5555`.
+    pub listen: String,
+    /// Who may reach `listen`; an address that is too open is refused. Default this machine only.
+    pub reach: Reach,
+    /// Clients at once; more are refused. Default 10,000.
+    pub clients_max: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            listen: "127.0.0.1:5555".to_owned(),
+            reach: Reach::ThisMachine,
+            clients_max: CLIENTS_MAX,
+        }
+    }
+}
+
+/// Why the door could not be opened.
+#[derive(Debug, Error)]
+pub enum LineError {
+    /// The port can't be had.
+    #[error("no port for clients that send lines")]
+    Listen(#[source] listen::Error),
+}
+
+/// The open door. Dropping it closes it without waiting for anybody.
+#[derive(Debug)]
+pub struct LineServer {
+    local: SocketAddr,
+    stop: watch::Sender<bool>,
+    serving: JoinHandle<()>,
+}
+
+impl LineServer {
+    /// Opens the door of a node. Called on the runtime that serves.
+    ///
+    /// # Errors
+    ///
+    /// When the address can't be listened on.
+    pub fn start(handle: Handle, options: &Options) -> Result<Self, LineError> {
+        let listener = listen::bind(&options.listen, options.reach)
+            .and_then(listen::Socket::listener)
+            .map_err(LineError::Listen)?;
+        let local = listener.local_addr();
+        handle.admission().line_counters().address = Some(local);
+        let (stop, stopping) = watch::channel(false);
+        let entrance = Entrance {
+            reach: options.reach,
+            ..handle
+                .admission()
+                .entrance(Speech::Other, "ERR this port speaks TLS only\n")
+        };
+        let door = Door {
+            handle,
+            entrance,
+            clients_max: options.clients_max,
+            stopping,
+            clients: JoinSet::new(),
+        };
+        let serving = tokio::spawn(door.run(listener));
+        Ok(Self {
+            local,
+            stop,
+            serving,
+        })
+    }
+
+    /// Where the door is, with the port that the system chose.
+    #[must_use]
+    pub const fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Closes the door: nobody new comes in, requests under way are answered, then every connection is
+    /// closed.
+    pub async fn shutdown(self) {
+        self.stop.send_replace(true);
+        if let Err(error) = self.serving.await {
+            tracing::error!("the line door panicked: {error}");
+        }
+    }
+}
+
+/// Takes connections in.
+struct Door {
+    handle: Handle,
+    entrance: Entrance,
+    clients_max: usize,
+    stopping: watch::Receiver<bool>,
+    clients: JoinSet<()>,
+}
+
+impl Door {
+    async fn run(mut self, mut listener: Listener) {
+        loop {
+            tokio::select! {
+                () = stopped(&mut self.stopping) => break,
+                arrival = listener.accept() => self.take(arrival).await,
+                Some(ended) = self.clients.join_next() => check(ended),
+            }
+        }
+        drop(listener);
+        while let Some(ended) = self.clients.join_next().await {
+            check(ended);
+        }
+    }
+
+    async fn take(&mut self, arrival: Arrival) {
+        let Arrival { stream, peer, .. } = arrival;
+        let Some(presence) = Presence::new(&self.handle, self.clients_max, peer) else {
+            tracing::warn!(
+                "line client {peer} was refused: there are {} others",
+                self.clients_max
+            );
+            // If this fails, the client is gone.
+            drop(refuse(stream).await);
+            return;
+        };
+        if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(limits::UNSENT_BYTES_MAX) {
+            // A client that is gone already, which reading finds out.
+            tracing::debug!("the buffer for line client {peer} has no bound: {error}");
+        }
+        let (handle, entrance) = (self.handle.clone(), self.entrance.clone());
+        let mut stopping = self.stopping.clone();
+        self.clients.spawn(async move {
+            let greeted = tokio::select! {
+                greeted = entrance.greet(stream, peer) => greeted,
+                () = stopped(&mut stopping) => return,
+            };
+            let stream = match greeted {
+                Ok(stream) => stream,
+                Err(error) => {
+                    tracing::info!("line client {peer} was not let in: {error}");
+                    return;
+                }
+            };
+            let end = Connection::new(handle, stream, peer, stopping).run().await;
+            drop(presence);
+            tracing::info!("line client {peer} left: {end}");
+        });
+    }
+}
+
+/// Tells a client that there are too many.
+async fn refuse(mut stream: TcpStream) -> io::Result<()> {
+    // The socket's buffer is empty, so this doesn't wait.
+    stream
+        .write_all(b"ERR max number of clients reached\n")
+        .await
+}
+
+fn check(ended: Result<(), JoinError>) {
+    if let Err(error) = ended {
+        tracing::error!("a connection of the line door panicked: {error}");
+    }
+}
+
+/// A client that is counted as there, until this is dropped.
+struct Presence {
+    handle: Handle,
+    _visit: Registration,
+}
+
+impl Presence {
+    /// `None` if there are too many.
+    fn new(handle: &Handle, clients_max: usize, peer: SocketAddr) -> Option<Self> {
+        let mut line = handle.admission().line_counters();
+        if line.active >= clients_max as u64 {
+            line.refused += 1;
+            return None;
+        }
+        line.active += 1;
+        let visitors = handle.admission().connections();
+        let visit = visitors.enter(visitors::Door::Line, Some(peer), line.address);
+        Some(Self {
+            handle: handle.clone(),
+            _visit: visit,
+        })
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        let mut line = self.handle.admission().line_counters();
+        line.active -= 1;
+        line.dropped += 1;
+    }
+}

@@ -1,0 +1,88 @@
+//! Authentication of one request by its client certificate or HTTP Basic credentials.
+
+use std::net::SocketAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use listen::Identity;
+use thiserror::Error;
+
+use crate::accounts::{Busy, Caller, Place};
+use crate::api::Admission;
+
+/// What a connection shows of its client.
+#[derive(Clone, Copy, Debug)]
+pub struct Applicant<'a> {
+    /// Whether its network is trusted.
+    pub place: Place,
+    /// Its address, by which failed attempts are throttled.
+    pub address: Option<SocketAddr>,
+    /// The identity in its certificate.
+    pub identity: Option<&'a Identity>,
+}
+
+/// Why a request was not authenticated.
+#[derive(Clone, Debug, Error)]
+pub enum Denied {
+    /// This node's view of the users may be outdated.
+    #[error("this node cannot confirm that your permissions are current: try another node")]
+    Behind,
+    /// The request has no credentials, and needs them.
+    #[error(
+        "authentication required: send a user name and password in the `authorization` metadata"
+    )]
+    Anonymous,
+    /// The credentials cannot be parsed.
+    #[error("`authorization` is not `Basic ..`")]
+    Malformed,
+    /// The user is unknown or disabled, or the password is wrong.
+    #[error("invalid user name or password")]
+    Wrong,
+    /// Too many passwords are being checked.
+    #[error(transparent)]
+    Busy(#[from] Busy),
+}
+
+impl Admission {
+    /// Identifies the sender of a request. `credentials` is its `authorization` header.
+    ///
+    /// # Errors
+    ///
+    /// See [`Denied`].
+    pub async fn authenticate(
+        &self,
+        applicant: Applicant<'_>,
+        credentials: Option<&[u8]>,
+    ) -> Result<Caller, Denied> {
+        if !self.users_are_fresh().await {
+            return Err(Denied::Behind);
+        }
+        let permissions = self.permissions();
+        let Some(credentials) = credentials else {
+            let caller = permissions.newcomer(applicant.place, applicant.identity);
+            return match caller.who() {
+                Some(_) => Ok(caller),
+                None => Err(Denied::Anonymous),
+            };
+        };
+        let (name, password) = parse_basic(credentials).ok_or(Denied::Malformed)?;
+        let source = applicant.address.map(|address| address.ip().to_string());
+        let source = source.unwrap_or_default();
+        let signed_in = permissions.sign_in(applicant.place, &source, &name, &password);
+        signed_in.await?.ok_or(Denied::Wrong)
+    }
+}
+
+/// The user name and password in an HTTP Basic `authorization` header.
+#[must_use]
+pub fn parse_basic(header: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (scheme, rest) = header.split_at_checked(6)?;
+    if !scheme.eq_ignore_ascii_case(b"basic ") {
+        return None;
+    }
+    let mut name = STANDARD.decode(rest.trim_ascii()).ok()?;
+    let colon = name.iter().position(|&byte| byte == b':')?;
+    let password = name.split_off(colon + 1);
+    name.pop();
+    Some((name, password))
+}

@@ -1,0 +1,52 @@
+//! Lock waits that end when the waiting user loses its permission.
+
+use core::time::Duration;
+
+use kv_core::Claimant;
+
+use crate::api::database::Database;
+use crate::node::locks::LockError;
+
+impl Database {
+    /// Like [`Self::acquire_lock`], but runs `check` whenever the users change, and once more when
+    /// the lock is granted. If that fails, the owner leaves the queue or releases the lock, and the
+    /// check's error is returned.
+    ///
+    /// # Errors
+    ///
+    /// The error of `check`.
+    pub async fn acquire_lock_while<E>(
+        &self,
+        (name, owner): (&[u8], &[u8]),
+        ttl: Duration,
+        wait: Duration,
+        check: impl Fn() -> Result<(), E>,
+    ) -> Result<Result<Option<u64>, LockError>, E> {
+        let permissions = &self.home.node().permissions;
+        let revoked = async {
+            let mut users = permissions.watch();
+            loop {
+                if let Err(refusal) = check() {
+                    return refusal;
+                }
+                // This handle keeps the sender alive, so there is no error.
+                drop(users.changed().await);
+            }
+        };
+        let refusal = tokio::select! {
+            acquired = self.acquire_lock(name, owner, ttl, wait) => {
+                // Users and locks share a log, so a revocation that precedes the grant is applied.
+                permissions.applied(self.view().system());
+                match check() {
+                    Ok(()) => return Ok(acquired),
+                    Err(refusal) => refusal,
+                }
+            }
+            refusal = revoked => refusal,
+        };
+        if let Err(error) = self.release_lock(name, Claimant::Owner(owner)).await {
+            tracing::warn!("a revoked user's claim on a lock remains until it expires: {error}");
+        }
+        Err(refusal)
+    }
+}

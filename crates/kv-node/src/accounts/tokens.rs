@@ -1,0 +1,76 @@
+//! Where the saved reply of an idempotent request is stored: under which name, and in which slot.
+
+use kv_core::{Batch, Command, Compare, Once, RequestName};
+use ring::digest::{Context, Digest, SHA256};
+
+use super::{DEFAULT_USER, Known};
+use crate::api::Handle;
+use crate::features::level::Feature;
+
+/// The first byte of a scoped name, and of the state machine's own records.
+const RESERVED: u8 = 0;
+
+/// What a scoped name starts with.
+const SCOPED: &[u8] = b"\0user ";
+
+/// Prepares the idempotent requests of a client's batch.
+///
+/// * A token or session belongs to its user, so two users cannot see or suppress each other's
+///   requests. Those of the default user keep their name, unless it could pass for a scoped one.
+/// * A transaction under a token saves its reply in the slot of its first operation, so a retry
+///   finds it with other compares, or without the `WATCH` of the lost connection.
+#[must_use]
+pub fn scope_tokens(handle: &Handle, user: Option<&Known>, batch: Batch) -> Batch {
+    let user = user.map_or(DEFAULT_USER, |user| &user.name);
+    let is_scoped = |name: RequestName<'_>| {
+        (user != DEFAULT_USER || name.bytes.first() == Some(&RESERVED))
+            && handle.database().supports(Feature::ScopedRequests)
+    };
+    let changes = |command: &Command<'_>| match command {
+        Command::Once(once) => once.name.sequence == 0 || is_scoped(once.name),
+        _ => false,
+    };
+    if !batch.each().any(|(command, _)| changes(&command)) {
+        return batch;
+    }
+    let mut scoped = Batch::new();
+    for (command, encoded) in batch.each() {
+        let Command::Once(once) = command else {
+            scoped.push_encoded(encoded);
+            continue;
+        };
+        let own = is_scoped(once.name).then(|| [SCOPED, hash(user, once.name).as_ref()].concat());
+        let Once { name, mut command } = *once;
+        if name.sequence == 0 {
+            anchor(&mut command);
+        }
+        let bytes = own.as_deref().unwrap_or(name.bytes);
+        let name = RequestName { bytes, ..name };
+        scoped.push(&Command::Once(Box::new(Once { name, command })));
+    }
+    scoped
+}
+
+/// A digest, because user and name together may exceed the length of a name.
+fn hash(user: &[u8], name: RequestName<'_>) -> Digest {
+    let mut context = Context::new(&SHA256);
+    context.update(&(user.len() as u64).to_le_bytes());
+    context.update(user);
+    context.update(name.bytes);
+    context.finish()
+}
+
+/// Makes the first key of a transaction that of its first operation, whatever it compares.
+fn anchor(command: &mut Command<'_>) {
+    match command {
+        Command::Fenced(fenced) => anchor(&mut fenced.command),
+        Command::Transaction(transaction) => {
+            let key = transaction.commands().find_map(Command::first_key);
+            let key = key.unwrap_or_default();
+            if transaction.first_key() != Some(key) {
+                transaction.compares.insert(0, Compare::anchor(key));
+            }
+        }
+        _ => {}
+    }
+}

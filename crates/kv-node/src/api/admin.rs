@@ -1,0 +1,175 @@
+//! Membership, shard and zone changes, backup, restore and shutdown.
+
+use std::sync::Arc;
+
+use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
+use raft::{LeasePolicy, MembershipChange, Zone, ZoneChange};
+use shard_core::{ChangeError, Configuration};
+use stdx::NodeId;
+
+use crate::api::backup::{BackupSource, Data};
+use crate::api::database::Database;
+use crate::error::{AdminError, ExecuteError};
+use crate::node::handle::ReplicaHandle;
+use crate::node::shared::ShutdownMode;
+use crate::shards::ShardError;
+use crate::shards::supply::SupplyError;
+
+/// The administrative API of a node.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    pub(crate) home: ReplicaHandle,
+}
+
+impl Admin {
+    /// Removes a node from the cluster, learner or voter.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it. In a cluster with a [controller](crate::shards::CONTROLLER), a leader that
+    /// is to remove itself hands over, and names the node that can do it now.
+    pub async fn remove_member(&self, node: NodeId) -> Result<(), AdminError> {
+        self.home
+            .do_without(node)
+            .await
+            .map_err(|error| AdminError::Refused {
+                reason: error.to_string().into(),
+            })?;
+        self.home.dismiss(node).await
+    }
+
+    /// Chooses how the cluster's leaders serve linearizable reads by themselves. Nothing happens if
+    /// it is so already.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub async fn set_lease(&self, policy: LeasePolicy) -> Result<(), AdminError> {
+        let published = &self.home.replica.published;
+        if published.is_leading() && published.snapshot().membership.lease == policy {
+            return Ok(());
+        }
+        self.home.change(MembershipChange::Lease(policy)).await
+    }
+
+    /// Ends the node in order: leadership goes to another node first, writes under way are
+    /// finished or refused, everything is written down. Returns when it is over, at the latest
+    /// after the configured time.
+    pub async fn shutdown(&self) {
+        self.end(ShutdownMode::TransferLeadership).await;
+    }
+
+    /// As [`Self::shutdown`], when all nodes of the cluster end at the same time: leadership
+    /// stays where it is, since waiting for somebody to take it over would be in vain.
+    pub async fn shutdown_together(&self) {
+        self.end(ShutdownMode::Together).await;
+    }
+
+    async fn end(&self, mode: ShutdownMode) {
+        self.home.node().stop.send_replace(Some(mode));
+        let mut stopped = self.home.node().stopped.subscribe();
+        // An error means that the node is gone already.
+        drop(stopped.wait_for(|stopped| *stopped).await);
+    }
+
+    /// Says in which zones leaders should be, and how many a commit must span; what is `None`
+    /// stays as it is.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub async fn change_zones(
+        &self,
+        preferred: Option<Vec<Zone>>,
+        commit: Option<u8>,
+    ) -> Result<(), AdminError> {
+        let changes = [
+            preferred.map(ZoneChange::Prefer),
+            commit.map(ZoneChange::Commit),
+        ];
+        for change in changes.into_iter().flatten() {
+            self.home.change_zone(change).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds a node as a learner: it receives the log but does not vote.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
+        self.home.add_member(node, address).await
+    }
+
+    /// Makes a learner that has caught up a voter.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
+        self.home.promote(node).await
+    }
+
+    /// Transfers leadership to a voter, or to the best one. Returns the new leader.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, AdminError> {
+        self.home.transfer(to).await
+    }
+
+    /// The shard configuration with this number, or the latest, read linearizably.
+    ///
+    /// # Errors
+    ///
+    /// When it cannot be read, or is no longer kept.
+    pub async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
+        self.home.shards(number).await
+    }
+
+    /// Changes the shard configuration. `change` runs again after a concurrent change.
+    ///
+    /// # Errors
+    ///
+    /// The error of `change`, or when the configuration cannot be written.
+    pub async fn change_shards(
+        &self,
+        change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
+    ) -> Result<Configuration, ShardError> {
+        self.home.change_shards(change).await
+    }
+
+    /// The data for a backup: of all groups at one instant, if the cluster is sharded.
+    ///
+    /// # Errors
+    ///
+    /// When a group's snapshot is not available.
+    pub async fn backup(&self) -> Result<BackupSource, SupplyError> {
+        let engine = Arc::clone(&self.home.replica.engine);
+        Ok(BackupSource(if self.home.is_sharded() {
+            Data::Groups(self.home.supplies().await?)
+        } else if self.home.was_sharded() {
+            Data::United(engine)
+        } else {
+            Data::Group(engine)
+        }))
+    }
+
+    /// Runs one step of the restore with this id, in every group that it concerns.
+    ///
+    /// # Errors
+    ///
+    /// Every error but [`ExecuteError::Unknown`] means that the step was not executed.
+    pub async fn restore(&self, id: u64, step: RestoreStep<'_>) -> Result<Reply, ExecuteError> {
+        if self.home.was_sharded() {
+            return self.home.restore_anywhere(id, step).await;
+        }
+        let mut batch = Batch::new();
+        batch.push(&Command::Restore(Restore { id, step }));
+        let home = self.home.clone();
+        let mut replies = Database { home }.execute(batch).await?;
+        Ok(replies.pop().unwrap_or(Reply::Nil))
+    }
+}

@@ -1,0 +1,90 @@
+//! What every frontend needs to accept a client: TLS, quotas, users and the connection registry.
+
+use std::net::SocketAddr;
+
+use listen::{Entrance, Guests, Reach, Speech, Stream, Tls};
+use parking_lot::MutexGuard;
+use tokio::sync::mpsc;
+
+use crate::accounts::Permissions;
+use crate::node::handle::ReplicaHandle;
+use crate::node::status::LineStatus;
+use crate::visitors::Connections;
+
+/// The connection and authentication API of a node.
+#[derive(Clone, Debug)]
+pub struct Admission {
+    pub(crate) home: ReplicaHandle,
+}
+
+impl Admission {
+    /// How a listener of this node admits clients.
+    #[must_use]
+    pub fn entrance(&self, speech: Speech, refusal: &'static str) -> Entrance {
+        Entrance {
+            reach: self.home.node().config.reach,
+            tls: self.home.node().config.tls.clone(),
+            speech,
+            refusal,
+            guests: self.home.node().guests.clone(),
+        }
+    }
+
+    /// Which addresses may connect without TLS or authentication.
+    #[must_use]
+    pub fn reach(&self) -> Reach {
+        self.home.node().config.reach
+    }
+
+    /// The node's TLS configuration, if any.
+    #[must_use]
+    pub fn tls(&self) -> Option<&Tls> {
+        self.home.node().config.tls.as_ref()
+    }
+
+    /// The per-client quotas, if any are configured.
+    #[must_use]
+    pub fn quotas(&self) -> Option<&Guests> {
+        self.home.node().guests.as_ref()
+    }
+
+    /// The users and their permissions.
+    #[inline]
+    #[must_use]
+    pub fn permissions(&self) -> &Permissions {
+        &self.home.node().permissions
+    }
+
+    /// Whether this node's view of the users is at most a second old, without asking a peer.
+    #[must_use]
+    pub fn users_are_fresh_now(&self) -> bool {
+        self.home.users_are_fresh_now()
+    }
+
+    /// As [`Self::users_are_fresh_now`], but asks the leader if necessary.
+    pub async fn users_are_fresh(&self) -> bool {
+        self.home.users_are_fresh().await
+    }
+
+    /// The registry of client connections on all frontends.
+    #[must_use]
+    pub fn connections(&self) -> &Connections {
+        &self.home.node().visitors
+    }
+
+    /// The line protocol's counters, which the node's status includes.
+    pub fn line_counters(&self) -> MutexGuard<'_, LineStatus> {
+        self.home.node().line.lock()
+    }
+
+    /// Records the RESP address that cluster clients are given. Only the first call counts.
+    pub fn announce_resp(&self, address: SocketAddr) {
+        self.home.node().resp_address.get_or_init(|| address);
+    }
+
+    /// The encrypted or metered gRPC connections that arrive on the peer port. `Some` only once.
+    #[must_use]
+    pub fn take_grpc_streams(&self) -> Option<mpsc::Receiver<Stream>> {
+        self.home.node().other_grpc.take()
+    }
+}

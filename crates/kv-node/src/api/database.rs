@@ -1,0 +1,296 @@
+//! Reads, writes, locks and watches, wherever the keys are.
+
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+
+use bytes::Bytes;
+use engine::{EngineError, ReadView};
+use kv_core::timekeeper::ASTRAY_MS;
+use kv_core::{Batch, ListQuery, Reply};
+use stdx::{GroupId, LogIndex};
+
+use crate::clock;
+use crate::config::LogFormat;
+use crate::error::{ExecuteError, ReadError};
+use crate::features::level::Feature;
+use crate::node::handle::{ReadGuard, ReplicaHandle, execute_error};
+use crate::node::inheritance::Scope;
+use crate::node::inheritance::guard::InheritedGuard;
+use crate::node::watches::Watch;
+use crate::shards::follow::{FollowError, Following, Places, begin_here};
+use crate::shards::{Order, is_moving};
+use crate::trace::Record;
+
+/// How long the reply to an idempotent write is kept for retries.
+pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
+
+/// The data API of a node. It routes each request to the groups that own its keys.
+#[derive(Clone, Debug)]
+pub struct Database {
+    pub(crate) home: ReplicaHandle,
+}
+
+impl Database {
+    /// Runs encoded commands and returns one reply per command once they are durable on a quorum
+    /// and applied. A node that is not the leader forwards them. In a sharded cluster, commands
+    /// that share no key may overlap: see [`Self::execute_ordered`].
+    ///
+    /// # Errors
+    ///
+    /// Every error but [`ExecuteError::Unknown`] means that nothing was or will be executed.
+    pub async fn execute(&self, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
+        self.execute_ordered(batch, Order::PerKey).await
+    }
+
+    /// As [`Self::execute`], with a choice of which commands keep their order across shards.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::execute`].
+    pub async fn execute_ordered(
+        &self,
+        batch: Batch,
+        order: Order,
+    ) -> Result<Vec<Reply>, ExecuteError> {
+        if self.is_sharded() {
+            return Box::pin(self.home.execute_anywhere(batch, order)).await;
+        }
+        // Only a leader with a lease knows for certain that the cluster is not sharded.
+        let kept = self.try_read().is_none().then(|| batch.clone());
+        if kept.is_some()
+            && !self
+                .home
+                .is_all_at_home(&batch)
+                .await
+                .map_err(execute_error)?
+        {
+            return Box::pin(self.home.execute_anywhere(batch, order)).await;
+        }
+        let replies = self.home.execute_in_group(batch).await?;
+        match kept {
+            Some(batch) if replies.iter().any(is_moving) => {
+                Box::pin(self.home.execute_moved(&batch, replies, order)).await
+            }
+            _ => Ok(replies),
+        }
+    }
+
+    /// Whether reads may go into the log. Not where people read it: it would be full of them.
+    #[must_use]
+    pub fn logs_reads(&self) -> bool {
+        self.home.node().config.log_format == LogFormat::Binary
+    }
+
+    /// As [`Self::try_read`], for what is settled at a new leader that has no lease yet.
+    #[must_use]
+    pub fn try_inherited(&self) -> Option<InheritedGuard<'_>> {
+        let replica = &*self.home.replica;
+        let inheritance = replica.published.begin_inherited()?;
+        Some(InheritedGuard {
+            replica,
+            inheritance,
+            // Before there is a view, which locks the same.
+            next_deadline: replica.engine.next_deadline(),
+        })
+    }
+
+    /// Reads linearizably if that needs no waiting: by the lease, or as a new leader what is
+    /// settled. `None`: ask for a [`Self::read_barrier`].
+    ///
+    /// # Errors
+    ///
+    /// What `read` returns, or when the storage can't be read.
+    pub fn read_now<T>(
+        &self,
+        scope: Scope<'_>,
+        read: impl FnOnce(&ReadView<'_>) -> Result<T, EngineError>,
+    ) -> Result<Option<T>, EngineError> {
+        if let Some(guard) = self.try_read() {
+            let found = read(&guard.view())?;
+            return Ok(guard.confirm().then_some(found));
+        }
+        let Some(guard) = self.try_inherited() else {
+            return Ok(None);
+        };
+        let found = {
+            let view = guard.view();
+            if !guard.settles(scope, &view)? {
+                return Ok(None);
+            }
+            read(&view)?
+        };
+        Ok(guard.confirm().then_some(found))
+    }
+
+    /// Reads from what is applied here, if that is certainly at most so old right now. `None`: ask
+    /// for a proof with [`Self::wait_for_proof`].
+    ///
+    /// # Errors
+    ///
+    /// What `read` returns.
+    pub fn read_within<T, E>(
+        &self,
+        bound: Duration,
+        read: impl FnOnce(&ReadView<'_>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let replica = &*self.home.replica;
+        if let Some(guard) = self.try_read() {
+            let found = read(&guard.view())?;
+            if guard.confirm() {
+                return Ok(Some(found));
+            }
+            return Ok(None);
+        }
+        replica.staleness.want(bound);
+        let Some(proof) = replica.staleness.proof() else {
+            return Ok(None);
+        };
+        if !proof.allows(clock::now(), bound) {
+            return Ok(None);
+        }
+        let found = read(&self.view())?;
+        // Looked at again, as the process may have been stopped in between.
+        let proof = replica.staleness.proof();
+        let allowed = proof.is_some_and(|proof| proof.allows(clock::now(), bound));
+        Ok(allowed.then_some(found))
+    }
+
+    /// The time since 1970: by this node's clock, unless that is wrong.
+    #[must_use]
+    pub fn time_of_day(&self) -> Duration {
+        let own = Duration::from_nanos(clock::wall_nanos());
+        let error_ms = self.home.replica.time.error_ms.load(Ordering::Relaxed);
+        let errors = self.home.clock_errors();
+        let wrong_ms = errors
+            .get(&self.home.replica.time.node)
+            .filter(|ahead_ms| ahead_ms.unsigned_abs() > ASTRAY_MS);
+        let ahead_ms = wrong_ms.map_or(0, |ahead_ms| *ahead_ms) - error_ms;
+        let size = Duration::from_millis(ahead_ms.unsigned_abs());
+        if ahead_ms < 0 {
+            own.saturating_add(size)
+        } else {
+            own.saturating_sub(size)
+        }
+    }
+
+    /// A linearizable view without waiting: at the leader, while its lease is valid.
+    #[inline]
+    #[must_use]
+    pub fn try_read(&self) -> Option<ReadGuard<'_>> {
+        self.home.try_read()
+    }
+
+    /// Waits until every write acknowledged before this call is applied here. [`Self::view`] is
+    /// then linearizable.
+    ///
+    /// # Errors
+    ///
+    /// When no leader confirms that in time.
+    pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.home.read_barrier().await
+    }
+
+    /// As [`Self::read_barrier`], for a bounded-staleness read that [`Self::read_within`] refused.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::TooOld`] when the leader does not answer in time.
+    pub async fn wait_for_proof(&self, bound: Duration) -> Result<(), ReadError> {
+        self.home.wait_for_proof(bound).await
+    }
+
+    /// The home group's applied state: linearizable right after [`Self::read_barrier`].
+    #[inline]
+    #[must_use]
+    pub fn view(&self) -> ReadView<'_> {
+        self.home.view()
+    }
+
+    /// Builds the key index if a listing needs it, without blocking writes.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
+        self.home.prepare_listing(query).await
+    }
+
+    /// Runs a batch in one group, without routing.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::execute`].
+    pub async fn ask(&self, group: GroupId, batch: Batch) -> Result<Vec<Reply>, ExecuteError> {
+        self.home.ask(group, batch).await
+    }
+
+    /// Whether the keys are in several groups. [`Self::view`] then has only some of them.
+    #[inline]
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        self.home.is_sharded()
+    }
+
+    /// Whether the cluster has ever had several groups.
+    #[must_use]
+    pub fn was_sharded(&self) -> bool {
+        self.home.was_sharded()
+    }
+
+    /// Returns once the keys are in several groups, or the node has stopped.
+    pub async fn until_sharded(&self) {
+        let mut changes = self.home.node().shards.watch();
+        while !self.is_sharded() && changes.changed().await.is_ok() {}
+    }
+
+    /// Whether every member of the cluster understands a feature, so that it may be used.
+    ///
+    /// The answer is the same for all groups. Nodes learn of a new level up to a second apart, so
+    /// the old encoding stays valid; decoding must never depend on this.
+    #[inline]
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.home.node().features.supports(feature)
+    }
+
+    /// The cluster's time in milliseconds, by which keys and locks expire: see [`kv_core::time`].
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        self.home.now_ms()
+    }
+
+    /// The longest time for which a write waits for its outcome.
+    #[must_use]
+    pub fn execute_timeout(&self) -> Duration {
+        self.home.node().config.execute_timeout
+    }
+
+    /// Watches a prefix in the home group, from a revision or from now.
+    ///
+    /// # Errors
+    ///
+    /// When the revision is no longer kept or does not exist yet, or there are too many watches.
+    pub async fn watch(&self, prefix: Bytes, from: Option<LogIndex>) -> Result<Watch, FollowError> {
+        begin_here(self.home.clone(), prefix, from).await
+    }
+
+    /// Watches a prefix in all groups, from a revision of each or from now.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::watch`], and when a group cannot be reached.
+    pub async fn watch_all(
+        &self,
+        prefix: Bytes,
+        from: Option<Places>,
+    ) -> Result<Following, FollowError> {
+        Following::begin(self.home.clone(), prefix, from).await
+    }
+
+    /// Notes a read in the node's trace file, if it has one.
+    pub fn trace_read(&self, key: &Bytes) {
+        if let Some(trace) = &self.home.node().trace {
+            trace.tell([Record::Read(key.clone())]);
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! What a node knows about itself and its cluster.
+
+use core::sync::atomic::Ordering;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use engine::EngineStats;
+use group_core::Leadership;
+use kv_core::SlotSet;
+use shard_core::{Homes, Known};
+use stdx::{GroupId, NodeId};
+use tokio::sync::watch;
+
+use crate::clock;
+use crate::features::level::FeatureLevels;
+use crate::node::full_disk::Finder;
+use crate::node::handle::ReplicaHandle;
+use crate::node::publish::Snapshot;
+use crate::node::status::{DataStatus, DiskStatus, MemberStatus, NodeStatus, Role};
+
+/// The read-only status API of a node. Its methods answer from local state unless they are `async`.
+#[derive(Clone, Debug)]
+pub struct Monitor {
+    pub(crate) home: ReplicaHandle,
+}
+
+impl Monitor {
+    /// What this node knows and does.
+    #[must_use]
+    pub fn status(&self) -> NodeStatus {
+        let shared = &*self.home.replica;
+        let snapshot = shared.published.snapshot();
+        let leader = shared.published.leadership().leader;
+        let stats = self.all_stats();
+        let own = shared.node.identity.node;
+        let clocks = self.home.clock_errors();
+        let members = snapshot.membership.members().into_iter().map(|node_id| {
+            let progress = snapshot.progress.iter().find(|peer| peer.id == node_id);
+            MemberStatus {
+                node_id,
+                address: self.home.transport.address(node_id),
+                voter: snapshot.membership.is_voter(node_id),
+                matched: progress.map_or_else(
+                    || {
+                        if node_id == own {
+                            snapshot.durable
+                        } else {
+                            stdx::LogIndex::ZERO
+                        }
+                    },
+                    |peer| peer.matched,
+                ),
+                lag: progress.map_or(0, |peer| peer.lag),
+                state: match progress.map(|peer| peer.state) {
+                    Some(raft::ProgressState::Probe) => "probing",
+                    Some(raft::ProgressState::Replicate) => "replicating",
+                    Some(raft::ProgressState::Snapshot) => "receiving a snapshot",
+                    None if leader == Some(node_id) => "leading",
+                    None => "",
+                },
+                zone: snapshot.membership.zones.home(node_id).cloned(),
+                clock_ahead_ms: clocks.get(&node_id).copied(),
+            }
+        });
+        NodeStatus {
+            node_id: own,
+            cluster_id: format!("{:016x}", shared.node.identity.cluster).into_boxed_str(),
+            role: snapshot.role,
+            term: snapshot.term,
+            leader,
+            leader_address: leader.and_then(|leader| self.home.transport.address(leader)),
+            last_index: snapshot.last_index,
+            durable: snapshot.durable,
+            committed: snapshot.committed,
+            applied: shared.engine.applied(),
+            first_index: snapshot.first_index,
+            members: members.collect(),
+            disk: DiskStatus {
+                engine_bytes: stats.disk_bytes,
+                saves: stats.checkpoints,
+                full: shared.node.full_disk.is_full(),
+                ..*shared.node.disk.lock()
+            },
+            data: DataStatus::of(&stats),
+            watches: shared.watches.count() as u64,
+            uptime: clock::now().since(shared.node.started),
+            has_lease: shared.published.has_lease(),
+            lease_policy: snapshot.membership.lease,
+            preferred_zones: snapshot.membership.zones.preferred.clone(),
+            commit_zones: snapshot.membership.zones.commit,
+            trouble: self
+                .disk_trouble(snapshot.role)
+                .or_else(|| self.missing_zones(&snapshot)),
+            line: *shared.node.line.lock(),
+            doors: shared.node.visitors.doors(),
+        }
+    }
+
+    /// Sizes and counters of this group's engine and of all others that are here.
+    fn all_stats(&self) -> EngineStats {
+        let mut stats = self.home.replica.engine.stats();
+        let replicas = self.home.node().replicas.all();
+        let others = replicas
+            .iter()
+            .filter(|it| it.group != self.home.replica.group);
+        for other in others.map(|other| other.engine.stats()) {
+            stats.keys += other.keys;
+            stats.expiring_keys += other.expiring_keys;
+            stats.expired_keys += other.expired_keys;
+            stats.data_bytes += other.data_bytes;
+            stats.resident_bytes += other.resident_bytes;
+            stats.disk_bytes += other.disk_bytes;
+        }
+        stats
+    }
+
+    /// What a full disk means for this node, for people.
+    fn disk_trouble(&self, role: Role) -> Option<Box<str>> {
+        let full_disk = &self.home.node().full_disk;
+        if !full_disk.is_full() {
+            return None;
+        }
+        let own = self.home.node().identity.node.get();
+        let dir = self.home.node().config.data_dir.display();
+        let meaning = match role {
+            Role::Leader if full_disk.is_alone() => {
+                "it refuses writes, and no other node can take them"
+            }
+            Role::Leader => "another node is to lead",
+            _ if full_disk.is_found_by(Finder::Log) => {
+                "it can't write its log and falls behind; the leader answers its reads"
+            }
+            _ => "it leaves leading to others",
+        };
+        let text = format!("the disk of node {own} is full: {meaning}; free some space in {dir}");
+        Some(text.into())
+    }
+
+    /// Why a leader can't commit anything, if that is for want of zones.
+    fn missing_zones(&self, snapshot: &Snapshot) -> Option<Box<str>> {
+        let members = &snapshot.membership;
+        let commit = members.zones.commit;
+        if snapshot.role != Role::Leader || commit <= 1 {
+            return None;
+        }
+        let (now, silence) = (
+            clock::now(),
+            self.home.node().config.raft.election_timeout_max,
+        );
+        let heard = |peer: &&raft::PeerProgress| now.since(peer.last_heard) <= silence;
+        let others = snapshot.progress.iter().filter(heard).map(|peer| peer.id);
+        let there = others.chain([self.home.node().identity.node]);
+        let found = members
+            .zones
+            .span(there.filter(|id| members.voters.contains(id)));
+        let text =
+            format!("writes wait: a commit must span {commit} zones, and voters in {found} answer");
+        (found < usize::from(commit)).then(|| text.into())
+    }
+
+    /// Their slots, as far as this node knows.
+    #[must_use]
+    pub fn led_slots(&self) -> SlotSet {
+        let mut slots = SlotSet::default();
+        if let Some(known) = self.home.node().shards.known() {
+            for group in self.home.led_groups() {
+                slots.add(&known.configuration.held_by(group));
+            }
+        }
+        slots
+    }
+
+    /// The slots that a `SCAN` starting at this node covers when clients scan every node: those
+    /// of the groups that it leads or that have no leader, including slots that are moving there.
+    #[must_use]
+    pub fn scanned_slots(&self) -> SlotSet {
+        let Some(known) = self
+            .home
+            .node()
+            .shards
+            .known()
+            .filter(|_| self.home.is_sharded())
+        else {
+            return SlotSet::all();
+        };
+        let (configuration, own) = (&known.configuration, self.home.node().identity.node);
+        let groups = configuration.groups.keys().copied();
+        let groups =
+            groups.filter(|it| self.home.leader_of(*it).is_none_or(|leader| leader == own));
+        let groups: BTreeSet<_> = groups.collect();
+        let is_covered = |slot: &u16| {
+            groups.contains(&configuration.holder(*slot))
+                || groups.contains(&configuration.wanted(*slot))
+        };
+        (0..kv_core::SLOT_COUNT).filter(is_covered).collect()
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub fn node_id(&self) -> NodeId {
+        self.home.node().identity.node
+    }
+
+    /// The cluster's id.
+    #[must_use]
+    pub fn cluster_id(&self) -> u64 {
+        self.home.node().identity.cluster
+    }
+
+    /// Whether this node leads the home group.
+    #[must_use]
+    pub fn is_leading(&self) -> bool {
+        self.home.replica.published.is_leading()
+    }
+
+    /// The home group's leader and its gRPC address, if known.
+    #[must_use]
+    pub fn leader(&self) -> Option<(NodeId, Option<Arc<str>>)> {
+        self.home.leader()
+    }
+
+    /// A group's leader, if known.
+    #[must_use]
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.home.leader_of(group)
+    }
+
+    /// Subscribes to changes of the home group's leadership.
+    #[must_use]
+    pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
+        self.home.replica.published.watch_leadership()
+    }
+
+    /// Waits until a leader is known and, if it is this node, serves.
+    pub async fn wait_ready(&self) {
+        self.home.wait_ready().await;
+    }
+
+    /// Checks that a leader is known and serves, and that every slot is available. A group that is
+    /// merely under-replicated still serves.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the node is not ready.
+    pub fn check_ready(&self) -> Result<(), String> {
+        let leadership = self.home.replica.published.leadership();
+        let serves = |leader| leader != self.node_id() || leadership.serves;
+        if !leadership.leader.is_some_and(serves) {
+            return Err("no leader is known".to_owned());
+        }
+        match self.health().slots_unavailable() {
+            0 => Ok(()),
+            slots => Err(format!(
+                "{slots} slots are unavailable: see `kontiki status`"
+            )),
+        }
+    }
+
+    /// The feature level in use, and the newest that this node supports.
+    #[must_use]
+    pub fn feature_levels(&self) -> FeatureLevels {
+        self.home.node().features.levels()
+    }
+
+    /// The latest shard configuration that this node has applied.
+    #[must_use]
+    pub fn known_shards(&self) -> Option<Arc<Known>> {
+        self.home.node().shards.known()
+    }
+
+    /// The data groups that this node leads.
+    #[must_use]
+    pub fn led_groups(&self) -> Vec<GroupId> {
+        self.home.led_groups()
+    }
+
+    /// The members of the controller, group 0.
+    #[must_use]
+    pub fn controller_nodes(&self) -> Vec<NodeId> {
+        self.home.controller_nodes()
+    }
+
+    /// The zone of each node.
+    #[must_use]
+    pub fn homes(&self) -> Homes {
+        self.home.homes()
+    }
+
+    /// The host that cluster clients should dial to reach a listener of this node at `local`.
+    #[must_use]
+    pub fn client_host(&self, local: IpAddr) -> String {
+        self.home.client_host(local)
+    }
+
+    /// The random ids of the members' data directories.
+    #[must_use]
+    pub fn data_directory_ids(&self) -> Vec<u64> {
+        self.home.transport.stores().into_iter().collect()
+    }
+
+    /// Whether a member has come back with another data directory.
+    #[must_use]
+    pub fn has_lost_data(&self, node: NodeId) -> bool {
+        self.home.transport.has_lost_data(node)
+    }
+
+    /// Bytes of log entries that all groups here have applied since the node started.
+    #[must_use]
+    pub fn applied_bytes(&self) -> u64 {
+        let replicas = self.home.node().replicas.all().into_iter();
+        replicas
+            .map(|it| it.applied_bytes.load(Ordering::Relaxed))
+            .sum()
+    }
+}

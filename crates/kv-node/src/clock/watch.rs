@@ -1,0 +1,220 @@
+//! Notices when the clock that leases are measured with can't be trusted over the last moments.
+//!
+//! [`clock::now`] goes on while the process is stopped and while the machine sleeps, so a lease
+//! that ended meanwhile is over. What remains is what no clock tells by itself: a virtual machine
+//! that was frozen together with its clocks, a clock that was set by hand, or one that is being
+//! corrected so fast that it runs at a wrong rate. So four signs are looked for, each far
+//! from what a healthy machine shows under any load:
+//!
+//! | sign | limit | what a healthy machine shows |
+//! | --- | --- | --- |
+//! | the time of day was set, against the clock | 10 ms | less than 0.1 ms: both are slewed alike |
+//! | the clock advanced, against the oscillator | 50 ms and an eighth | a tenth at most, while slewed |
+//! | the same over ten seconds | 0.2 % | 0.1 % at most with ntpd, less with chrony as a rule |
+//! | a sleep lasted longer than asked | 1 s | a few ms; tens of ms with many more threads than processors |
+//!
+//! A false alarm costs a round trip without a lease, and an undetected leap may cost a stale read.
+//! The third sign comes at most every ten seconds, so that a clock that is wrong for long
+//! doesn't keep the cluster from electing anybody.
+//!
+//! [`clock::now`]: crate::clock::now
+
+use core::fmt;
+use core::time::Duration;
+
+use stdx::Instant;
+
+/// All clocks at one moment, in nanoseconds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Reading {
+    /// What leases are measured with: since the machine started, sleep included.
+    pub(crate) now: Instant,
+    /// The oscillator: as nobody corrects it, sleep not included.
+    pub(crate) raw: u64,
+    /// The time of day.
+    pub(crate) wall: u64,
+}
+
+/// What was noticed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Disruption {
+    /// The time of day was set, or corrected after the machine was frozen.
+    WallSet { by: Duration },
+    /// The machine slept, or its clock leapt.
+    Leapt { by: Duration },
+    /// The clock is corrected too fast.
+    WrongRate { ppm: u64 },
+    /// This process didn't run.
+    Paused { by: Duration },
+}
+
+impl fmt::Display for Disruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::WallSet { by } => write!(f, "the time of day was set by {by:?}"),
+            Self::Leapt { by } => write!(f, "the clock leapt by {by:?}, or the machine slept"),
+            Self::WrongRate { ppm } => write!(
+                f,
+                "the clock is corrected at {ppm} millionths, which is more than leases allow for"
+            ),
+            Self::Paused { by } => write!(f, "this process stood still for {by:?}"),
+        }
+    }
+}
+
+const WALL_STEP_MAX: Duration = Duration::from_millis(10);
+const LEAP_MAX: Duration = Duration::from_millis(50);
+const LEAP_PART: u64 = 8;
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+const RATE_PPM_MAX: u64 = 2_000;
+const OVERSLEPT_MAX: Duration = Duration::from_secs(1);
+
+/// Compares each reading with those before it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ClockWatch {
+    last: Reading,
+    /// Where the present window for the rate began.
+    window: Reading,
+}
+
+impl ClockWatch {
+    pub(crate) const fn new(reading: Reading) -> Self {
+        Self {
+            last: reading,
+            window: reading,
+        }
+    }
+
+    /// When the clocks were last looked at.
+    pub(crate) const fn looked_at(&self) -> Instant {
+        self.last.now
+    }
+
+    /// Looks at the clocks again.
+    pub(crate) fn look(&mut self, reading: Reading) -> Option<Disruption> {
+        let last = core::mem::replace(&mut self.last, reading);
+        let found = compare(last, reading);
+        if found.is_some() {
+            // Its part in the rate is known now.
+            self.window = reading;
+            return found;
+        }
+        let passed = reading.now.since(self.window.now);
+        if passed < RATE_WINDOW {
+            return None;
+        }
+        let window = core::mem::replace(&mut self.window, reading);
+        let (by_clock, by_raw) = advanced(window, reading);
+        let ppm = by_clock.abs_diff(by_raw) * 1_000_000 / by_raw.max(1);
+        (ppm > RATE_PPM_MAX).then_some(Disruption::WrongRate { ppm })
+    }
+}
+
+/// Whether a sleep was longer than a busy machine explains.
+pub(crate) fn overslept(asked: Duration, slept: Duration) -> Option<Disruption> {
+    let by = slept.saturating_sub(asked);
+    (by > OVERSLEPT_MAX).then_some(Disruption::Paused { by })
+}
+
+/// By how much the clock and the oscillator advanced, in nanoseconds.
+fn advanced(from: Reading, to: Reading) -> (u64, u64) {
+    let by_clock = to.now.as_nanos().saturating_sub(from.now.as_nanos());
+    (by_clock, to.raw.saturating_sub(from.raw))
+}
+
+fn compare(last: Reading, reading: Reading) -> Option<Disruption> {
+    let (by_clock, by_raw) = advanced(last, reading);
+    let leap = by_clock.abs_diff(by_raw);
+    if leap > nanos(LEAP_MAX) + by_raw / LEAP_PART {
+        let by = Duration::from_nanos(leap);
+        return Some(Disruption::Leapt { by });
+    }
+    // The time of day may have gone backwards.
+    let expected = last.wall.saturating_add(by_clock);
+    let by = Duration::from_nanos(reading.wall.abs_diff(expected));
+    (by > WALL_STEP_MAX).then_some(Disruption::WallSet { by })
+}
+
+fn nanos(span: Duration) -> u64 {
+    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1_000_000;
+
+    /// Looks every 100 ms for so many ms, with a clock that is off by so many millionths.
+    fn run(watch: &mut ClockWatch, millis: u64, ppm: u64) -> Vec<Disruption> {
+        let mut found = Vec::new();
+        for _ in 0..millis / 100 {
+            let by_clock = 100 * MS + 100 * ppm;
+            found.extend(watch.look(later(watch.last, 100 * MS, by_clock, by_clock)));
+        }
+        found
+    }
+
+    fn later(last: Reading, raw: u64, now: u64, wall: u64) -> Reading {
+        Reading {
+            now: Instant::from_nanos(last.now.as_nanos() + now),
+            raw: last.raw + raw,
+            wall: last.wall + wall,
+        }
+    }
+
+    fn watch() -> ClockWatch {
+        ClockWatch::new(Reading {
+            now: Instant::from_nanos(5_000 * MS),
+            raw: 4_000 * MS,
+            wall: 1_700_000_000_000 * MS,
+        })
+    }
+
+    #[test]
+    fn a_clock_that_is_slewed_as_usual_is_trusted() {
+        let mut watch = watch();
+        assert_eq!(run(&mut watch, 60_000, 1_000), []);
+        // A long look away changes nothing.
+        let reading = later(watch.last, 3_600_000 * MS, 3_600_100 * MS, 3_600_100 * MS);
+        assert_eq!(watch.look(reading), None);
+    }
+
+    #[test]
+    fn a_clock_that_is_wrong_for_long_is_reported_every_ten_seconds() {
+        let found = run(&mut watch(), 60_000, 80_000);
+        assert!((5..=6).contains(&found.len()), "{found:?}");
+        assert!(matches!(found[0], Disruption::WrongRate { ppm } if ppm.abs_diff(80_000) < 100));
+    }
+
+    #[test]
+    fn a_step_of_the_time_of_day_is_noticed_in_both_directions() {
+        let mut watch = watch();
+        let forwards = later(watch.last, 10 * MS, 10 * MS, 21 * MS);
+        let by = Duration::from_millis(11);
+        assert_eq!(watch.look(forwards), Some(Disruption::WallSet { by }));
+        let mut backwards = later(watch.last, 10 * MS, 10 * MS, 0);
+        backwards.wall -= MS;
+        assert_eq!(watch.look(backwards), Some(Disruption::WallSet { by }));
+        assert_eq!(run(&mut watch, 20_000, 0), [], "it was told once");
+    }
+
+    #[test]
+    fn a_machine_that_slept_is_noticed_at_once() {
+        let mut watch = watch();
+        let woken = later(watch.last, 10 * MS, 5_010 * MS, 5_010 * MS);
+        let by = Duration::from_secs(5);
+        assert_eq!(watch.look(woken), Some(Disruption::Leapt { by }));
+        assert_eq!(run(&mut watch, 20_000, 0), []);
+    }
+
+    #[test]
+    fn only_a_sleep_that_no_load_explains_counts_as_a_pause() {
+        let asked = Duration::from_millis(100);
+        assert_eq!(overslept(asked, Duration::from_millis(1_000)), None);
+        assert_eq!(overslept(asked, Duration::ZERO), None);
+        let by = Duration::from_millis(1_900);
+        let found = overslept(asked, Duration::from_secs(2));
+        assert_eq!(found, Some(Disruption::Paused { by }));
+    }
+}

@@ -1,0 +1,141 @@
+//! What can go wrong when a node is asked for something.
+
+use std::io;
+use std::path::PathBuf;
+
+pub use group_core::{AdminError, ExecuteError, ReadError};
+use thiserror::Error;
+
+/// Why a node could not start. Each message says what to do.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// The port can't be had.
+    #[error("no port for gRPC clients and other nodes")]
+    Listen(#[source] listen::Error),
+    /// Another process works in the directory.
+    #[error("the data directory {} is in use by another process; stop it or choose another directory", dir.display())]
+    DirectoryInUse {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// The directory belongs to another node or cluster.
+    #[error(
+        "the data directory {} belongs to {found}, but this is {expected}: choose the directory of \
+         this node, or an empty one", dir.display()
+    )]
+    OtherIdentity {
+        /// The directory.
+        dir: PathBuf,
+        /// Whose it is.
+        found: Box<str>,
+        /// Who wanted to use it.
+        expected: Box<str>,
+    },
+    /// The directory's node has company that an embedded node could not reach.
+    #[error(
+        "the data directory {} belongs to a cluster of several nodes: run its node with `kontiki serve`, \
+         and use the addresses of the cluster instead of the directory", dir.display()
+    )]
+    NotAlone {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// A file that says whose the directory is can't be understood.
+    #[error("{} line {line} is not understood: {what}; restore the file from a backup of this node", file.display())]
+    Malformed {
+        /// The file.
+        file: PathBuf,
+        /// The line, from 1.
+        line: usize,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// The directory may hold formats that this node does not support.
+    #[error(
+        "the data directory {} requires feature level {required}, but this node supports at most \
+         level {supported}: run a newer release, or raise --max-feature-level", dir.display()
+    )]
+    FeatureLevel {
+        /// The directory.
+        dir: PathBuf,
+        /// The level that the directory requires.
+        required: u32,
+        /// The newest level that this node supports.
+        supported: u32,
+    },
+    /// The log can't be opened.
+    #[error(transparent)]
+    Log(#[from] wal::OpenError),
+    /// The log can't be read or written during start.
+    #[error(transparent)]
+    LogWrite(#[from] wal::WalError),
+    /// A membership in the log can't be understood.
+    #[error(
+        "the log holds a membership that this program does not understand: use the program that wrote it, or a newer one"
+    )]
+    Membership,
+    /// Log and state machine don't fit each other.
+    #[error(
+        "the state machine in {} stands at {applied}, but the log ends at {last} and no snapshot explains it: \
+         parts of the data directory are missing or of different age; restore all of it from one backup, \
+         or remove the node and add it again with an empty directory", dir.display()
+    )]
+    Mismatch {
+        /// The directory.
+        dir: PathBuf,
+        /// Where the state machine stands.
+        applied: stdx::LogIndex,
+        /// Where the log ends.
+        last: stdx::LogIndex,
+    },
+    /// The storage engine can't be opened.
+    #[error("could not open the storage engine in {}", dir.display())]
+    Engine {
+        /// The directory.
+        dir: PathBuf,
+        /// Why.
+        #[source]
+        source: engine::EngineError,
+    },
+    /// This node's data is damaged, and the others could not help.
+    #[error(
+        "this node can't read its data, and got none from the others: {reason}; start them first. If a \
+         majority of them is lost for good, see `kontiki recover`"
+    )]
+    Unrepaired {
+        /// What the others said.
+        reason: Box<str>,
+        /// What is wrong with the data.
+        #[source]
+        damage: Box<Self>,
+    },
+    /// The cluster did not take this node in.
+    #[error("could not join: {reason}")]
+    Join {
+        /// Why.
+        reason: Box<str>,
+    },
+    /// The operating system refused something.
+    #[error("could not {action} {}", path.display())]
+    Io {
+        /// What was tried.
+        action: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// What the operating system said.
+        #[source]
+        source: io::Error,
+    },
+}
+
+/// An error with its causes on one line.
+pub(crate) fn describe(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text.push_str(": ");
+        text.push_str(&error.to_string());
+        cause = error.source();
+    }
+    text
+}

@@ -1,0 +1,36 @@
+//! The features that depend on a feature level.
+
+/// A log command, peer message or stored format that older releases do not understand.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Idempotency tokens scoped by user, and whole-keyspace commands in cross-shard transactions.
+    ScopedRequests,
+    /// Shard configurations that record how many replicas a group should get back.
+    ReplicaTargets,
+}
+
+impl Feature {
+    /// The level of releases that predate negotiation.
+    pub const LEVEL_MIN: u32 = 1;
+
+    /// The newest level that this release supports.
+    pub const LEVEL_MAX: u32 = Self::ScopedRequests.level();
+
+    /// The feature level that introduces it.
+    #[must_use]
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::ScopedRequests | Self::ReplicaTargets => 2,
+        }
+    }
+}
+
+/// The feature levels of a node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct FeatureLevels {
+    /// The level that the cluster uses, as far as this node knows.
+    pub enabled: u32,
+    /// The newest level that this node supports.
+    pub supported: u32,
+}

@@ -1,0 +1,18 @@
+//! The home group's id, and random numbers for other ids.
+
+use std::collections::hash_map::RandomState;
+use std::hash::{BuildHasher, Hasher};
+
+use stdx::GroupId;
+
+use crate::clock;
+
+/// The group that every node belongs to. It has the members, users and locks, and data; once it had all of it.
+pub const HOME_GROUP: GroupId = GroupId::new(1);
+
+/// A number that nobody else draws. Seeded by the operating system.
+pub(crate) fn random() -> u64 {
+    let mut hasher = RandomState::new().build_hasher();
+    hasher.write_u64(clock::now().as_nanos());
+    hasher.finish()
+}

@@ -1,0 +1,28 @@
+//! The database node: the Raft, log and snapshot threads, the peer transport, and sharding.
+//!
+//! Start one with [`node::Node`], and use it through [`api`]. The frontends are separate crates.
+
+pub mod accounts;
+pub mod api;
+mod catalogue;
+mod clock;
+mod compat;
+pub mod config;
+mod disk;
+mod error;
+pub mod exposition;
+mod features;
+mod ids;
+mod log_entry;
+pub mod log_lines;
+pub mod log_text;
+pub mod node;
+pub mod shards;
+mod snapshot;
+pub mod survivor;
+mod trace;
+mod transport;
+pub mod visitors;
+
+#[doc(hidden)]
+pub use transport::{fuzz_frames, fuzz_frames_samples};

@@ -1,0 +1,365 @@
+//! The log's entries as a person reads them, for [`wal::dump`].
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use kv_core::batch::take_payload_header;
+use kv_core::shards::{PartStep, ShiftStep};
+use kv_core::{Claimant, Command, LockCommand, Part, Restore, RestoreStep, Shift, Transaction};
+use wal::{EntryText, PayloadText};
+
+use crate::log_entry::{KIND_DATA, KIND_MEMBERSHIP, KIND_NOOP};
+
+/// What is shown of an entry unless all of it is wanted.
+const COMMANDS_SHOWN: usize = 8;
+const KEY_BYTES_SHOWN: usize = 64;
+const VALUE_BYTES_SHOWN: usize = 32;
+
+/// Shows commands, keys and values.
+#[derive(Clone, Copy, Debug)]
+pub struct LogText {
+    /// How much of an entry is shown.
+    pub extent: Extent,
+}
+
+/// How much of an entry is shown.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Extent {
+    /// A few commands and the beginning of each value.
+    Brief,
+    /// All of it.
+    Full,
+}
+
+impl PayloadText for LogText {
+    fn render(&self, kind: u8, payload: &[u8]) -> Option<EntryText> {
+        let text = match kind {
+            KIND_NOOP => "noop".to_owned(),
+            KIND_MEMBERSHIP => format!("members {}", members(payload)?),
+            KIND_DATA => format!("commands {}", self.commands(payload)?),
+            _ => return None,
+        };
+        let note = String::new();
+        Some(EntryText { text, note })
+    }
+
+    /// What is shown is not all there is.
+    fn parse(&self, _text: &str, _note: &str) -> Option<(u8, Bytes)> {
+        None
+    }
+}
+
+impl LogText {
+    fn commands(self, payload: &[u8]) -> Option<String> {
+        let mut commands = payload;
+        let stamp = take_payload_header(&mut commands).ok()?.stamp;
+        let mut text = format!("at {} ms", stamp.now_ms);
+        if let Some(ahead_ms) = stamp.calendar_ahead_ms {
+            // Writing to a string can't fail.
+            let _ = write!(text, ", the calendar ahead by {ahead_ms} ms");
+        }
+        text.push(':');
+        let mut count = 0;
+        while !commands.is_empty() {
+            let command = Command::decode(&mut commands).ok()?;
+            count += 1;
+            if self.extent == Extent::Full || count <= COMMANDS_SHOWN {
+                text.push_str(if count == 1 { " " } else { "; " });
+                self.command(&mut text, &command);
+            }
+        }
+        if self.extent == Extent::Brief && count > COMMANDS_SHOWN {
+            // Writing to a string can't fail.
+            let _ = write!(text, "; and {} more", count - COMMANDS_SHOWN);
+        }
+        Some(text)
+    }
+
+    fn command(self, text: &mut String, command: &Command<'_>) {
+        let (name, value) = match command {
+            Command::Transaction(transaction) => return self.transaction(text, transaction),
+            Command::Once(once) => {
+                text.push_str("once ");
+                self.bytes(text, once.name.bytes, KEY_BYTES_SHOWN);
+                let _ = write!(text, " number {}: ", once.name.sequence);
+                return self.command(text, &once.command);
+            }
+            Command::Fenced(fenced) => {
+                text.push_str("while ");
+                self.bytes(text, fenced.fence.name, KEY_BYTES_SHOWN);
+                let _ = write!(text, " is held under {}: ", fenced.fence.token);
+                return self.command(text, &fenced.command);
+            }
+            Command::Lock(command) => return self.lock(text, command),
+            Command::Get { .. } => ("get", None),
+            Command::Look { .. } => ("look", None),
+            Command::List(query) => ("list", Some(query.prefix)),
+            Command::Count => ("count", None),
+            Command::Scan { .. } | Command::Keys { .. } | Command::Read(_) => ("scan", None),
+            Command::Shift(shift) => return text.push_str(&describe_shift(shift)),
+            Command::Part(part) => return text.push_str(&describe_part(part)),
+            Command::Put(put) => ("put", Some(put.value)),
+            Command::Append { value, .. } => ("append", Some(*value)),
+            Command::SetRange { value, .. } => ("setrange", Some(*value)),
+            Command::Delete { .. } => ("delete", None),
+            Command::DeleteIf { .. } => ("delete-if", None),
+            Command::Increment { .. } => ("increment", None),
+            Command::IncrementFloat { by, .. } => ("increment-float", Some(*by)),
+            Command::GetDelete { .. } => ("get-delete", None),
+            Command::GetExpire { .. } => ("get-expire", None),
+            Command::Expire { .. } => ("expire", None),
+            Command::Persist { .. } => ("persist", None),
+            Command::MultiPut { .. } => ("multi-put", None),
+            Command::Rename { target, .. } => ("rename", Some(*target)),
+            Command::Clear => ("clear", None),
+            // Names only: hashes of passwords are not for every eye.
+            Command::System(change) => ("system", change.writes.first().map(|(name, _)| *name)),
+            Command::Tick => ("tick", None),
+            Command::Restore(restore) => return text.push_str(&describe_restore(restore)),
+        };
+        text.push_str(name);
+        if let Some(key) = command.first_key() {
+            text.push(' ');
+            self.bytes(text, key, KEY_BYTES_SHOWN);
+        }
+        let more = match command {
+            Command::Delete { keys } => keys.len().saturating_sub(1),
+            Command::MultiPut { pairs, .. } => pairs.len().saturating_sub(1),
+            _ => 0,
+        };
+        if more > 0 {
+            let _ = write!(text, " and {more} more keys");
+        }
+        if let Some(value) = value {
+            text.push(' ');
+            self.bytes(text, value, VALUE_BYTES_SHOWN);
+        }
+    }
+
+    fn lock(self, text: &mut String, command: &LockCommand<'_>) {
+        match *command {
+            LockCommand::Acquire {
+                name,
+                owner,
+                ttl_ms,
+                wait_ms,
+            } => {
+                text.push_str("lock ");
+                self.bytes(text, name, KEY_BYTES_SHOWN);
+                text.push_str(" for ");
+                self.bytes(text, owner, KEY_BYTES_SHOWN);
+                let _ = write!(text, ", {ttl_ms} ms, waiting {wait_ms} ms");
+            }
+            LockCommand::Renew { fence, ttl_ms } => {
+                text.push_str("hold lock ");
+                self.bytes(text, fence.name, KEY_BYTES_SHOWN);
+                let _ = write!(text, " under {}, {ttl_ms} ms", fence.token);
+            }
+            LockCommand::Release { name, who } => {
+                text.push_str("unlock ");
+                self.bytes(text, name, KEY_BYTES_SHOWN);
+                match who {
+                    Claimant::Token(token) => {
+                        let _ = write!(text, " under {token}");
+                    }
+                    Claimant::Owner(owner) => {
+                        text.push_str(" for ");
+                        self.bytes(text, owner, KEY_BYTES_SHOWN);
+                    }
+                }
+            }
+        }
+    }
+
+    fn transaction(self, text: &mut String, transaction: &Transaction<'_>) {
+        let compares = transaction.compares.len();
+        let _ = write!(text, "transaction of {compares} compares {{");
+        for (name, commands) in [
+            ("then", &transaction.then),
+            ("else", &transaction.otherwise),
+        ] {
+            if commands.is_empty() {
+                continue;
+            }
+            let _ = write!(text, " {name}");
+            let shown = match self.extent {
+                Extent::Full => commands.len(),
+                Extent::Brief => COMMANDS_SHOWN.min(commands.len()),
+            };
+            for (at, command) in commands[..shown].iter().enumerate() {
+                text.push_str(if at == 0 { " " } else { ", " });
+                self.command(text, command);
+            }
+            if shown < commands.len() {
+                let _ = write!(text, ", and {} more", commands.len() - shown);
+            }
+        }
+        text.push_str(" }");
+    }
+
+    /// Bytes in quotation marks, escaped, and cut if they are many.
+    fn bytes(self, text: &mut String, bytes: &[u8], shown: usize) {
+        let cut = self.extent == Extent::Brief && bytes.len() > shown;
+        let part = if cut { &bytes[..shown] } else { bytes };
+        let _ = write!(text, "\"{}\"", part.escape_ascii());
+        if cut {
+            let _ = write!(text, ".. ({} bytes)", bytes.len());
+        }
+    }
+}
+
+/// A step of slots on their way to another group.
+pub(crate) fn describe_shift(shift: &Shift<'_>) -> String {
+    let step = match &shift.step {
+        ShiftStep::Found => return "a group without slots begins".to_owned(),
+        ShiftStep::Open { slots } => format!("brings slots {slots}"),
+        ShiftStep::Records { records, gone, .. } => {
+            let (bytes, gone) = (records.len(), gone.len());
+            format!("brings {bytes} bytes of records, and {gone} keys that are gone")
+        }
+        ShiftStep::Seal { .. } => "has brought everything".to_owned(),
+        ShiftStep::Take => "is over: the slots are here".to_owned(),
+        ShiftStep::Freeze { slots } => format!("takes slots {slots}"),
+        ShiftStep::Thaw => "is given up: the slots stay".to_owned(),
+        ShiftStep::Drop { .. } => "leaves nothing behind".to_owned(),
+    };
+    format!("hand-over {} {step}", shift.id)
+}
+
+/// A step of a command in several groups.
+pub(crate) fn describe_part(part: &Part<'_>) -> String {
+    let step = match &part.step {
+        PartStep::Hold { part, .. } => {
+            let commands = part.then.len() + part.otherwise.len();
+            format!("holds the keys of {commands} commands")
+        }
+        PartStep::Prepare { slots, part, .. } => {
+            let commands = part.commands().count();
+            format!("locks {} slots for {commands} commands", slots.len())
+        }
+        PartStep::Answer { .. } => "is answered".to_owned(),
+        PartStep::Decide { decision, .. } | PartStep::Claim { decision, .. } => {
+            format!("is decided: {decision:?}")
+        }
+        PartStep::Finish { decision, .. } => format!("ends: {decision:?}"),
+        PartStep::Forget { .. } => "has ended everywhere".to_owned(),
+        PartStep::Settle { .. } => "keeps others from beginning".to_owned(),
+        PartStep::Stand { .. } => "stands still".to_owned(),
+        PartStep::Resume => "goes on".to_owned(),
+    };
+    format!("part {:016x} {step}", crc32c::crc32c(part.id))
+}
+
+/// A step of a restore.
+pub(crate) fn describe_restore(restore: &Restore<'_>) -> String {
+    let step = match restore.step {
+        RestoreStep::Begin { .. } => "begins".to_owned(),
+        RestoreStep::Records { records } => format!("brings {} bytes of records", records.len()),
+        RestoreStep::End { count } => format!("ends with {count} records"),
+        RestoreStep::Abandon => "is given up".to_owned(),
+        RestoreStep::Join { .. } => "begins in several groups".to_owned(),
+        RestoreStep::Seal => "has brought everything".to_owned(),
+    };
+    format!("restore {:016x} {step}", restore.id)
+}
+
+/// Who the members are.
+pub(crate) fn members(payload: &[u8]) -> Option<String> {
+    let mut payload = Bytes::copy_from_slice(payload);
+    let membership = raft::wire::decode_membership(&mut payload).ok()?;
+    let list = |nodes: &std::collections::BTreeSet<stdx::NodeId>| {
+        let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+        nodes.join(" ")
+    };
+    let mut text = format!("voters {}", list(&membership.voters));
+    for (name, nodes) in [
+        ("outgoing", &membership.outgoing),
+        ("learners", &membership.learners),
+    ] {
+        if !nodes.is_empty() {
+            let _ = write!(text, ", {name} {}", list(nodes));
+        }
+    }
+    let zones = &membership.zones;
+    for (node, zone) in &zones.homes {
+        let _ = write!(text, ", {node} in {zone}");
+    }
+    if !zones.preferred.is_empty() {
+        let preferred: Vec<&str> = zones.preferred.iter().map(raft::Zone::name).collect();
+        let _ = write!(text, ", led from {}", preferred.join(" "));
+    }
+    if zones.commit > 1 {
+        let _ = write!(text, ", a commit spans {} zones", zones.commit);
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kv_core::{Batch, begin_payload};
+    use raft::Membership;
+    use stdx::NodeId;
+
+    use super::*;
+
+    fn render(text: LogText, kind: u8, payload: &[u8]) -> Option<String> {
+        text.render(kind, payload).map(|shown| shown.text)
+    }
+
+    fn payload(batch: &Batch) -> BytesMut {
+        let mut payload = BytesMut::new();
+        begin_payload(&mut payload, 7);
+        payload.extend_from_slice(batch.bytes());
+        payload
+    }
+
+    #[test]
+    fn commands_are_shown_briefly_or_in_full() {
+        let mut batch = Batch::new();
+        batch.put(b"name", b"line\n\"quoted\"");
+        batch.push(&Command::Delete {
+            keys: vec![b"a", b"b", b"c"],
+        });
+        batch.put(b"long", &[b'v'; 40]);
+        let brief = LogText {
+            extent: Extent::Brief,
+        };
+        let text = render(brief, KIND_DATA, &payload(&batch)).unwrap();
+        let value = "v".repeat(32);
+        assert_eq!(
+            text,
+            format!(
+                "commands at 7 ms: put \"name\" \"line\\n\\\"quoted\\\"\"; delete \"a\" and 2 more keys; \
+                 put \"long\" \"{value}\".. (40 bytes)"
+            )
+        );
+        for _ in 0..20 {
+            batch.push(&Command::Tick);
+        }
+        let text = render(brief, KIND_DATA, &payload(&batch)).unwrap();
+        assert!(text.ends_with("tick; and 15 more"), "{text}");
+        let full = LogText {
+            extent: Extent::Full,
+        };
+        let text = render(full, KIND_DATA, &payload(&batch)).unwrap();
+        assert!(
+            text.contains(&"v".repeat(40)) && text.ends_with("tick"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn members_are_shown_and_what_is_not_understood_is_left_to_others() {
+        let text = LogText {
+            extent: Extent::Brief,
+        };
+        let membership = Membership::of_voters([NodeId::new(1), NodeId::new(2)]);
+        let mut payload = BytesMut::new();
+        raft::wire::encode_membership(&membership, &mut payload);
+        let shown = render(text, KIND_MEMBERSHIP, &payload);
+        assert_eq!(shown.as_deref(), Some("members voters n1 n2"));
+        assert_eq!(text.render(KIND_DATA, b"\x09nonsense"), None);
+        assert_eq!(text.render(77, b""), None);
+    }
+}

@@ -1,0 +1,119 @@
+//! The node: Raft driver, log thread, reads, membership, shutdown.
+//!
+//! See `docs/internals/node.md` for the threads, the loop and what is durable when.
+
+mod bounded_clock;
+mod budget;
+mod checkpointer;
+mod clocks;
+pub(crate) mod disk_watch;
+pub(crate) mod entrance;
+mod fetcher;
+pub(crate) mod full_disk;
+mod group;
+mod groups;
+pub(crate) mod handle;
+pub(crate) mod hosting;
+pub(crate) mod inbox;
+pub(crate) mod inheritance;
+mod join;
+mod leaving;
+mod left;
+mod lock_waiters;
+pub mod locks;
+mod log_keep;
+pub(crate) mod log_writer;
+mod peer_endpoint;
+pub(crate) mod publish;
+mod reclaim;
+pub(crate) mod recovery;
+mod renewing;
+mod repair;
+pub(crate) mod replica;
+mod runner;
+pub(crate) mod shared;
+mod show;
+pub(crate) mod staleness;
+pub(crate) mod start;
+pub(crate) mod status;
+mod telemetry;
+pub(crate) mod timekeeping;
+mod upgrade;
+pub mod watches;
+mod worker;
+pub(crate) mod zones;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, watch};
+
+pub use crate::api::Handle;
+use crate::config::{Config, Valid};
+pub use crate::error::{AdminError, ExecuteError, ReadError, StartError};
+pub use crate::features::level::{Feature, FeatureLevels};
+pub use crate::ids::HOME_GROUP;
+pub use bounded_clock::{BoundedClock, KernelClock};
+pub use handle::ReadGuard;
+pub use inheritance::Scope;
+pub use inheritance::guard::InheritedGuard;
+pub use kv_core::timekeeper::ASTRAY_MS;
+pub use locks::LockError;
+pub use staleness::Freshness;
+pub use status::{
+    DataStatus, DiskStatus, LineStatus, MemberStatus, NodeStatus, Role, Saved, lease_policy_name,
+};
+pub use timekeeping::describe_error;
+
+/// A running node.
+///
+/// Dropping it without [`Handle::shutdown`] is a crash: its threads stop where they are.
+#[derive(Debug)]
+pub struct Node {
+    handle: Handle,
+    listen_address: Option<SocketAddr>,
+    grpc: Option<mpsc::Receiver<TcpStream>>,
+    runner: Arc<runner::Runner>,
+}
+
+impl Node {
+    /// Locks and recovers the data directory, listens, and starts the node's threads.
+    ///
+    /// # Errors
+    ///
+    /// See [`StartError`]: each message says what to do.
+    pub async fn start(config: Valid<Config>) -> Result<Self, StartError> {
+        start::start(config).await
+    }
+
+    /// A handle for frontends.
+    #[must_use]
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
+    }
+
+    /// Where gRPC clients and other nodes connect; nowhere to an embedded node.
+    #[must_use]
+    pub const fn listen_address(&self) -> Option<SocketAddr> {
+        self.listen_address
+    }
+
+    /// The connections of gRPC clients, once: for `tonic`'s `serve_with_incoming`. None come to an
+    /// embedded node.
+    pub const fn grpc_incoming(&mut self) -> Option<mpsc::Receiver<TcpStream>> {
+        self.grpc.take()
+    }
+
+    /// Becomes `Some` when the node can't go on, with the reason.
+    #[must_use]
+    pub fn failed(&self) -> watch::Receiver<Option<Arc<str>>> {
+        self.handle.home().node().failed.subscribe()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.runner.halt();
+    }
+}

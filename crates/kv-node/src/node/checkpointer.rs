@@ -1,0 +1,363 @@
+//! The background thread that keeps the log short and watches the disk.
+//!
+//! A checkpoint writes what changed since the last one; it costs the more the longer it is put
+//! off, but overwritten values are written once. So it is due when enough has changed, or after a
+//! while, or when the log has grown long: it may be cut behind a checkpoint, which also bounds what a
+//! restart replays.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::EngineStats;
+use parking_lot::{Condvar, Mutex};
+use shard_core::CONTROLLER;
+use stdx::LogIndex;
+use wal::Spares;
+
+use crate::clock;
+use crate::disk::free_bytes;
+use crate::error::describe;
+use crate::ids::HOME_GROUP;
+use crate::node::budget::Shares;
+use crate::node::full_disk::Finder;
+use crate::node::inbox::Control;
+use crate::node::log_keep::log_max;
+use crate::node::reclaim::Reclaimer;
+use crate::node::repair;
+use crate::node::replica::Replica;
+use crate::node::shared::Shared;
+use crate::node::status::Saved;
+use crate::transport::Transport;
+
+/// How often the disk's free space and the queues are looked at.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Pause after a checkpoint that found the disk full.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// Nodes write their checkpoints by turns: the first one of this many nodes comes so much earlier.
+const TURNS: u64 = 3;
+
+/// A start applies so few entries, with so few changes, sooner than an end writes a checkpoint.
+const REPLAYED_ENTRIES_MAX: u64 = 1_000;
+const REPLAYED_BYTES_MAX: u64 = 64 << 10;
+
+/// A change waits at most so long for a checkpoint.
+const CHECKPOINT_PERIOD: Duration = Duration::from_secs(60);
+
+/// So much log counts as a change though no key has changed: all of group 0 is such.
+const LOGGED_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Debug, Default)]
+struct State {
+    woken: bool,
+    closed: bool,
+    /// Leave a complete checkpoint behind when closing.
+    finish: bool,
+}
+
+/// The way to the background thread.
+#[derive(Debug)]
+pub(crate) struct Checkpointer {
+    state: Mutex<State>,
+    notifier: Condvar,
+    /// The applied bytes at which the thread wants to be woken.
+    wake_at: AtomicU64,
+    step: u64,
+}
+
+impl Checkpointer {
+    /// `step` is how many applied bytes make a look worthwhile.
+    pub(crate) fn new(step: u64) -> Self {
+        Self {
+            state: Mutex::default(),
+            notifier: Condvar::new(),
+            wake_at: AtomicU64::new(step),
+            step,
+        }
+    }
+
+    /// So many bytes are applied since the start. Cheap; called after every batch.
+    pub(crate) fn applied(&self, bytes: u64) {
+        if bytes >= self.wake_at.load(Ordering::Relaxed) {
+            self.wake_at.store(bytes + self.step, Ordering::Relaxed);
+            self.state.lock().woken = true;
+            self.notifier.notify_one();
+        }
+    }
+
+    pub(crate) fn close(&self, finish: bool) {
+        let mut state = self.state.lock();
+        state.closed = true;
+        state.finish = finish;
+        drop(state);
+        self.notifier.notify_one();
+    }
+
+    /// Waits for the next look. `Some(finish)` if it is the last.
+    fn wait(&self) -> Option<bool> {
+        let mut state = self.state.lock();
+        if !state.closed && !state.woken {
+            // A timeout and a wake-up are dealt with alike.
+            let _timed_out = self.notifier.wait_for(&mut state, LOOK_PERIOD);
+        }
+        state.woken = false;
+        state.closed.then_some(state.finish)
+    }
+}
+
+/// The background thread.
+pub(crate) struct CheckpointThread {
+    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) transport: Transport,
+}
+
+/// When what was done last for a group.
+struct Past {
+    checkpointed: Instant,
+    /// The bytes applied when the state was last forced to disk.
+    persisted_bytes: u64,
+    /// A checkpoint found the disk full.
+    failed: Option<Instant>,
+    /// The disk was full at the last look.
+    was_full: bool,
+    /// It was said that some data can't be read.
+    is_damaged: bool,
+}
+
+impl Default for Past {
+    fn default() -> Self {
+        Self {
+            checkpointed: Instant::now(),
+            persisted_bytes: 0,
+            failed: None,
+            was_full: false,
+            is_damaged: false,
+        }
+    }
+}
+
+impl CheckpointThread {
+    pub(crate) fn run(self) -> Result<(), String> {
+        let (mut pasts, mut reclaimer) = (BTreeMap::new(), Reclaimer::default());
+        self.watch_disk();
+        loop {
+            let end = self.keeper.wait();
+            self.watch_disk();
+            self.measure();
+            if let Some(finish) = end {
+                let replicas = self.shared.replicas.all();
+                for replica in replicas.iter().filter(|it| finish && is_worth_saving(it)) {
+                    if !self.persist(replica, Spares::Keep)? {
+                        tracing::warn!("what is not written down will be replayed from the log");
+                    }
+                }
+                return Ok(());
+            }
+            let replicas = self.shared.replicas.all();
+            let stats: Vec<_> = replicas.iter().map(|it| it.engine.stats()).collect();
+            let shares = Shares::of(&self.shared.config, &stats);
+            for (replica, stats) in replicas.iter().zip(&stats) {
+                replica.engine.set_budget(shares.engine);
+                let past = pasts.entry(replica.group).or_insert_with(Past::default);
+                let reclaims = reclaimer.is_due(replica.group, stats);
+                if past.failed.is_some_and(|at| at.elapsed() < DISK_FULL_PAUSE) {
+                    continue;
+                }
+                self.write_down(replica, stats, shares, reclaims, past)?;
+                if reclaims && past.failed.is_none() {
+                    reclaimer.start(replica, stats);
+                }
+            }
+        }
+    }
+
+    /// Checkpoints if it is due, and lets the log be cut behind that.
+    fn write_down(
+        &self,
+        shared: &Replica,
+        stats: &EngineStats,
+        shares: Shares,
+        reclaims: bool,
+        past: &mut Past,
+    ) -> Result<(), String> {
+        let applied_bytes = shared.applied_bytes.load(Ordering::Relaxed);
+        if stats.damaged && !core::mem::replace(&mut past.is_damaged, true) {
+            self.deal_with_damage()?;
+        }
+        let is_full = shared.node.full_disk.is_full();
+        // Behind a checkpoint the log gives back what it keeps for others, and what has piled up.
+        // Where writes are refused, only removals were taken.
+        let is_refusing = shared.node.full_disk.is_alone() && shared.published.is_leading();
+        let wants_room = is_full && !past.was_full
+            || is_full
+                && stats.dirty_bytes > 0
+                && (is_refusing || shared.node.full_disk.is_found_by(Finder::Log));
+        past.was_full = is_full;
+        let log_max = log_max(&shared.node.config, stats, is_full);
+        let logged = applied_bytes.saturating_sub(past.persisted_bytes);
+        let has_changed = stats.dirty_bytes > 0 || logged >= LOGGED_BYTES_MIN;
+        let is_due = wants_room
+            || reclaims
+            || logged >= log_max
+            || stats.dirty_bytes >= self.dirty_max(past)
+            || stats.dirty_bytes > shares.dirty_bytes
+            || stats.cleared
+            || (has_changed && past.checkpointed.elapsed() >= CHECKPOINT_PERIOD)
+            || past.failed.is_some();
+        if !is_due {
+            return Ok(());
+        }
+        // Without data there is little to log.
+        let spares = if is_full || reclaims || stats.cleared {
+            Spares::Drop
+        } else {
+            Spares::Keep
+        };
+        if self.persist(shared, spares)? {
+            past.persisted_bytes = applied_bytes;
+            past.checkpointed = Instant::now();
+            past.failed = None;
+        } else {
+            past.failed = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// How much may have changed before a checkpoint is due. All replicas change at the same pace: if all wrote
+    /// theirs at the same time, no majority would be left whose disks are quick. Once apart they stay apart.
+    fn dirty_max(&self, past: &Past) -> u64 {
+        let most = self.shared.config.checkpoint_dirty.get();
+        let turn = self.shared.config.node_id.get() % TURNS + 1;
+        let is_first = past.persisted_bytes == 0;
+        if is_first { most / TURNS * turn } else { most }
+    }
+
+    /// Somebody read what isn't what was written. Ends the node if a new start will get it from the others.
+    fn deal_with_damage(&self) -> Result<(), String> {
+        if repair::is_possible(&self.shared) {
+            self.shared.damaged.store(true, Ordering::Release);
+            return Err("some of its data isn't what was written".to_owned());
+        }
+        tracing::error!(
+            "some of the data in {} can't be read any more, and this node can't get it from others by \
+             itself; the rest is served",
+            self.shared.config.data_dir.display()
+        );
+        Ok(())
+    }
+
+    /// Forces the state to disk and lets the log be cut behind it. False if the disk is full.
+    fn persist(&self, replica: &Replica, spares: Spares) -> Result<bool, String> {
+        let engine = &replica.engine;
+        let done = self.timed(|| engine.persist().map(drop))?;
+        // Without room for another checkpoint, what the last one covers can go all the same.
+        let through = LogIndex::new(engine.stats().checkpoint_index);
+        let group = replica.group;
+        self.shared.inbox.control(Control::Compact {
+            group,
+            through,
+            spares,
+        });
+        Ok(done)
+    }
+
+    /// Writes a checkpoint. False if there is no room for it, which loses nothing: the log holds
+    /// all of it.
+    fn timed(
+        &self,
+        work: impl FnOnce() -> Result<(), engine::EngineError>,
+    ) -> Result<bool, String> {
+        let began = Instant::now();
+        let full_disk = &self.shared.full_disk;
+        match work() {
+            Ok(()) => {
+                if full_disk.state(Finder::Checkpoint, false) {
+                    tracing::info!("the disk has space again: a checkpoint was written");
+                }
+            }
+            Err(error) if error.is_disk_full() => {
+                if full_disk.state(Finder::Checkpoint, true) {
+                    tracing::error!("{error}; this node takes no writes until then");
+                }
+                return Ok(false);
+            }
+            Err(error) => {
+                let damaged = error.is_damage();
+                self.shared.damaged.fetch_or(damaged, Ordering::AcqRel);
+                return Err(describe(&error));
+            }
+        }
+        let took = began.elapsed();
+        self.shared.disk.lock().saved = Some(Saved {
+            at_seconds: clock::wall_ms() / 1_000,
+            took_seconds: took.as_secs(),
+        });
+        let metrics = &self.shared.metrics;
+        metrics.checkpoints.increment(1);
+        metrics.checkpoint_seconds.record(took.as_secs_f64());
+        Ok(true)
+    }
+
+    /// Takes no writes before the disk is really full, and then takes them again.
+    fn watch_disk(&self) {
+        let reserve = self.shared.config.disk_reserve.get();
+        if reserve == 0 {
+            return;
+        }
+        let dir = &self.shared.config.data_dir;
+        // If it can't be found out, the log will say so when it fails.
+        let Ok(free) = free_bytes(dir) else { return };
+        let full = free < reserve;
+        if !self.shared.full_disk.state(Finder::Reserve, full) {
+            return;
+        }
+        if full {
+            tracing::error!(
+                "the disk of {} is full ({} MiB left): this node takes no writes until there is \
+                 space again; reads go on",
+                dir.display(),
+                free >> 20
+            );
+        } else {
+            tracing::info!(
+                "the disk of {} has space again: writes go on",
+                dir.display()
+            );
+        }
+    }
+
+    #[expect(
+        clippy::cast_precision_loss,
+        reason = "gauges are floats; sizes stay below 2^53"
+    )]
+    fn measure(&self) {
+        if let Some(home) = self.shared.replicas.get(HOME_GROUP) {
+            let index = home.engine.applied().get();
+            self.shared.metrics.applied_index.set(index as f64);
+        }
+        let replicas = self.shared.replicas.all();
+        let with_data = || replicas.iter().filter(|it| it.group != CONTROLLER);
+        let led = || with_data().filter(|it| it.published.is_leading());
+        let dozing = led().filter(|it| it.published.leadership().dozes);
+        metrics::gauge!("kontiki_groups_led").set(led().count() as f64);
+        metrics::gauge!("kontiki_groups_dozing").set(dozing.count() as f64);
+        for (peer, bytes, dropped) in self.transport.measure() {
+            let peer = peer.get().to_string();
+            metrics::gauge!("kontiki_peer_queue_bytes", "peer" => peer.clone()).set(bytes as f64);
+            metrics::counter!("kontiki_peer_dropped_total", "peer" => peer).increment(dropped);
+        }
+    }
+}
+
+/// Whether a node that ends writes a checkpoint of this group. It may have a thousand.
+fn is_worth_saving(replica: &Replica) -> bool {
+    let stats = replica.engine.stats();
+    replica.group == HOME_GROUP
+        || stats.dirty_bytes > REPLAYED_BYTES_MAX
+        || replica.engine.applied().get() > stats.checkpoint_index + REPLAYED_ENTRIES_MAX
+}

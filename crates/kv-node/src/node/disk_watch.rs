@@ -1,0 +1,87 @@
+//! Is this node's disk fit to run on?
+//!
+//! Whether it is fit to lead with is for the cores: `raft` notices a write that is under way for too long, `group-core` a
+//! disk that is full or much slower than the others'. Here is noticed one that doesn't answer at all any more.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use core::time::Duration;
+
+use stdx::Instant;
+
+use crate::clock;
+
+/// How long the log thread has to prove that it is alive, once it was found to hang: it may be the
+/// whole process, or the machine, that stood still.
+const HANG_CONFIRMATION: Duration = Duration::from_secs(1);
+
+/// Since when the log thread has been waiting for the operating system.
+#[derive(Debug, Default)]
+pub(crate) struct DiskCalls {
+    /// In nanoseconds of the node's clock; zero while it isn't.
+    since: AtomicU64,
+}
+
+impl DiskCalls {
+    /// Does something that may wait for the disk.
+    pub(crate) fn watched<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.since
+            .store(clock::now().as_nanos().max(1), Ordering::Relaxed);
+        let result = call();
+        self.since.store(0, Ordering::Relaxed);
+        result
+    }
+
+    pub(crate) fn since(&self) -> Option<Instant> {
+        let since = self.since.load(Ordering::Relaxed);
+        (since != 0).then(|| Instant::from_nanos(since))
+    }
+}
+
+/// Finds out that a call never comes back.
+#[derive(Debug, Default)]
+pub(crate) struct Hang {
+    /// The call that took too long, and when that was seen first.
+    suspect: Option<(Instant, Instant)>,
+}
+
+impl Hang {
+    /// Looks at the call under way. True if it hangs.
+    pub(crate) fn look(&mut self, now: Instant, call: Option<Instant>, limit: Duration) -> bool {
+        let Some(since) = call.filter(|since| now.since(*since) >= limit) else {
+            self.suspect = None;
+            return false;
+        };
+        match self.suspect {
+            Some((suspect, seen)) if suspect == since => now.since(seen) >= HANG_CONFIRMATION,
+            _ => {
+                self.suspect = Some((since, now));
+                false
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(millis: u64) -> Instant {
+        Instant::from_nanos(millis * 1_000_000)
+    }
+
+    #[test]
+    fn a_call_that_does_not_come_back_is_a_hang_and_a_process_that_stood_still_is_not() {
+        let limit = Duration::from_secs(60);
+        let mut hang = Hang::default();
+        assert!(!hang.look(at(59_000), Some(at(0)), limit));
+        assert!(!hang.look(at(60_000), Some(at(0)), limit));
+        assert!(!hang.look(at(60_900), Some(at(0)), limit));
+        assert!(hang.look(at(61_000), Some(at(0)), limit));
+
+        // Everything stood still for an hour; then the call comes back, and another one begins.
+        let mut hang = Hang::default();
+        assert!(!hang.look(at(3_600_000), Some(at(0)), limit));
+        assert!(!hang.look(at(3_600_100), None, limit));
+        assert!(!hang.look(at(3_601_100), Some(at(3_601_000)), limit));
+    }
+}

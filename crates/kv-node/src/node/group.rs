@@ -1,0 +1,259 @@
+//! One Raft group of a node: [`group_core::Group`] on a replica, with its engine, its clocks and its metrics.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use engine::EngineError;
+use group_core::{Host, Leadership, Notice, Outcome};
+use kv_core::{Batch, ClusterTime, Reply};
+use raft::{Committed, Entry, Membership, Payload, Raft};
+use shard_core::CONTROLLER;
+use stdx::{Instant, LogIndex, NodeId};
+use tokio::sync::oneshot;
+
+use crate::clock;
+use crate::config::LogFormat;
+use crate::error::{AdminError, ExecuteError, ReadError};
+use crate::ids::HOME_GROUP;
+use crate::node::inheritance::Inheritance;
+use crate::node::replica::Replica;
+use crate::node::timekeeping::describe_error;
+use crate::trace::Record;
+use crate::transport::submission::Responder;
+
+/// Applied bytes between two places where the log may be cut.
+const MARK_BYTES: u64 = 1 << 20;
+
+/// One group.
+pub(crate) type Group = group_core::Group<Shell>;
+
+/// What a group has of this node.
+pub(crate) struct Shell {
+    pub(crate) replica: Arc<Replica>,
+    /// For the trace; empty if there is none.
+    pub(crate) notes: Vec<Record>,
+    /// What people who look at the log were told.
+    pub(crate) commit_shown: LogIndex,
+}
+
+impl Shell {
+    /// Records of the system may have changed. Only the home group and group 0 have any.
+    pub(crate) fn tell_system(&self) {
+        let replica = &self.replica;
+        match replica.group {
+            HOME_GROUP => {
+                let view = replica.engine.view();
+                replica.node.permissions.applied(view.system());
+                replica.node.shards.home_applied(&view);
+            }
+            CONTROLLER => {
+                let system = replica.engine.view().system().clone();
+                replica.node.shards.controller_applied(&system);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Host for Shell {
+    type Writer = Responder;
+    type Reader = oneshot::Sender<Result<(), ReadError>>;
+    type Changer = oneshot::Sender<Result<(), AdminError>>;
+    type Mover = oneshot::Sender<Result<NodeId, AdminError>>;
+    type Error = EngineError;
+
+    fn answer(&mut self, writer: Responder, outcome: Outcome) {
+        writer.answer(outcome);
+    }
+
+    fn give_back(&mut self, writer: Responder, batch: Batch, leader: Option<NodeId>) {
+        writer.not_leader(ExecuteError::NoLeader { leader }, batch);
+    }
+
+    fn answer_read(&mut self, reader: Self::Reader, result: Result<(), ReadError>) {
+        send(reader, result);
+    }
+
+    fn answer_change(&mut self, changer: Self::Changer, result: Result<(), AdminError>) {
+        send(changer, result);
+    }
+
+    fn answer_transfer(&mut self, mover: Self::Mover, result: Result<NodeId, AdminError>) {
+        send(mover, result);
+    }
+
+    fn apply(
+        &mut self,
+        entry: &Entry,
+        replies: Option<&mut Vec<Reply>>,
+    ) -> Result<(), EngineError> {
+        let payload: &[u8] = match &entry.payload {
+            Payload::Data(data) => data,
+            Payload::Noop | Payload::Membership(_) => &[],
+        };
+        self.replica
+            .engine
+            .apply(entry.index, entry.term, payload, replies)
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.replica.engine.next_deadline()
+    }
+
+    fn applied_time(&self) -> ClusterTime {
+        self.replica.engine.view().time()
+    }
+
+    fn data_bytes(&self) -> u64 {
+        self.replica.engine.stats().data_bytes
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.replica.time.now_ms()
+    }
+
+    fn when(&self, now: Instant, count_ms: u64) -> Instant {
+        self.replica.time.when(now, count_ms)
+    }
+
+    fn is_in_step(&self) -> bool {
+        self.replica.time.is_in_step()
+    }
+
+    fn catch_up_time(&mut self, applied: ClusterTime) {
+        self.replica.time.applied(applied);
+    }
+
+    fn lead_time(&mut self, voters: &BTreeSet<NodeId>, applied: ClusterTime) {
+        self.replica.time.lead(voters, applied);
+    }
+
+    fn follow_time(&mut self) {
+        self.replica.time.follow();
+    }
+
+    fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64> {
+        self.replica.time.correction(members, applied)
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.replica.engine.is_saturated()
+    }
+
+    fn is_disk_full(&self) -> bool {
+        self.replica.node.full_disk.is_full()
+    }
+
+    fn set_alone(&mut self, is_alone: bool) {
+        self.replica.node.full_disk.set_alone(is_alone);
+    }
+
+    fn take_was_read(&mut self) -> bool {
+        self.replica.published.take_was_read()
+    }
+
+    fn notice(&mut self, notice: Notice<'_>) {
+        let own = self.replica.node.identity.node;
+        match notice {
+            Notice::Packed(payload) => self.note(|| Some(Record::Received(payload.clone()))),
+            Notice::Proposed {
+                submissions,
+                commands,
+                bytes,
+            } => {
+                let metrics = &self.replica.node.metrics;
+                metrics.entries.increment(1);
+                metrics.commands.increment(commands as u64);
+                metrics.entry_submissions.record(float(submissions));
+                metrics.entry_bytes.record(float(bytes));
+            }
+            Notice::CalendarWrong { ahead_ms } => tracing::warn!(
+                "the cluster's time of day was {} and is put right; no time to live changes",
+                describe_error(ahead_ms)
+            ),
+            Notice::SlowDisk => tracing::warn!(
+                "{own} gives leadership away: its disk is much slower than the others'"
+            ),
+            Notice::FullDisk { to } => {
+                tracing::warn!("{own} gives leadership to {to}, because its own disk is full");
+            }
+            Notice::CutOff { to } => tracing::info!("{own} gives {} to {to}", self.replica.group),
+            Notice::BetterZone { to, result } => match result {
+                Ok(()) => tracing::info!("handing over to {to}, which is in a more preferred zone"),
+                Err(error) => tracing::debug!("could not hand over to {to}: {error}"),
+            },
+        }
+    }
+}
+
+/// The group of a replica.
+pub(crate) fn on_replica(raft: Raft, replica: Arc<Replica>) -> Group {
+    let node = &replica.node.config;
+    let config = group_core::Config {
+        entry_target: match node.log_format {
+            LogFormat::Binary => node.entry_target.as_usize(),
+            // One line for each write.
+            LogFormat::Text => 1,
+        },
+        entry_delay: node.entry_delay,
+        submissions_max: node.submissions_max,
+        submissions_bytes_max: node.submissions_bytes_max.as_usize(),
+        leader_wait: node.leader_wait,
+        execute_timeout: node.execute_timeout,
+        preference_patience: node.preference_patience,
+        log_keep: node.log_keep.get(),
+        mark_bytes: MARK_BYTES,
+    };
+    let shell = Shell {
+        replica,
+        notes: Vec::new(),
+        commit_shown: LogIndex::ZERO,
+    };
+    Group::new(shell.replica.group, raft, config, shell)
+}
+
+/// Applies committed entries, and tells the rest of the node.
+pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), EngineError> {
+    let began = std::time::Instant::now();
+    let count = committed.entries.len();
+    let leading = group.is_leader();
+    group.host.note(|| {
+        let entries = committed.entries.clone();
+        Some(Record::Applied { leading, entries })
+    });
+    group.apply(committed, clock::now)?;
+    let replica = &group.host.replica;
+    replica
+        .applied_bytes
+        .store(group.applied_bytes(), Ordering::Relaxed);
+    replica.watches.wake();
+    group.host.tell_system();
+    let metrics = &replica.node.metrics;
+    metrics.applied.increment(count as u64);
+    metrics.apply_seconds.record(began.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// The end at this node, for whoever waits and for readers.
+pub(crate) fn end(group: &mut Group) {
+    group.end();
+    let published = &group.host.replica.published;
+    published.set_lease(None);
+    published.set_inheritance(None, |basis| Inheritance::new(&group.raft, basis));
+    let over = Leadership {
+        over: true,
+        ..Leadership::default()
+    };
+    published.set_leadership(over, false);
+}
+
+/// Answers; whoever asked may have given up.
+fn send<T>(answer: oneshot::Sender<T>, value: T) {
+    drop(answer.send(value));
+}
+
+/// A count for a histogram.
+fn float(count: usize) -> f64 {
+    f64::from(u32::try_from(count).unwrap_or(u32::MAX))
+}

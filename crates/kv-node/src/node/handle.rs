@@ -1,0 +1,428 @@
+//! Submits writes, read barriers and membership changes to one Raft group.
+
+use core::mem;
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+use std::sync::Arc;
+
+use engine::{EngineError, ReadView};
+use group_core::{Leadership, Outcome};
+use kv_core::limits::BATCH_BYTES_MAX;
+use kv_core::{Batch, ListQuery, Reply};
+use raft::MembershipChange;
+use stdx::{Instant, NodeId};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::clock;
+use crate::error::{AdminError, ExecuteError, ReadError};
+use crate::node::full_disk::{self, Finder};
+use crate::node::inbox::{Admin, Control, Reader, Refusal};
+use crate::node::publish::LeaseEpoch;
+use crate::node::replica::Replica;
+use crate::node::shared::Shared;
+use crate::node::status::Role;
+use crate::transport::Transport;
+use crate::transport::submission::{Responder, Submission};
+
+/// How long a change of members or of the leader may take.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The first pause before another attempt to find the leader; it doubles.
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
+
+/// How long a leader that was replaced is still listened to.
+const DEPOSED_LEADER_GRACE: Duration = Duration::from_millis(250);
+
+/// The end of the time that something may take.
+#[derive(Clone, Copy, Debug)]
+struct Deadline(Instant);
+
+impl Deadline {
+    fn new(span: Duration) -> Self {
+        Self(clock::now().after(span))
+    }
+
+    fn left(self) -> Duration {
+        self.0.since(clock::now())
+    }
+}
+
+/// A cloneable handle to this node's replica of one group. Internal: frontends use [`crate::api`].
+#[derive(Clone, Debug)]
+pub(crate) struct ReplicaHandle {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) transport: Transport,
+}
+
+/// Permission to read what is applied here, as long as it can be confirmed.
+///
+/// Read through [`Self::view`], then ask [`Self::confirm`], and only then answer.
+#[derive(Debug)]
+pub struct ReadGuard<'a> {
+    replica: &'a Replica,
+    epoch: LeaseEpoch,
+}
+
+impl ReadGuard<'_> {
+    /// What is applied. Blocks the applying of further writes while it is held, so keep it short.
+    #[must_use]
+    pub fn view(&self) -> ReadView<'_> {
+        self.replica.engine.view()
+    }
+
+    /// Whether what was read is linearizable: this node was and is the only one that may serve.
+    /// The view may be dropped before or after.
+    #[must_use]
+    pub fn confirm(&self) -> bool {
+        self.replica.published.confirm_read(self.epoch)
+    }
+}
+
+impl ReplicaHandle {
+    /// The state that all groups of this node share.
+    pub(crate) fn node(&self) -> &Shared {
+        &self.replica.node
+    }
+
+    /// The same for commands that concern this group alone.
+    pub(crate) async fn execute_in_group(
+        &self,
+        mut batch: Batch,
+    ) -> Result<Vec<Reply>, ExecuteError> {
+        self.execute_in_place(&mut batch).await
+    }
+
+    /// The same; what certainly wasn't executed for want of a leader is in `batch` again.
+    pub(crate) async fn execute_in_place(
+        &self,
+        batch: &mut Batch,
+    ) -> Result<Vec<Reply>, ExecuteError> {
+        if batch.is_empty() {
+            return Ok(Vec::new());
+        }
+        let bytes = batch.bytes().len();
+        if bytes > BATCH_BYTES_MAX {
+            return Err(ExecuteError::TooLarge {
+                bytes,
+                bytes_max: BATCH_BYTES_MAX,
+            });
+        }
+        let replica = &*self.replica;
+        let mut leadership = None;
+        let mut pause = RETRY_PAUSE;
+        let deadline = Deadline::new(replica.node.config.leader_wait);
+        loop {
+            let refused;
+            if replica.published.is_leading() {
+                match self.execute_here(mem::take(batch)).await {
+                    Ok(outcome) => return outcome,
+                    Err((error, unused)) => {
+                        refused = error;
+                        *batch = unused;
+                    }
+                }
+            } else {
+                let leader = self.wait_for_leader(deadline).await?;
+                // To this node itself there is no way: it is about to lead, or just did.
+                let given_up = self.give_up_on(leader);
+                match self
+                    .transport
+                    .forward(leader, replica.group, batch, given_up)
+                    .await
+                {
+                    Err(error @ ExecuteError::NoLeader { .. }) => refused = error,
+                    // That node is on its way out, not this one: somebody else will lead.
+                    Err(ExecuteError::ShuttingDown) => {
+                        refused = ExecuteError::NoLeader { leader: None };
+                    }
+                    outcome => return outcome,
+                }
+            }
+            // Certainly not executed, so another attempt is safe: when somebody else leads, or
+            // when the leader can be reached (again).
+            let left = deadline.left();
+            if left.is_zero() {
+                return Err(refused);
+            }
+            let changes = leadership.get_or_insert_with(|| replica.published.watch_leadership());
+            drop(timeout(pause.min(left), changes.changed()).await);
+            pause *= 2;
+        }
+    }
+
+    /// Hands commands to this node's Raft thread. Gives them back if this node doesn't lead.
+    async fn execute_here(&self, batch: Batch) -> Result<Outcome, (ExecuteError, Batch)> {
+        let replica = &*self.replica;
+        if replica.node.shutting_down.load(Ordering::Acquire) {
+            return Ok(Err(ExecuteError::ShuttingDown));
+        }
+        match replica.node.full_disk.refusal(&batch) {
+            None => {}
+            Some(full_disk::Refusal::UntilAnotherLeads) => {
+                return Err((ExecuteError::DiskFull, batch));
+            }
+            Some(full_disk::Refusal::UntilThereIsSpace) => return Ok(Err(ExecuteError::DiskFull)),
+        }
+        let (answer, answered) = oneshot::channel();
+        let responder = Responder::Local { answer };
+        let submission = Submission {
+            group: replica.group,
+            batch,
+            responder,
+        };
+        match replica.node.inbox.submit(submission) {
+            Ok(()) => {}
+            Err((Refusal::Full, _)) => return Ok(Err(ExecuteError::Overloaded)),
+            Err((Refusal::Closed, _)) => return Ok(Err(ExecuteError::ShuttingDown)),
+        }
+        match answered.await {
+            Ok(Ok(outcome)) => Ok(outcome),
+            Ok(Err(refused)) => Err(refused),
+            // The Raft thread is gone, with whatever it had under way.
+            Err(_) => Ok(Err(ExecuteError::Unknown)),
+        }
+    }
+
+    /// Returns when a leader that was asked needs not be waited for any longer: it takes too long,
+    /// or another one leads and the old one had time to say what it still knew. A leader that is
+    /// paused or cut off never answers, although its connection stands.
+    async fn give_up_on(&self, asked: NodeId) {
+        let mut leadership = self.replica.published.watch_leadership();
+        let replaced = async {
+            let other = |known: &Leadership| known.leader.is_some_and(|leader| leader != asked);
+            if leadership.wait_for(other).await.is_ok() {
+                sleep(DEPOSED_LEADER_GRACE).await;
+            }
+        };
+        drop(timeout(self.node().config.execute_timeout, replaced).await);
+    }
+
+    /// Waits until somebody is known to lead.
+    async fn wait_for_leader(&self, deadline: Deadline) -> Result<NodeId, ExecuteError> {
+        let replica = &*self.replica;
+        if replica.node.shutting_down.load(Ordering::Acquire) {
+            return Err(ExecuteError::ShuttingDown);
+        }
+        if let Some(leader) = replica.published.leadership().leader {
+            return Ok(leader);
+        }
+        let mut leadership = replica.published.watch_leadership();
+        let known = leadership.wait_for(|known| known.leader.is_some() || known.over);
+        let no_leader = ExecuteError::NoLeader { leader: None };
+        match timeout(deadline.left(), known).await {
+            Ok(Ok(known)) if !known.over => known.leader.ok_or(no_leader),
+            Ok(_) => Err(ExecuteError::ShuttingDown),
+            Err(_) => Err(no_leader),
+        }
+    }
+
+    /// A linearizable view right now, without waiting: at the leader while its lease runs.
+    pub(crate) fn try_read(&self) -> Option<ReadGuard<'_>> {
+        let epoch = self.replica.published.begin_read()?;
+        Some(ReadGuard {
+            replica: &self.replica,
+            epoch,
+        })
+    }
+
+    /// Waits until everything acknowledged before this call is applied here; then
+    /// [`Self::view`] is linearizable. Cheap at a leader with a lease.
+    ///
+    /// # Errors
+    ///
+    /// When that can't be made sure in time. Nothing happened.
+    pub(crate) async fn read_barrier(&self) -> Result<(), ReadError> {
+        if self.try_read().is_some() {
+            return Ok(());
+        }
+        let replica = &*self.replica;
+        if self.is_left_behind() {
+            return Err(ReadError::Behind);
+        }
+        let deadline = Deadline::new(replica.node.config.leader_wait);
+        let confirmed = async {
+            let mut pause = RETRY_PAUSE;
+            loop {
+                let (answer, answered) = oneshot::channel();
+                let question = replica.staleness.ask();
+                replica
+                    .node
+                    .inbox
+                    .read(Reader {
+                        group: replica.group,
+                        answer,
+                    })
+                    .map_err(|refusal| match refusal {
+                        Refusal::Full => ReadError::Overloaded,
+                        Refusal::Closed => ReadError::ShuttingDown,
+                    })?;
+                match answered.await {
+                    Ok(Err(ReadError::NoLeader { leader })) => {
+                        self.wait_for_leader(deadline).await.map_err(read_error)?;
+                        if deadline.left().is_zero() {
+                            return Err(ReadError::NoLeader { leader });
+                        }
+                        sleep(pause).await;
+                        pause *= 2;
+                    }
+                    Ok(Ok(())) => {
+                        replica.staleness.answered(question);
+                        return Ok(());
+                    }
+                    Ok(Err(error)) => return Err(error),
+                    Err(_) => return Err(ReadError::ShuttingDown),
+                }
+            }
+        };
+        match timeout(replica.node.config.read_timeout, confirmed).await {
+            Ok(confirmed) => confirmed,
+            Err(_) if self.is_left_behind() => Err(ReadError::Behind),
+            Err(_) => Err(ReadError::TimedOut),
+        }
+    }
+
+    /// Whether this node follows and its log can't be written: it applies nothing more.
+    fn is_left_behind(&self) -> bool {
+        let replica = &*self.replica;
+        let hangs =
+            |since| clock::now().since(since) >= replica.node.config.raft.disk_stall_timeout;
+        !replica.published.is_leading()
+            && (replica.node.full_disk.is_found_by(Finder::Log)
+                || replica.node.disk_calls.since().is_some_and(hangs))
+    }
+
+    /// What is applied here: linearizable right after [`Self::read_barrier`], else maybe old.
+    pub(crate) fn view(&self) -> ReadView<'_> {
+        self.replica.engine.view()
+    }
+
+    /// Builds the key index if a listing needs it. Writes continue between its steps, and a
+    /// cancelled call keeps its progress.
+    pub(crate) async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
+        while !self.view().prepare_listing(query)? {
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Who leads, and the address of its gRPC door, as far as known.
+    pub(crate) fn leader(&self) -> Option<(NodeId, Option<Arc<str>>)> {
+        let leader = self.replica.published.leadership().leader?;
+        Some((leader, self.transport.address(leader)))
+    }
+
+    /// Waits until a leader is known, and serves if it is this node.
+    pub(crate) async fn wait_ready(&self) {
+        let own = self.node().identity.node;
+        let mut leadership = self.replica.published.watch_leadership();
+        let ready = |known: &Leadership| match known.leader {
+            Some(leader) => leader != own || known.serves,
+            None => false,
+        };
+        // The sender lives as long as this handle.
+        drop(leadership.wait_for(ready).await);
+    }
+
+    /// Adds a node as a learner: it gets the log and has no vote.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub(crate) async fn add_member(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
+        self.transport.learn(node, address);
+        self.change(MembershipChange::AddLearner(node)).await
+    }
+
+    /// Gives a learner that has caught up a vote.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub(crate) async fn promote(&self, node: NodeId) -> Result<(), AdminError> {
+        self.change(MembershipChange::Promote(node)).await
+    }
+
+    /// Takes a member out and in again, without a vote and with any data directory.
+    pub(crate) async fn replace(&self, node: NodeId, address: &str) -> Result<(), AdminError> {
+        let members = || self.replica.published.snapshot().membership;
+        if node == self.node().identity.node {
+            return Err(AdminError::Refused {
+                reason: "the leader can't replace itself".into(),
+            });
+        }
+        if members().is_voter(node) || self.transport.knows_store(node) {
+            tracing::warn!("{node} can't read its data: it begins again without a vote");
+            // It comes back at once, and to other groups by itself: see `renewing.rs`.
+            self.dismiss(node).await?;
+        }
+        if !members().contains(node) {
+            self.add_member(node, address).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), AdminError> {
+        self.admin(|answer| Admin::Change { change, answer }).await
+    }
+
+    /// Hands leadership to another voter, or to the best one. Returns the new leader.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it.
+    pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, AdminError> {
+        self.admin(|answer| Admin::Transfer { to, answer }).await
+    }
+
+    async fn admin<T>(
+        &self,
+        admin: impl FnOnce(oneshot::Sender<Result<T, AdminError>>) -> Admin,
+    ) -> Result<T, AdminError> {
+        if self.node().shutting_down.load(Ordering::Acquire) {
+            return Err(AdminError::ShuttingDown);
+        }
+        let (answer, answered) = oneshot::channel();
+        self.node()
+            .inbox
+            .control(Control::Admin(self.replica.group, admin(answer)));
+        let result = match timeout(ADMIN_TIMEOUT, answered).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(AdminError::ShuttingDown),
+            Err(_) => Err(AdminError::TimedOut),
+        };
+        result.map_err(|error| match error {
+            AdminError::NotLeader { leader, .. } => {
+                let address = leader.and_then(|leader| self.transport.address(leader));
+                AdminError::NotLeader { leader, address }
+            }
+            error => error,
+        })
+    }
+
+    /// Whether this node has a vote.
+    pub(crate) fn is_learner(&self) -> bool {
+        self.replica.published.snapshot().role == Role::Learner
+    }
+}
+
+/// Why nothing was executed when it couldn't be made sure that this node is up to date.
+pub(crate) const fn execute_error(error: ReadError) -> ExecuteError {
+    match error {
+        ReadError::ShuttingDown => ExecuteError::ShuttingDown,
+        ReadError::Overloaded => ExecuteError::Overloaded,
+        ReadError::NoLeader { leader } => ExecuteError::NoLeader { leader },
+        _ => ExecuteError::NoLeader { leader: None },
+    }
+}
+
+fn read_error(error: ExecuteError) -> ReadError {
+    match error {
+        ExecuteError::ShuttingDown => ReadError::ShuttingDown,
+        ExecuteError::NoLeader { leader } => ReadError::NoLeader { leader },
+        ExecuteError::Overloaded
+        | ExecuteError::TooLarge { .. }
+        | ExecuteError::DiskFull
+        | ExecuteError::Unknown => ReadError::NoLeader { leader: None },
+    }
+}

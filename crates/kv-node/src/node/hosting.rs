@@ -1,0 +1,231 @@
+//! The groups that a node has beside the home group: which are on disk, and how one begins.
+//!
+//! ```text
+//! groups/N/GROUP       "kontiki-group 1", then "voters " and the nodes that the group began with, none if this isn't one
+//!                      of them; "kontiki-group 2" for group 0
+//! groups/N/engine      as the home group's `engine`
+//! groups/N/snapshots   as the home group's `snapshots`
+//! groups/N/LEFT        if the node left the group: see `leaving.rs`
+//! ```
+//!
+//! The log is the same for all groups.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use raft::Raft;
+use shard_core::CONTROLLER;
+use stdx::{GroupId, NodeId};
+use tokio::task::spawn_blocking;
+
+use crate::clock;
+use crate::disk::group_dir;
+use crate::error::StartError;
+use crate::ids::random;
+use crate::node::group::{Group, on_replica};
+use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::Control;
+use crate::node::left::{self, Memory};
+use crate::node::publish::{Published, Snapshot};
+use crate::node::recovery::{Recovered, make_snapshots_dir, open_engine, restore};
+use crate::node::replica::Replica;
+use crate::node::shared::Shared;
+use crate::node::status::Role;
+
+const VERSION_LINE: &str = "kontiki-group 1";
+
+/// That of group 0. A release that looks for configurations in the home group must not start with those that it finds there.
+const CONTROLLER_VERSION_LINE: &str = "kontiki-group 2";
+
+/// The directories of groups, whether the node takes part in them or not.
+fn directories(data_dir: &Path) -> Result<Vec<(GroupId, PathBuf)>, StartError> {
+    let dir = data_dir.join("groups");
+    let failed = |source| StartError::Io {
+        action: "read",
+        path: dir.clone(),
+        source,
+    };
+    let entries = match fs::read_dir(&dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed)?,
+    };
+    let mut groups = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(failed)?;
+        let name = entry.file_name();
+        let number = name.to_str().and_then(|name| name.parse().ok());
+        groups.extend(number.map(|number| (GroupId::new(number), entry.path())));
+    }
+    groups.sort_unstable();
+    Ok(groups)
+}
+
+/// The groups that this node has left.
+pub(crate) fn left_on_disk(data_dir: &Path) -> Result<Vec<GroupId>, StartError> {
+    let mut groups = directories(data_dir)?;
+    groups.retain(|(_, dir)| left::is_left(dir));
+    Ok(groups.into_iter().map(|(group, _)| group).collect())
+}
+
+/// The groups on disk, each with the nodes that it began with.
+pub(crate) fn on_disk(data_dir: &Path) -> Result<Vec<(GroupId, Vec<NodeId>)>, StartError> {
+    let mut groups = Vec::new();
+    for (group, dir) in directories(data_dir)? {
+        let file = dir.join("GROUP");
+        match fs::read_to_string(&file) {
+            Ok(text) => groups.push((group, parse(&file, &text)?)),
+            // The group's beginning was interrupted, so nothing can be in it; or the node has left it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(source) => {
+                return Err(StartError::Io {
+                    action: "read",
+                    path: file,
+                    source,
+                });
+            }
+        }
+    }
+    Ok(groups)
+}
+
+fn parse(file: &Path, text: &str) -> Result<Vec<NodeId>, StartError> {
+    let malformed = |line, what| StartError::Malformed {
+        file: file.to_path_buf(),
+        line,
+        what,
+    };
+    let mut lines = text.lines();
+    if !matches!(lines.next(), Some(VERSION_LINE | CONTROLLER_VERSION_LINE)) {
+        return Err(malformed(1, "expected `kontiki-group 1` or `2`"));
+    }
+    let voters = lines.next().and_then(|line| line.strip_prefix("voters "));
+    let voters = voters.ok_or_else(|| malformed(2, "expected `voters` and numbers"))?;
+    let voters = voters.split(',').filter(|it| !it.is_empty());
+    let voters: Result<Vec<_>, _> = voters.map(str::parse).collect();
+    let voters = voters.map_err(|_| malformed(2, "expected numbers with commas between them"))?;
+    Ok(voters.into_iter().map(NodeId::new).collect())
+}
+
+/// Makes a group that is new to this node. May wait for the disk.
+fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Group, StartError> {
+    let dir = group_dir(&shared.config.data_dir, group);
+    let failed = |source| StartError::Io {
+        action: "make",
+        path: dir.clone(),
+        source,
+    };
+    files::make_dir(&dir).map_err(failed)?;
+    let voters = if left::is_left(&dir) {
+        left::clean_up(&dir).map_err(failed)?;
+        // Those that the group began with may be others by now. Whoever leads it tells.
+        &[]
+    } else {
+        voters
+    };
+    make_snapshots_dir(&dir)?;
+    let config = &shared.config;
+    let engine = open_engine(config, &dir.join("engine"), group, config.engine_memory)?;
+    let memory = Memory::read(&dir)?;
+    let mut restored = restore(wal::Recovered::default(), &*engine, &dir, voters)?;
+    memory.recall(&mut restored);
+    let names: Vec<_> = voters.iter().map(|it| it.get().to_string()).collect();
+    let version = match group {
+        CONTROLLER => CONTROLLER_VERSION_LINE,
+        _ => VERSION_LINE,
+    };
+    let text = format!("{version}\nvoters {}\n", names.join(","));
+    // Last: a group whose file isn't there has never said anything.
+    files::replace(&dir.join("GROUP"), text.as_bytes()).map_err(failed)?;
+    let recovered = Recovered {
+        group,
+        engine,
+        restored,
+        memory,
+    };
+    Ok(assemble(shared, recovered))
+}
+
+/// Puts a group together from what it has on disk.
+pub(crate) fn assemble(shared: &Arc<Shared>, recovered: Recovered) -> Group {
+    let Recovered {
+        group,
+        engine,
+        restored,
+        memory,
+    } = recovered;
+    let config = shared.config.raft.clone().validate();
+    let config = config.expect("validated with the node's configuration");
+    let node = shared.identity.node;
+    let mut raft = Raft::new(config, node, restored, clock::now(), random());
+    raft.remember_end(memory.last_term, memory.last_index);
+    let published = Published::new(Snapshot {
+        role: Role::Follower,
+        term: raft.term(),
+        last_index: raft.last_index(),
+        durable: raft.durable(),
+        committed: raft.committed(),
+        applied: raft.applied(),
+        first_index: raft.base().index.next(),
+        membership: Arc::clone(raft.membership()),
+        progress: Vec::new(),
+    });
+    let replica = Replica::new(group, Arc::clone(shared), engine, published);
+    on_replica(raft, Arc::new(replica))
+}
+
+impl ReplicaHandle {
+    /// The same node for another of its groups, if that is here.
+    pub(crate) fn of_group(&self, group: GroupId) -> Option<Self> {
+        Some(Self {
+            replica: self.node().replicas.get(group)?,
+            transport: self.transport.clone(),
+        })
+    }
+
+    /// Takes part in a group that begins with these members, each of which has to do the same; or in one that takes this
+    /// node in, if there are none. Nothing happens if it is here already.
+    pub(crate) async fn host(&self, group: GroupId, voters: Vec<NodeId>) -> Result<(), StartError> {
+        if self.node().replicas.retire(group, false) {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.replica.node);
+        let begun = spawn_blocking(move || begin(&shared, group, &voters)).await;
+        let begun = begun.unwrap_or_else(|error| match error.try_into_panic() {
+            Ok(panic) => std::panic::resume_unwind(panic),
+            Err(_) => unreachable!("nobody aborts it"),
+        })?;
+        tracing::info!("{} takes part in {group}", self.node().identity.node);
+        self.node().replicas.add(Arc::clone(&begun.host.replica));
+        self.node().inbox.control(Control::Host(Box::new(begun)));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_found_where_they_are() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(on_disk(dir.path()).unwrap(), []);
+        let groups = dir.path().join("groups");
+        for (name, text) in [("10", "voters "), ("3", "voters 1,2")] {
+            fs::create_dir_all(groups.join(name)).unwrap();
+            let text = format!("{VERSION_LINE}\n{text}\n");
+            fs::write(groups.join(name).join("GROUP"), text).unwrap();
+        }
+        fs::create_dir_all(groups.join("4")).unwrap();
+        fs::write(groups.join("notes"), "").unwrap();
+        let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
+        let expected = [
+            (GroupId::new(3), nodes(&[1, 2])),
+            (GroupId::new(10), nodes(&[])),
+        ];
+        assert_eq!(on_disk(dir.path()).unwrap(), expected);
+        fs::write(groups.join("3/GROUP"), "kontiki-group 1\nvoters 1,x\n").unwrap();
+        let error = on_disk(dir.path()).unwrap_err().to_string();
+        assert!(error.contains("line 2"), "{error}");
+    }
+}

@@ -1,0 +1,208 @@
+//! Reads that a new leader serves before it has committed anything: of everything that the
+//! undecided end of the old leader's log can't have changed.
+//!
+//! Entries change keys in two ways: by what their commands say, and by the time that they carry,
+//! at which keys expire. So besides the keys in limbo, those wait whose deadline is not after the
+//! latest time in limbo.
+
+pub(crate) mod guard;
+
+use engine::{EngineError, ReadView};
+use group_core::index_entry;
+use raft::{Inherited, LimboIndex, Raft};
+
+use crate::clock;
+
+/// What a new leader may serve, and until when.
+#[derive(Debug)]
+pub(crate) struct Inheritance {
+    basis: Inherited,
+    limbo: LimboIndex,
+    /// The latest count of the cluster's time in limbo.
+    latest_ms: u64,
+}
+
+/// What a read looks at.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope<'a> {
+    /// These keys.
+    Keys(&'a [&'a [u8]]),
+    /// Every key that begins like this.
+    Prefix(&'a [u8]),
+}
+
+impl Inheritance {
+    /// Goes through the limbo; once for each new leader.
+    pub(crate) fn new(raft: &Raft, basis: Inherited) -> Self {
+        let mut latest_ms = 0;
+        let limbo = raft.limbo_index(basis, |payload, limbo| {
+            match index_entry(payload, limbo) {
+                Ok(time) => latest_ms = latest_ms.max(time),
+                // Its application will fail, and end this node; until then, nothing is sure.
+                Err(_) => limbo.add_everything(),
+            }
+        });
+        Self {
+            basis,
+            limbo,
+            latest_ms,
+        }
+    }
+
+    /// Whether it is still what the core says.
+    pub(crate) fn is_of(&self, basis: Inherited) -> bool {
+        self.basis == basis
+    }
+
+    /// To be asked after the state was looked at.
+    pub(crate) fn is_running(&self) -> bool {
+        clock::now() < self.basis.until
+    }
+
+    /// Whether a read has the same answer whatever becomes of the limbo. `next_deadline` is the
+    /// earliest of any key.
+    pub(crate) fn settles(
+        &self,
+        scope: Scope<'_>,
+        view: &ReadView<'_>,
+        next_deadline: Option<u64>,
+    ) -> Result<bool, EngineError> {
+        let nothing_expires = next_deadline.is_none_or(|deadline| deadline > self.latest_ms);
+        match scope {
+            Scope::Prefix(prefix) => {
+                let end = end_of_prefix(prefix);
+                Ok(nothing_expires && !self.limbo.holds_range(prefix, end.as_deref()))
+            }
+            Scope::Keys(keys) => {
+                if keys.iter().any(|key| self.limbo.holds_key(key)) {
+                    return Ok(false);
+                }
+                if nothing_expires {
+                    return Ok(true);
+                }
+                for key in keys {
+                    let expires_ms = view.meta(key)?.map_or(0, |meta| meta.expires_ms);
+                    if expires_ms != 0 && expires_ms <= self.latest_ms {
+                        return Ok(false);
+                    }
+                }
+                Ok(true)
+            }
+        }
+    }
+}
+
+/// The first key after all that begin with `prefix`; `None` if there is none.
+fn end_of_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    Some(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Bytes, BytesMut};
+    use engine::{Engine as _, MemoryEngine};
+    use kv_core::{Batch, Command, Deadline, Expiry, Put, begin_payload};
+    use stdx::{Instant, LogIndex, Term};
+
+    use super::*;
+
+    fn entry(time: u64, commands: &[Command<'_>]) -> Bytes {
+        let (mut payload, mut batch) = (BytesMut::new(), Batch::new());
+        begin_payload(&mut payload, time);
+        commands.iter().for_each(|command| batch.push(command));
+        payload.extend_from_slice(batch.bytes());
+        payload.freeze()
+    }
+
+    fn inheritance(entries: &[Bytes]) -> Inheritance {
+        let (mut limbo, mut latest_ms) = (LimboIndex::default(), 0);
+        for payload in entries {
+            latest_ms = latest_ms.max(index_entry(payload, &mut limbo).unwrap());
+        }
+        let basis = Inherited {
+            until: Instant::EPOCH,
+            committed: LogIndex::ZERO,
+            through: LogIndex::ZERO,
+        };
+        Inheritance {
+            basis,
+            limbo,
+            latest_ms,
+        }
+    }
+
+    /// Holds `old`, and `brief` until 1,500 ms.
+    fn engine() -> MemoryEngine {
+        let engine = MemoryEngine::new();
+        let brief = Put {
+            expiry: Expiry::Set(Deadline::At(1_500)),
+            ..Put::new(b"brief", b"1")
+        };
+        let payload = entry(
+            1_000,
+            &[Command::Put(Put::new(b"old", b"1")), Command::Put(brief)],
+        );
+        engine
+            .apply(LogIndex::new(1), Term::new(1), &payload, None)
+            .unwrap();
+        engine
+    }
+
+    #[track_caller]
+    fn check(limbo: &[Bytes], served: &[&str], waiting: &[&str]) {
+        let (inheritance, engine) = (inheritance(limbo), engine());
+        let deadline = engine.next_deadline();
+        let view = engine.view();
+        for (keys, expected) in [(served, true), (waiting, false)] {
+            for key in keys {
+                let scope = Scope::Keys(&[key.as_bytes()]);
+                let settled = inheritance.settles(scope, &view, deadline).unwrap();
+                assert_eq!(settled, expected, "{key}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_a_command_in_limbo_may_change_waits() {
+        let rename = Command::Rename {
+            source: b"a",
+            target: b"b",
+            only_if_absent: false,
+        };
+        let look = Command::Get { key: b"old" };
+        let limbo = [entry(1_001, &[rename, look])];
+        check(&limbo, &["old", "brief", "c"], &["a", "b"]);
+        check(&[entry(1_001, &[Command::Clear])], &[], &["old", "c"]);
+    }
+
+    #[test]
+    fn a_key_that_may_have_expired_in_limbo_waits() {
+        check(&[entry(1_499, &[])], &["old", "brief"], &[]);
+        check(&[entry(1_500, &[])], &["old", "c"], &["brief"]);
+    }
+
+    #[test]
+    fn a_listing_waits_for_every_key_that_it_may_show() {
+        let put = Command::Put(Put::new(b"ab", b""));
+        let engine = engine();
+        let deadline = engine.next_deadline();
+        let view = engine.view();
+        for (time, prefix, settled) in [
+            (1_001, "a", false),
+            (1_001, "ab", false),
+            (1_001, "ac", true),
+            (1_001, "", false),
+            (1_500, "ac", false),
+        ] {
+            let inheritance = inheritance(&[entry(time, core::slice::from_ref(&put))]);
+            let scope = Scope::Prefix(prefix.as_bytes());
+            let found = inheritance.settles(scope, &view, deadline);
+            assert_eq!(found.unwrap(), settled, "{time} {prefix:?}");
+        }
+        assert_eq!(end_of_prefix(b"a\xff\xff"), Some(b"b".to_vec()));
+        assert_eq!(end_of_prefix(b"\xff"), None);
+    }
+}

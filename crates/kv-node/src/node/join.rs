@@ -1,0 +1,44 @@
+//! Finding the member that can admit this node to a cluster.
+
+use core::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::transport::{Book, FrameError, Joined};
+
+/// Pause between two such rounds, and between two looks at whether a learner can be promoted.
+pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
+
+/// Asks members in turn, and whoever they point at, until one does it; else the last thing that one said.
+pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
+    members: &[String],
+    rounds: usize,
+    ask: impl Fn(String) -> A,
+) -> Result<(u64, Book, u32), String> {
+    let mut reason = String::new();
+    for _ in 0..rounds {
+        for member in members {
+            let mut answer = ask(member.clone()).await;
+            if let Ok(Joined::NotLeader {
+                address: Some(leader),
+            }) = &answer
+            {
+                answer = ask(leader.clone()).await;
+            }
+            match answer {
+                Ok(Joined::Done {
+                    cluster,
+                    book,
+                    level,
+                }) => return Ok((cluster, book, level)),
+                Ok(Joined::NotLeader { .. }) => {
+                    reason = format!("{member} knows no leader at the moment");
+                }
+                Ok(Joined::Refused { reason: text }) => reason = format!("{member}: {text}"),
+                Err(error) => reason = format!("{member} could not be asked: {error}"),
+            }
+        }
+        sleep(JOIN_PAUSE).await;
+    }
+    Err(reason)
+}

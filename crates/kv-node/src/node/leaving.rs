@@ -1,0 +1,130 @@
+//! How a node leaves a group that other nodes have now.
+//!
+//! 1. The group rests: it takes part in nothing, and nobody asks it. Whoever waits for it looks elsewhere.
+//! 2. Only then group 0 is asked whether the group is still to be elsewhere. Had it been given back to this node,
+//!    what it acknowledged since would be lost.
+//! 3. A few words are written down that a later place among the group's nodes has to begin with: see [`Memory`].
+//! 4. Without its `GROUP` file the group is no more. Log, engine and snapshots follow; what a crash leaves of them, the next
+//!    start removes.
+
+use core::time::Duration;
+
+use stdx::GroupId;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::disk::group_dir;
+use crate::error::describe;
+use crate::node::group::end;
+use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::{Control, Step};
+use crate::node::left::{Memory, clean_up, give_up};
+use crate::node::log_writer::Job;
+use crate::node::worker::Worker;
+use crate::snapshot;
+
+/// Between two attempts to ask group 0, or to write something down.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+impl Worker {
+    pub(super) fn leave(&mut self, id: GroupId, step: Step) {
+        match step {
+            Step::Rest(answer) => {
+                if let Some(mut group) = self.groups.remove(id) {
+                    self.pulses.forget(id);
+                    end(&mut group);
+                    // Whoever asked may be gone, as the node is about to be.
+                    let _is_heard = answer.send(Memory::of(&group.raft));
+                    self.resting.push(group);
+                }
+            }
+            Step::Resume => {
+                let resumed = self.resting.extract_if(.., |group| group.id == id);
+                for group in resumed {
+                    self.groups.insert(group);
+                }
+            }
+            Step::Forget(answer) => {
+                self.resting.retain(|group| group.id != id);
+                self.snapshots.push(snapshot::Job::Leave(id));
+                self.writes.push(Job::Forget(id, answer));
+            }
+        }
+    }
+}
+
+impl ReplicaHandle {
+    /// Leaves a group that is elsewhere, as far as this node knows. If it is to be here after all, it goes on.
+    pub(crate) async fn leave(self, group: GroupId) {
+        let own = self.node().identity.node;
+        let shared = &self.replica;
+        if !shared.node.replicas.retire(group, true) {
+            return;
+        }
+        let (answer, rests) = oneshot::channel();
+        shared
+            .node
+            .inbox
+            .control(Control::Leaving(group, Step::Rest(answer)));
+        // Else the node ends. When it starts again it finds out again.
+        let Ok(memory) = rests.await else { return };
+        let known = loop {
+            match self.certain_shards().await {
+                Ok(known) => break known,
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        };
+        let groups = &known.configuration.groups;
+        if groups
+            .get(&group)
+            .is_some_and(|it| it.hosts().any(|node| node == own))
+        {
+            shared
+                .node
+                .inbox
+                .control(Control::Leaving(group, Step::Resume));
+            shared.node.replicas.retire(group, false);
+            return;
+        }
+        let dir = group_dir(&shared.node.config.data_dir, group);
+        loop {
+            let place = dir.clone();
+            match spawn_blocking(move || give_up(&place, memory)).await {
+                Ok(Ok(())) => break,
+                Ok(Err(error)) => tracing::warn!("{own} can't leave {group} yet: {error}"),
+                // The node ends.
+                Err(_) => return,
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let (answer, is_forgotten) = oneshot::channel();
+        shared
+            .node
+            .inbox
+            .control(Control::Leaving(group, Step::Forget(answer)));
+        let replica = shared.node.replicas.remove(group);
+        if let Some(replica) = &replica {
+            replica.watches.end();
+        }
+        if is_forgotten.await.is_err() {
+            return;
+        }
+        if let Some(replica) = replica {
+            let mut used = replica.used.subscribe();
+            // It may be the end of an engine, which takes a while.
+            drop(spawn_blocking(move || drop(replica)));
+            // An error says that nobody uses it any more.
+            while used.changed().await.is_ok() {}
+        }
+        match spawn_blocking(move || clean_up(&dir)).await {
+            Ok(Ok(())) => tracing::info!("{own} has left {group}"),
+            Ok(Err(error)) => {
+                tracing::warn!(
+                    "{own} has left {group}, whose files stay until the next start: {error}"
+                );
+            }
+            Err(error) => tracing::warn!("{own} has left {group}: {}", describe(&error)),
+        }
+    }
+}

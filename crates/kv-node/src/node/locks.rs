@@ -1,0 +1,211 @@
+//! Locks at a node: who waits for one here, and hears when it is their turn.
+//!
+//! The queue itself is in the replicated state (`kv_core::lock`), so any node can wait for anybody. A
+//! place in it ends soon unless its owner is heard of: the node asks again for as long as the client
+//! waits. When an entry gives a lock to somebody who waits here, they are woken; nobody polls.
+
+use core::time::Duration;
+
+use kv_core::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX};
+use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Reply, ReplyError, Turn};
+use thiserror::Error;
+use tokio::time::{sleep, timeout};
+
+use crate::api::database::Database;
+use crate::clock;
+use crate::error::{ExecuteError, ReadError};
+
+/// The shortest time for which a lock is taken: a few rounds of slow disks.
+const TTL_MIN: Duration = Duration::from_millis(100);
+
+/// How long a place in a queue outlives the last sign of its owner, and how often the node gives one.
+const PLACE_KEPT: Duration = Duration::from_secs(10);
+const PLACE_RENEWED: Duration = Duration::from_secs(4);
+
+/// The pause before a command on a lock whose outcome is unknown is sent again.
+const REPEAT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Why nothing came of a request about a lock.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+pub enum LockError {
+    /// It can never be done.
+    #[error("{what}")]
+    Invalid {
+        /// What is wrong.
+        what: Box<str>,
+    },
+    /// The state machine refused: the token is worth nothing, or too many locks are held.
+    #[error(transparent)]
+    Refused(#[from] ReplyError),
+    /// The command could not be executed, or nobody knows.
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+}
+
+impl Database {
+    /// Takes a lock for an owner, waiting for it at most as long as is said; its token, or `None` if it
+    /// wasn't free in time. The same owner may ask again, at any node, and keeps what it has.
+    ///
+    /// # Errors
+    ///
+    /// After [`ExecuteError::Unknown`] the owner may hold the lock: ask again, or release it.
+    pub async fn acquire_lock(
+        &self,
+        name: &[u8],
+        owner: &[u8],
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Option<u64>, LockError> {
+        check_name(name)?;
+        check_owner(owner)?;
+        let ttl_ms = check_ttl(ttl)?;
+        let until = clock::now().after(wait);
+        let waiter = self.home.replica.lock_waiters.join(name, owner);
+        loop {
+            let left = until.since(clock::now());
+            if left.is_zero() && !wait.is_zero() {
+                // Whatever came in the last moment goes to the next one.
+                self.release_lock(name, Claimant::Owner(owner)).await?;
+                return Ok(None);
+            }
+            let acquire = LockCommand::Acquire {
+                name,
+                owner,
+                ttl_ms,
+                wait_ms: millis(left.min(PLACE_KEPT)),
+            };
+            match self.run_on_lock(acquire).await {
+                Ok(Reply::Version(token)) => return Ok(Some(token)),
+                Ok(Reply::Nil) => return Ok(None),
+                Ok(_) => {}
+                // Who waits anyway waits for a leader, too.
+                Err(LockError::Execute(
+                    ExecuteError::NoLeader { .. }
+                    | ExecuteError::Overloaded
+                    | ExecuteError::Unknown,
+                )) if !left.is_zero() => {
+                    sleep(REPEAT_PAUSE).await;
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            let rung = timeout(left.min(PLACE_RENEWED), waiter.notifier.notified()).await;
+            if rung.is_ok()
+                && let Turn::Holds(token) = self.view().turn(name, owner)
+            {
+                return Ok(Some(token));
+            }
+        }
+    }
+
+    /// Holds a lock for so long from now on.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplyError::Fenced`] when it isn't held under this token any more.
+    pub async fn renew_lock(&self, fence: Fence<'_>, ttl: Duration) -> Result<(), LockError> {
+        check_name(fence.name)?;
+        let ttl_ms = check_ttl(ttl)?;
+        let renew = LockCommand::Renew { fence, ttl_ms };
+        self.run_on_lock(renew).await.map(drop)
+    }
+
+    /// Frees a lock or gives up waiting for it; whether it was held.
+    ///
+    /// # Errors
+    ///
+    /// When it could not be done, or nobody knows. The lock ends after its time all the same.
+    pub async fn release_lock(&self, name: &[u8], who: Claimant<'_>) -> Result<bool, LockError> {
+        check_name(name)?;
+        if let Claimant::Owner(owner) = who {
+            check_owner(owner)?;
+        }
+        let release = LockCommand::Release { name, who };
+        Ok(self.run_on_lock(release).await? == Reply::Integer(1))
+    }
+
+    /// Who holds a lock, and how long if it isn't renewed.
+    ///
+    /// # Errors
+    ///
+    /// When it can't be read now.
+    pub async fn look_at_lock(
+        &self,
+        name: &[u8],
+    ) -> Result<Option<(HeldLock, Duration)>, ReadError> {
+        if let Some(guard) = self.try_read() {
+            let found = guard.view().lock(name);
+            if guard.confirm() {
+                return Ok(self.with_time_left(found));
+            }
+        }
+        self.read_barrier().await?;
+        let found = self.view().lock(name);
+        Ok(self.with_time_left(found))
+    }
+
+    fn with_time_left(&self, found: Option<HeldLock>) -> Option<(HeldLock, Duration)> {
+        let lock = found?;
+        let left_ms = lock.ends_ms.saturating_sub(self.home.replica.time.now_ms());
+        Some((lock, Duration::from_millis(left_ms)))
+    }
+
+    /// Runs a command on a lock. Each can be repeated, so an unknown outcome is settled by doing that.
+    async fn run_on_lock(&self, command: LockCommand<'_>) -> Result<Reply, LockError> {
+        let until = clock::now().after(self.home.node().config.execute_timeout);
+        let mut batch = Batch::new();
+        batch.push(&Command::Lock(command));
+        loop {
+            match self.execute(batch.clone()).await {
+                Ok(replies) => {
+                    return match replies.into_iter().next() {
+                        Some(Reply::Error(error)) => Err(error.into()),
+                        reply => Ok(reply.expect("the node answers each command")),
+                    };
+                }
+                Err(ExecuteError::Unknown) if clock::now() < until => sleep(REPEAT_PAUSE).await,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+/// Refuses what can't name a lock.
+///
+/// # Errors
+///
+/// When the name is empty or too long.
+pub fn check_name(name: &[u8]) -> Result<(), LockError> {
+    check_length("the name of a lock", name, LOCK_NAME_BYTES_MAX)
+}
+
+fn check_owner(owner: &[u8]) -> Result<(), LockError> {
+    check_length("the owner of a lock", owner, LOCK_OWNER_BYTES_MAX)
+}
+
+fn check_length(what: &str, bytes: &[u8], bytes_max: usize) -> Result<(), LockError> {
+    if (1..=bytes_max).contains(&bytes.len()) {
+        return Ok(());
+    }
+    let length = bytes.len();
+    let what = format!("{what} has 1 to {bytes_max} bytes, not {length}").into();
+    Err(LockError::Invalid { what })
+}
+
+/// The time in milliseconds, if a lock can be held for so long at once.
+///
+/// # Errors
+///
+/// When it is under 100 ms or over 24 hours.
+pub fn check_ttl(ttl: Duration) -> Result<u64, LockError> {
+    let ttl_ms = millis(ttl);
+    if ttl >= TTL_MIN && ttl_ms <= LOCK_TTL_MS_MAX {
+        return Ok(ttl_ms);
+    }
+    let what = "a lock is taken for 100 ms to 24 hours, and renewed for longer".into();
+    Err(LockError::Invalid { what })
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,217 @@
+//! Handles the messages and requests that the transport receives from peers.
+
+use core::future::Future;
+use core::pin::Pin;
+use core::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::{ClockReport, Reply, ReplyError};
+use listen::{Boxed, ReadHalf, WriteHalf};
+use stdx::NodeId;
+
+use crate::error::{AdminError, ExecuteError};
+use crate::features::Features;
+use crate::ids::HOME_GROUP;
+use crate::node::full_disk;
+use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::Refusal;
+use crate::node::replica::Replica;
+use crate::shards::follow::remote::answer_follow;
+use crate::shards::supply::remote::answer_fetch;
+use crate::trace::Record;
+use crate::transport::frame::{FrameError, ItemReader, Kind};
+use crate::transport::received::Received;
+use crate::transport::submission::Submission;
+use crate::transport::{Asked, ITEM_BYTES_MAX, Owner, Transport, WeakTransport};
+
+/// The node as its transport sees it.
+pub(crate) struct PeerEndpoint {
+    /// The home group's.
+    pub(crate) replica: Arc<Replica>,
+    /// Set once the node runs. Weak, because the transport owns this endpoint.
+    pub(crate) transport: std::sync::OnceLock<WeakTransport>,
+}
+
+impl PeerEndpoint {
+    fn transport(&self) -> Option<Transport> {
+        self.transport.get()?.upgrade()
+    }
+
+    /// Answers a read-only batch without a log entry.
+    fn answer_reads(&self, replica: Arc<Replica>, submission: Submission) {
+        let Some(transport) = self.transport() else {
+            let error = ExecuteError::ShuttingDown;
+            return submission.responder.answer(Err(error));
+        };
+        let handle = ReplicaHandle {
+            replica,
+            transport: transport.clone(),
+        };
+        transport.spawn(async move {
+            let outcome = handle.answer(&submission.batch).await;
+            submission.responder.answer(outcome.map(fit_into_frame));
+        });
+    }
+}
+
+/// Replaces the replies that would exceed the largest frame, which the peer would not accept.
+fn fit_into_frame(mut replies: Vec<Reply>) -> Vec<Reply> {
+    // Leaves room for the header, and for an error in place of every reply.
+    const BYTES_MAX: usize = ITEM_BYTES_MAX - (1 << 20);
+    let mut bytes = 0;
+    for reply in &mut replies {
+        let size = encoded_bytes_max(reply);
+        if bytes + size > BYTES_MAX {
+            *reply = Reply::Error(ReplyError::AnswerTooLarge);
+        } else {
+            bytes += size;
+        }
+    }
+    replies
+}
+
+fn encoded_bytes_max(reply: &Reply) -> usize {
+    /// A tag, a time, a record's metadata and its lengths.
+    const FRAMING: usize = 48;
+    match reply {
+        Reply::Transaction(done) => {
+            FRAMING + done.replies.iter().map(encoded_bytes_max).sum::<usize>()
+        }
+        Reply::Listing(page) => reply.payload_bytes() + FRAMING + page.items.len() * FRAMING / 2,
+        _ => reply.payload_bytes() + FRAMING,
+    }
+}
+
+impl Owner for PeerEndpoint {
+    fn receive(&self, received: Received) -> bool {
+        self.replica.node.inbox.receive(received)
+    }
+
+    fn submit(&self, submission: Submission) {
+        let Some(replica) = self.replica.node.replicas.get(submission.group) else {
+            let leader = None;
+            return submission
+                .responder
+                .answer(Err(ExecuteError::NoLeader { leader }));
+        };
+        if replica.node.shards.is_sharded() && submission.batch.is_read_only() {
+            return self.answer_reads(replica, submission);
+        }
+        let refusal = if replica.node.shutting_down.load(Ordering::Acquire) {
+            Some(ExecuteError::ShuttingDown)
+        } else if !replica.published.is_leading() {
+            None
+        } else {
+            let refusal = replica.node.full_disk.refusal(&submission.batch);
+            refusal.map(|refusal| match refusal {
+                full_disk::Refusal::UntilAnotherLeads => ExecuteError::NoLeader { leader: None },
+                full_disk::Refusal::UntilThereIsSpace => ExecuteError::DiskFull,
+            })
+        };
+        if let Some(error) = refusal {
+            return submission.responder.answer(Err(error));
+        }
+        if let Err((refusal, submission)) = replica.node.inbox.submit(submission) {
+            submission.responder.answer(Err(match refusal {
+                Refusal::Full => ExecuteError::Overloaded,
+                Refusal::Closed => ExecuteError::ShuttingDown,
+            }));
+        }
+    }
+
+    fn features(&self) -> &Features {
+        &self.replica.node.features
+    }
+
+    fn clocks(&self) -> Option<ClockReport> {
+        self.replica.time.report()
+    }
+
+    fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>) {
+        for replica in self.replica.node.replicas.all() {
+            // Nodes tell the count of the home group. Others have their own.
+            let report = report.map(|report| match replica.group {
+                HOME_GROUP => report,
+                _ => ClockReport {
+                    count_ms: None,
+                    leads: false,
+                    ..report
+                },
+            });
+            replica.time.heard(from, report);
+        }
+    }
+
+    fn unreachable(&self, peer: NodeId) {
+        self.replica.node.features.forget(peer);
+        if let Some(trace) = &self.replica.node.trace {
+            trace.tell([Record::Unreachable(peer)]);
+        }
+    }
+
+    fn is_ending(&self) -> bool {
+        self.replica.node.stop.borrow().is_some()
+    }
+
+    fn serve_stream<'a>(
+        &'a self,
+        first: (Kind, Bytes),
+        reader: &'a mut ItemReader<ReadHalf>,
+        writer: WriteHalf,
+    ) -> Boxed<'a, Result<(), FrameError>> {
+        Box::pin(async move {
+            let home = ReplicaHandle {
+                replica: Arc::clone(&self.replica),
+                transport: self.transport().ok_or(FrameError::Closed)?,
+            };
+            match first {
+                (Kind::Fetch, body) => answer_fetch(&home, body, reader, writer).await,
+                (_, body) => answer_follow(&home, body, reader, writer).await,
+            }
+        })
+    }
+
+    fn asked(
+        &self,
+        asked: Asked,
+    ) -> Pin<Box<dyn Future<Output = Result<(), AdminError>> + Send + '_>> {
+        Box::pin(async move {
+            let transport = self.transport();
+            let transport = transport.ok_or(AdminError::ShuttingDown)?;
+            let handle = ReplicaHandle {
+                replica: Arc::clone(&self.replica),
+                transport,
+            };
+            let members = self.replica.published.snapshot().membership;
+            match asked {
+                Asked::Join { node, address } => {
+                    let result = if members.contains(node) && handle.transport.knows_store(node) {
+                        let reason = format!(
+                            "{node} is a member already, with another data directory; if that is lost, \
+                             run `kontiki member replace {0}` (or `kontiki member remove {0}`) and \
+                             try again",
+                            node.get()
+                        );
+                        Err(AdminError::Refused {
+                            reason: reason.into(),
+                        })
+                    } else if members.contains(node) {
+                        handle.transport.learn(node, &address);
+                        Ok(())
+                    } else {
+                        handle.add_member(node, &address).await
+                    };
+                    if result.is_ok() {
+                        tracing::info!("{node} at {address} joined");
+                    }
+                    result
+                }
+                Asked::Replace { node, address } => handle.replace(node, &address).await,
+                Asked::Home { node, zone } => handle.set_home(node, zone).await,
+                Asked::Promote { node } if members.voters.contains(&node) => Ok(()),
+                Asked::Promote { node } => handle.promote(node).await,
+            }
+        })
+    }
+}

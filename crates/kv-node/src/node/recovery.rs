@@ -1,0 +1,298 @@
+//! From what is on disk to a group that can run.
+
+use core::time::Duration;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::{Engine, EngineError, FjallEngine};
+use raft::{HardState, LogBase, Membership, Payload, Restored};
+use stdx::{ByteSize, GroupId, LogIndex, NodeId};
+use wal::{Append, Log, Opened};
+
+use crate::config::{Config, LogFormat};
+use crate::disk::{DataDir, group_dir};
+use crate::error::StartError;
+use crate::ids::HOME_GROUP;
+use crate::log_entry::{KIND_MEMBERSHIP, decode_entry, encode_base};
+use crate::log_lines::LogLines;
+use crate::node::left::{self, Memory};
+use crate::node::{hosting, renewing};
+use crate::snapshot;
+use crate::transport::Identity;
+
+/// How often a storage engine that was just closed is tried to be opened, and the pause in between.
+const REOPEN_ATTEMPTS: u32 = 200;
+const REOPEN_PAUSE: Duration = Duration::from_millis(10);
+
+/// So many times the changes that make a checkpoint due may gather while one is written, and this much always.
+const DIRTY_MAX_TIMES: u64 = 8;
+const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
+
+/// What a node starts from.
+pub(crate) struct Recovery {
+    pub(crate) log: Box<dyn Log>,
+    pub(crate) home: Recovered,
+    /// The other groups that are here.
+    pub(crate) others: Vec<Recovered>,
+}
+
+/// What a group starts from.
+pub(crate) struct Recovered {
+    pub(crate) group: GroupId,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) restored: Restored,
+    /// If the node left the group before.
+    pub(crate) memory: Memory,
+}
+
+/// Opens log and engines and makes them agree. Takes as long as the engines need to load.
+pub(crate) fn recover(
+    config: &Config,
+    data: &DataDir,
+    identity: Identity,
+    voters: &[NodeId],
+) -> Result<Recovery, StartError> {
+    let Opened {
+        mut log,
+        mut groups,
+        torn_bytes,
+        ..
+    } = open_log(config, data, identity)?;
+    if torn_bytes > 0 {
+        tracing::info!("dropped {torn_bytes} bytes of a write that a crash interrupted");
+    }
+    if config.log_format == LogFormat::Text && config.log_disk.is_none() {
+        link_text_files(data, HOME_GROUP)?;
+    }
+    let mut hosted = vec![(HOME_GROUP, voters.to_vec())];
+    let mut others = hosting::on_disk(data.path())?;
+    others.retain(|(group, _)| !renewing::is_lost(&group_dir(data.path(), *group)));
+    hosted.extend(others);
+    let mut engines = Vec::with_capacity(hosted.len());
+    let mut is_rebased = false;
+    let mut memory = config.engine_memory;
+    for (group, _) in &hosted {
+        let dir = group_dir(data.path(), *group);
+        let engine = open_engine(config, &dir.join("engine"), *group, memory)?;
+        memory = ByteSize::bytes(memory.get().saturating_sub(engine.stats().resident_bytes));
+        let snapshots = make_snapshots_dir(&dir)?;
+        if let Some(installation) = snapshot::pending_installation(&snapshots, &*engine)? {
+            let base_index = groups.get(group).map_or(LogIndex::ZERO, |it| it.base.index);
+            if base_index < installation.base.index {
+                write_base(&mut *log, *group, &installation.base)?;
+                is_rebased = true;
+            }
+        }
+        engines.push(engine);
+    }
+    if is_rebased {
+        drop(log);
+        // What the log holds now is for the log to say.
+        Opened { log, groups, .. } = open_log(config, data, identity)?;
+    }
+    let mut recovered = Vec::with_capacity(hosted.len());
+    for ((group, voters), engine) in hosted.into_iter().zip(engines) {
+        let dir = group_dir(data.path(), group);
+        snapshot::clean_up(&dir.join("snapshots"))?;
+        let written = groups.remove(&group).unwrap_or_default();
+        let mut restored = restore(written, &*engine, data.path(), &voters)?;
+        let memory = Memory::read(&dir)?;
+        memory.recall(&mut restored);
+        recovered.push(Recovered {
+            group,
+            engine,
+            restored,
+            memory,
+        });
+    }
+    // The node may have ended while it was leaving others.
+    for group in hosting::left_on_disk(data.path())? {
+        let dir = group_dir(data.path(), group);
+        left::clean_up(&dir).map_err(|source| StartError::Io {
+            action: "remove what is left of a group in",
+            path: dir,
+            source,
+        })?;
+        if groups.contains_key(&group) {
+            log.forget(group)?;
+            log.sync()?;
+        }
+    }
+    let home = recovered.remove(0);
+    Ok(Recovery {
+        log,
+        home,
+        others: recovered,
+    })
+}
+
+pub(crate) fn make_snapshots_dir(group_dir: &Path) -> Result<PathBuf, StartError> {
+    let snapshots = group_dir.join("snapshots");
+    files::make_dir(&snapshots).map_err(|source| StartError::Io {
+        action: "create",
+        path: snapshots.clone(),
+        source,
+    })?;
+    Ok(snapshots)
+}
+
+fn open_log(config: &Config, data: &DataDir, identity: Identity) -> Result<Opened, StartError> {
+    let identity = wal::Identity {
+        cluster: identity.cluster,
+        node: identity.node,
+    };
+    let mut options = wal::Options::new(identity);
+    options.format = match config.log_format {
+        LogFormat::Binary => wal::Format::Binary,
+        LogFormat::Text => wal::Format::Text(Arc::new(LogLines)),
+    };
+    options.segment_bytes = config.log_segment;
+    // What a checkpoint gives back is what is written until the next one. Files that go and new ones cost the disk far
+    // more than old ones written again.
+    let between_checkpoints = config.checkpoint_log.get() / config.log_segment.get().max(1);
+    options.spare_segments_max = usize::try_from(between_checkpoints).unwrap_or(usize::MAX);
+    options.special_kinds = vec![KIND_MEMBERSHIP];
+    Ok(match &config.log_disk {
+        Some(disk) => wal::open_on(Arc::clone(disk), options)?,
+        None => wal::open(&data.join("wal"), options)?,
+    })
+}
+
+/// Puts the files that people look at where they look first. The log replaces its files, so these
+/// are links to their names.
+fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
+    for name in ["logs.txt", "metadata.txt"] {
+        let path = data.join(name);
+        let target = format!("wal/group-{}/{name}", group.get());
+        match std::os::unix::fs::symlink(target, &path) {
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            linked => linked.map_err(|source| StartError::Io {
+                action: "link",
+                path,
+                source,
+            })?,
+        }
+    }
+    Ok(())
+}
+
+/// Opens an engine that may take so much `memory`, until the keeper gives it its share.
+pub(crate) fn open_engine(
+    config: &Config,
+    dir: &Path,
+    group: GroupId,
+    memory: ByteSize,
+) -> Result<Arc<dyn Engine>, StartError> {
+    let dirty_max = config
+        .checkpoint_dirty
+        .get()
+        .saturating_mul(DIRTY_MAX_TIMES);
+    let options = engine::Options {
+        group: u32::try_from(group.get()).expect("no group with a larger number may join"),
+        memory_bytes_max: memory,
+        dirty_bytes_max: ByteSize::bytes(dirty_max.max(DIRTY_MAX_LEAST.get())),
+        history_bytes_max: config.watch_history,
+        photo_bytes_max: ByteSize::bytes(config.engine_memory.get() / 2),
+        ..engine::Options::default()
+    };
+    let mut attempts = REOPEN_ATTEMPTS;
+    let opened = loop {
+        match FjallEngine::open(dir, options) {
+            // The directory is ours. Who had it open a moment ago lets go of it later, without a sign.
+            Err(EngineError::InUse { .. }) if attempts > 0 => {
+                attempts -= 1;
+                std::thread::sleep(REOPEN_PAUSE);
+            }
+            opened => break opened,
+        }
+    };
+    let failed = |source| StartError::Engine {
+        dir: dir.to_path_buf(),
+        source,
+    };
+    Ok(Arc::new(opened.map_err(failed)?))
+}
+
+/// Makes a new log, which begins behind what the engine holds already.
+pub(crate) fn begin_log(
+    config: &Config,
+    data: &DataDir,
+    identity: Identity,
+    group: GroupId,
+    base: &LogBase,
+) -> Result<(), StartError> {
+    let Opened { mut log, .. } = open_log(config, data, identity)?;
+    write_base(&mut *log, group, base)
+}
+
+/// Says that a log begins behind `base`, durably.
+pub(crate) fn write_base(
+    log: &mut dyn Log,
+    group: GroupId,
+    base: &LogBase,
+) -> Result<(), StartError> {
+    let append = Append {
+        group,
+        vote: None,
+        entries: &[],
+        base: Some(encode_base(base)),
+    };
+    log.append(&[append])?;
+    log.sync()?;
+    Ok(())
+}
+
+/// What a group's log and engine say together. `voters` are its members until the log is cut for the first time.
+pub(crate) fn restore(
+    written: wal::Recovered,
+    engine: &dyn Engine,
+    data_dir: &Path,
+    voters: &[NodeId],
+) -> Result<Restored, StartError> {
+    let wal::Recovered {
+        vote,
+        base,
+        last_index,
+        terms,
+        special,
+    } = written;
+    let applied = engine.applied();
+    if applied < base.index || applied > last_index {
+        return Err(StartError::Mismatch {
+            dir: data_dir.to_path_buf(),
+            applied,
+            last: last_index,
+        });
+    }
+    let mut members = base.data;
+    // The log has no beginning of its own until it is cut for the first time.
+    let membership = if base.index == LogIndex::ZERO {
+        Arc::new(Membership::of_voters(voters.iter().copied()))
+    } else {
+        let decoded = raft::wire::decode_membership(&mut members);
+        Arc::new(decoded.map_err(|_| StartError::Membership)?)
+    };
+    let memberships = special.into_iter().map(|entry| {
+        let index = entry.index;
+        match decode_entry(entry).map(|entry| entry.payload) {
+            Some(Payload::Membership(membership)) => Ok((index, membership)),
+            Some(Payload::Noop | Payload::Data(_)) | None => Err(StartError::Membership),
+        }
+    });
+    Ok(Restored {
+        hard_state: HardState {
+            term: vote.term,
+            vote: vote.vote,
+        },
+        base: LogBase {
+            index: base.index,
+            term: base.term,
+            membership,
+        },
+        last_index,
+        terms,
+        memberships: memberships.collect::<Result<_, _>>()?,
+        applied,
+        committed: applied,
+    })
+}

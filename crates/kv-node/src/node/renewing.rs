@@ -1,0 +1,131 @@
+//! How a node gets a group back whose log it can't read any more.
+//!
+//! What it promised there is lost, so it must not go on as who it was. It has the group's other nodes go on without it, and
+//! comes back as one that never had anything. `repair.rs` does the same for the home group and group 0, which all of this needs.
+//!
+//! ```text
+//! groups/N/LOST    kontiki-lost 1 | `returns` once the others were asked to go on without this node
+//! ```
+
+use core::time::Duration;
+use std::path::Path;
+use std::{fs, io};
+
+use shard_core::{Configuration, Group};
+use stdx::{GroupId, NodeId};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::disk::group_dir;
+use crate::error::describe;
+use crate::node::handle::ReplicaHandle;
+use crate::node::inbox::{Control, Step};
+use crate::node::left::{self, Memory};
+use crate::shards::ShardError;
+
+const VERSION_LINE: &str = "kontiki-lost 1\n";
+const RETURNS: &str = "kontiki-lost 1\nreturns\n";
+
+/// Between two looks at whether the others go on without this node.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+
+/// Says that nothing in the directory of a group can be counted on.
+pub(crate) fn lose(dir: &Path) -> io::Result<()> {
+    files::replace(&dir.join("LOST"), VERSION_LINE.as_bytes())
+}
+
+pub(crate) fn is_lost(dir: &Path) -> bool {
+    dir.join("LOST").exists()
+}
+
+/// Why a group isn't back yet.
+#[derive(Debug, thiserror::Error)]
+enum RenewError {
+    #[error(transparent)]
+    Shards(#[from] ShardError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the other nodes are about to go on without this one")]
+    Waiting,
+    #[error("the node ends")]
+    Ending,
+}
+
+impl ReplicaHandle {
+    /// Whether this node can't read what it had of a group.
+    pub(crate) fn has_lost(&self, group: GroupId) -> bool {
+        is_lost(&group_dir(&self.node().config.data_dir, group))
+    }
+
+    /// Gets a lost group back, however long it takes.
+    pub(crate) async fn renew(self, group: GroupId) {
+        let own = self.node().identity.node;
+        tracing::warn!("{own} can't read what it had of {group}, and gets it from the others");
+        let mut is_told = false;
+        loop {
+            match self.renew_once(group, &mut is_told).await {
+                Ok(()) => return tracing::info!("{own} begins {group} anew"),
+                Err(RenewError::Ending) => return,
+                Err(error) => tracing::debug!("{group}: {}", describe(&error)),
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    async fn renew_once(&self, group: GroupId, is_told: &mut bool) -> Result<(), RenewError> {
+        let own = self.node().identity.node;
+        let dir = group_dir(&self.node().config.data_dir, group);
+        let file = dir.join("LOST");
+        let returns = fs::read_to_string(&file)? == RETURNS;
+        let configuration = self.shards(None).await?;
+        let known = configuration.groups.get(&group);
+        if let Some(known) = known.filter(|it| it.hosts().any(|node| node == own)) {
+            let others: Vec<_> = known.hosts().filter(|node| *node != own).collect();
+            if others.len() <= known.hosts().count() / 2 && !*is_told {
+                *is_told = true;
+                tracing::error!(
+                    "{group} was on {own} and too few others to go on without it: see `kontiki recover --help`"
+                );
+            }
+            if known.nodes.contains(&own) {
+                files::replace(&file, RETURNS.as_bytes())?;
+                let without = |it: &Configuration| {
+                    let nodes = it.groups.get(&group).map(nodes_of).unwrap_or_default();
+                    it.place(
+                        group,
+                        nodes.into_iter().filter(|node| *node != own).collect(),
+                    )
+                };
+                self.change_shards(without).await?;
+            }
+            return Err(RenewError::Waiting);
+        }
+        // From here on it is a group that this node has left.
+        let (answer, is_forgotten) = oneshot::channel();
+        let step = Step::Forget(answer);
+        self.node().inbox.control(Control::Leaving(group, step));
+        is_forgotten.await.map_err(|_| RenewError::Ending)?;
+        let place = dir.clone();
+        let given_up = spawn_blocking(move || {
+            // What is known from an earlier time still counts.
+            let memory = Memory::read(&place).unwrap_or_default();
+            left::give_up(&place, memory)
+        });
+        given_up.await.map_err(|_| RenewError::Ending)??;
+        if returns && known.is_some_and(|it| !it.nodes.is_empty()) {
+            let with = |it: &Configuration| {
+                let mut nodes = it.groups.get(&group).map(nodes_of).unwrap_or_default();
+                nodes.push(own);
+                it.place(group, nodes)
+            };
+            self.change_shards(with).await?;
+        }
+        fs::remove_file(&file)?;
+        Ok(files::sync_names_around(&file)?)
+    }
+}
+
+fn nodes_of(group: &Group) -> Vec<NodeId> {
+    group.nodes.clone()
+}

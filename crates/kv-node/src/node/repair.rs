@@ -1,0 +1,193 @@
+//! A node that can't read its own data gets it from the others.
+//!
+//! What it can't read may be a promise: a vote, or an entry that was acknowledged because it was here.
+//! So the node doesn't go on as who it was. It asks the others to take it out of the cluster and in
+//! again, without a vote and with another data directory (see `transport/stores.rs`): what it promised
+//! doesn't count any more. Only then it puts aside what is damaged, and gets it from the leader. It has
+//! its vote again once it has caught up.
+//!
+//! Where the log is damaged and the storage engine is not, the engine stays, and the leader sends only
+//! what follows.
+//!
+//! A crash in between is harmless: the next start finds a log that doesn't fit, and asks again.
+//!
+//! A node that runs when it finds damage begins its program anew, which does all of this.
+
+use std::io::{self, ErrorKind};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::{env, fs};
+
+use engine::Engine;
+use raft::{LogBase, Membership};
+use shard_core::CONTROLLER;
+use stdx::{GroupId, LogIndex};
+use wal::OpenError;
+
+use crate::config::{Cluster, Config};
+use crate::disk::{self, DataDir, group_dir};
+use crate::error::{StartError, describe};
+use crate::ids::{HOME_GROUP, random};
+use crate::node::join::ask_in_turn;
+use crate::node::left::{self, Memory};
+use crate::node::recovery::{begin_log, open_engine};
+use crate::node::shared::Shared;
+use crate::node::{hosting, renewing};
+use crate::snapshot;
+use crate::transport::{self, Book, Identity};
+
+/// Where damaged files are until the node has its vote again: should the others be lost meanwhile,
+/// they are better than nothing.
+const ASIDE: &str = "damaged";
+
+/// Rounds over all other nodes before it is given up. They may start at the same time as this one.
+const ROUNDS: usize = 240;
+
+/// Whether a node can't start because its data isn't what it wrote.
+pub(crate) fn is_damage(error: &StartError) -> bool {
+    match error {
+        StartError::Log(OpenError::Corrupt(_)) | StartError::Mismatch { .. } => true,
+        StartError::Engine { source, .. } => source.is_damage(),
+        _ => false,
+    }
+}
+
+/// Whether a start could repair what this node can't read now.
+pub(crate) fn is_possible(shared: &Shared) -> bool {
+    let own = shared.identity.node;
+    shared.replicas.all().iter().all(|replica| {
+        let voters = &replica.published.snapshot().membership.voters;
+        let others = voters.iter().filter(|voter| **voter != own).count();
+        // Where all nodes are, the others can be asked as long as there are some. Any other group must go on without this node.
+        let is_everywhere = matches!(replica.group, HOME_GROUP | CONTROLLER);
+        others > 0 && (is_everywhere || others > voters.len() / 2)
+    })
+}
+
+/// Begins the program anew in this process, with the same arguments. Returns only if that fails.
+pub(crate) fn begin_anew() -> io::Error {
+    let mut words = env::args_os();
+    let name = words.next().unwrap_or_default();
+    match env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(words).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Has the others forget what this node promised. Returns who it is now; `damage` if there are none.
+pub(crate) async fn ask_others(
+    config: &Config,
+    data: &DataDir,
+    found: &disk::Identity,
+    own_address: Option<&str>,
+    book: &Book,
+    damage: StartError,
+) -> Result<disk::Identity, StartError> {
+    let mut others = book.addresses_without(config.node_id);
+    if let Cluster::Join { members } = &config.cluster {
+        others.extend(members.iter().cloned());
+    }
+    let Some(own) = own_address.filter(|_| !others.is_empty()) else {
+        return Err(damage);
+    };
+    tracing::error!(
+        "this node can't read its data ({}): it asks the others for it, and has no vote until it has \
+         caught up",
+        describe(&damage)
+    );
+    let (tls, node) = (config.tls.as_ref(), config.node_id);
+    let ask = |member: String| async move {
+        transport::replace(tls, &member, found.cluster, node, own).await
+    };
+    ask_in_turn(&others, ROUNDS, ask)
+        .await
+        .map_err(|reason| StartError::Unrepaired {
+            reason: reason.into(),
+            damage: Box::new(damage),
+        })?;
+    let identity = disk::Identity {
+        voters: Vec::new(),
+        joining: true,
+        store: random(),
+        ..found.clone()
+    };
+    data.set_identity(&identity)?;
+    Ok(identity)
+}
+
+/// Puts aside what is damaged, so that the node can start.
+pub(crate) fn put_aside(
+    config: &Config,
+    data: &DataDir,
+    identity: Identity,
+    group: GroupId,
+) -> Result<(), StartError> {
+    let failed = |source| StartError::Io {
+        action: "put aside damaged files in",
+        path: data.path().to_path_buf(),
+        source,
+    };
+    // All groups have one log.
+    for (group, _) in hosting::on_disk(data.path())? {
+        let dir = group_dir(data.path(), group);
+        let given_up = match group {
+            // The others have just taken this node out of it, with the home group.
+            CONTROLLER => left::give_up(&dir, Memory::read(&dir).unwrap_or_default()),
+            _ => renewing::lose(&dir),
+        };
+        given_up.map_err(failed)?;
+    }
+    let snapshots = data.join("snapshots");
+    if snapshots.is_dir() {
+        snapshot::clean_up(&snapshots)?;
+    }
+    let aside = data.join(ASIDE);
+    files::make_dir(&aside).map_err(failed)?;
+    let kept = open_engine(config, &data.join("engine"), group, config.engine_memory);
+    let base = kept.map(|engine| base_of(&*engine));
+    if let Err(error) = &base {
+        tracing::warn!("everything comes from the others: {}", describe(error));
+        move_to(&data.join("engine"), &aside.join("engine")).map_err(failed)?;
+    }
+    move_to(&data.join("wal"), &aside.join("wal")).map_err(failed)?;
+    match base {
+        Ok(base) if base.index > LogIndex::ZERO => {
+            tracing::info!("entries after {} come from the others", base.index);
+            begin_log(config, data, identity, group, &base)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Where a log begins that follows on the engine. Who belongs to the cluster comes with the entries that
+/// follow: the last of them took this node in.
+fn base_of(engine: &dyn Engine) -> LogBase {
+    LogBase {
+        index: engine.applied(),
+        term: engine.applied_term(),
+        membership: Arc::new(Membership::default()),
+    }
+}
+
+/// Moves a directory that may not be there. What is at the new place already came first, and says more.
+fn move_to(from: &Path, to: &Path) -> io::Result<()> {
+    let moved = match to.exists() {
+        true => fs::remove_dir_all(from),
+        false => fs::rename(from, to),
+    };
+    match moved {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => files::sync_names_around(to),
+    }
+}
+
+/// The node has caught up: nobody needs what it couldn't read.
+pub(crate) fn forget(data: &DataDir) {
+    match fs::remove_dir_all(data.join(ASIDE)) {
+        Ok(()) => tracing::info!("everything is repaired"),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!("could not remove damaged files: {error}"),
+    }
+}

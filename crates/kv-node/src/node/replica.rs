@@ -1,0 +1,119 @@
+//! One group at this node, as everybody but the Raft thread sees it.
+
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::Engine;
+use parking_lot::RwLock;
+use stdx::GroupId;
+use tokio::sync::watch;
+
+use crate::node::lock_waiters::LockWaiters;
+use crate::node::publish::Published;
+use crate::node::shared::Shared;
+use crate::node::staleness::Staleness;
+use crate::node::timekeeping::Timekeeping;
+use crate::node::watches::Watches;
+
+/// A group's state at this node, and what is known of its leader.
+pub(crate) struct Replica {
+    pub(crate) group: GroupId,
+    pub(crate) published: Published,
+    /// How far this replica lags behind at most.
+    pub(crate) staleness: Staleness,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) time: Timekeeping,
+    pub(crate) watches: Watches,
+    pub(crate) lock_waiters: Arc<LockWaiters>,
+    /// Bytes of all entries applied since the start.
+    pub(crate) applied_bytes: AtomicU64,
+    /// Other nodes have the group now: nobody is to ask this replica.
+    is_retired: AtomicBool,
+    /// Closes when nobody uses this replica any more. Behind the engine, because fields end in order.
+    pub(crate) used: watch::Sender<()>,
+    /// Last: see [`Shared::alive`].
+    pub(crate) node: Arc<Shared>,
+}
+
+impl Replica {
+    pub(crate) fn new(
+        group: GroupId,
+        node: Arc<Shared>,
+        engine: Arc<dyn Engine>,
+        published: Published,
+    ) -> Self {
+        let clock_error = Arc::clone(&node.config.clock_error_ms);
+        let lock_waiters = Arc::<LockWaiters>::default();
+        let waiters = Arc::clone(&lock_waiters);
+        engine.on_lock_passed(Box::new(move |passed| waiters.ring(passed)));
+        let applied = engine.view().time();
+        Self {
+            group,
+            published,
+            staleness: Staleness::default(),
+            time: Timekeeping::new(node.identity.node, applied, clock_error),
+            engine,
+            watches: Watches::default(),
+            lock_waiters,
+            applied_bytes: AtomicU64::new(0),
+            is_retired: AtomicBool::new(false),
+            used: watch::Sender::new(()),
+            node,
+        }
+    }
+
+    /// Whether other nodes have the group now.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Acquire)
+    }
+}
+
+impl core::fmt::Debug for Replica {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Replica")
+            .field("group", &self.group)
+            .field("identity", &self.node.identity)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The groups of a node.
+#[derive(Debug, Default)]
+pub(crate) struct Replicas(RwLock<BTreeMap<GroupId, Arc<Replica>>>);
+
+impl Replicas {
+    pub(crate) fn add(&self, replica: Arc<Replica>) {
+        self.0.write().insert(replica.group, replica);
+    }
+
+    pub(crate) fn get(&self, group: GroupId) -> Option<Arc<Replica>> {
+        let replica = self.0.read().get(&group).cloned();
+        replica.filter(|it| !it.is_retired())
+    }
+
+    /// Says whether a replica is still, or again, to be asked. False if there is none.
+    pub(crate) fn retire(&self, group: GroupId, is_retired: bool) -> bool {
+        let replicas = self.0.read();
+        let replica = replicas.get(&group);
+        replica.inspect(|it| it.is_retired.store(is_retired, Ordering::Release));
+        replica.is_some()
+    }
+
+    /// The node has left the group.
+    pub(crate) fn remove(&self, group: GroupId) -> Option<Arc<Replica>> {
+        self.0.write().remove(&group)
+    }
+
+    /// All of them, whoever asks them.
+    pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
+        self.0.read().values().cloned().collect()
+    }
+
+    /// The node has ended. Replicas and node hold each other until then.
+    pub(crate) fn clear(&self) {
+        let replicas = core::mem::take(&mut *self.0.write());
+        // Outside the lock: it may be the end of an engine.
+        drop(replicas);
+    }
+}

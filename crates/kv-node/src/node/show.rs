@@ -1,0 +1,26 @@
+//! What people may see of a group while it works: the trace, and how much of the log is committed.
+
+use stdx::LogIndex;
+
+use crate::config::LogFormat;
+use crate::node::group::Shell;
+use crate::node::log_writer::Job;
+use crate::trace::Record;
+
+impl Shell {
+    /// Keeps something for the trace, if there is one.
+    pub(crate) fn note(&mut self, record: impl FnOnce() -> Option<Record>) {
+        if self.replica.node.trace.is_some() {
+            self.notes.extend(record());
+        }
+    }
+
+    /// Tells the log how much is committed, where people may look at that.
+    pub(crate) fn commit_to_show(&mut self, commit: LogIndex) -> Option<Job> {
+        if self.replica.node.config.log_format == LogFormat::Binary || commit == self.commit_shown {
+            return None;
+        }
+        self.commit_shown = commit;
+        Some(Job::ShowCommit(self.replica.group, commit))
+    }
+}

@@ -1,0 +1,103 @@
+//! Bounded-staleness reads, and the task that keeps a proof ready for them.
+
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::accounts::AGE_MAX;
+use crate::clock;
+use crate::error::ReadError;
+use crate::node::handle::ReplicaHandle;
+use crate::node::staleness::{DEMAND_SPAN, PROOF_WAIT, QUESTIONS_MAX, SETTLE_PAUSE, pause_for};
+
+/// What keeps a node's knowledge fresh as long as it runs.
+pub(crate) async fn keep_fresh(handle: ReplicaHandle) {
+    tokio::join!(settle(&handle), keep_asking(&handle));
+}
+
+/// Finds out who the users are as soon as there is a leader to ask, so that the first clients needn't wait for it.
+async fn settle(handle: &ReplicaHandle) {
+    while !handle.users_are_fresh().await {
+        sleep(SETTLE_PAUSE).await;
+    }
+}
+
+/// Asks the leader again and again while bounded reads come.
+async fn keep_asking(handle: &ReplicaHandle) {
+    let staleness = &handle.replica.staleness;
+    let mut questions = JoinSet::new();
+    loop {
+        staleness.notifier.notified().await;
+        // The tightest bound of this span of demand and of the one before.
+        let (mut before, mut began) = (u64::MAX, clock::now());
+        while staleness.is_wanted() {
+            if questions.len() >= QUESTIONS_MAX {
+                questions.join_next().await;
+            }
+            let asker = handle.clone();
+            questions.spawn(async move {
+                // Whoever reads without a proof learns why there is none.
+                let _answer = asker.read_barrier().await;
+            });
+            let bound = staleness.bound.load(Ordering::Relaxed).min(before);
+            sleep(pause_for(Duration::from_nanos(bound))).await;
+            while questions.try_join_next().is_some() {}
+            if clock::now().since(began) > DEMAND_SPAN {
+                before = staleness.bound.swap(u64::MAX, Ordering::Relaxed);
+                began = clock::now();
+            }
+        }
+        staleness.bound.store(u64::MAX, Ordering::Relaxed);
+    }
+}
+
+impl ReplicaHandle {
+    /// Whether this node's view of the users is at most [`AGE_MAX`] old, without asking a peer.
+    pub(crate) fn users_are_fresh_now(&self) -> bool {
+        let are_fresh = self.is_fresh(AGE_MAX);
+        if are_fresh {
+            self.node().permissions.settle();
+        }
+        are_fresh
+    }
+
+    /// As [`Self::users_are_fresh_now`], but asks the leader if necessary.
+    pub(crate) async fn users_are_fresh(&self) -> bool {
+        if !self.node().permissions.are_in_use() || self.users_are_fresh_now() {
+            return true;
+        }
+        let is_proven = self.wait_for_proof(AGE_MAX).await.is_ok();
+        if is_proven {
+            self.node().permissions.settle();
+        }
+        is_proven
+    }
+
+    /// Whether what is applied here is certainly at most so old. Keeps it so while it is asked for.
+    pub(crate) fn is_fresh(&self, bound: Duration) -> bool {
+        if self.try_read().is_some() {
+            return true;
+        }
+        let staleness = &self.replica.staleness;
+        staleness.want(bound);
+        let proof = staleness.proof();
+        proof.is_some_and(|proof| proof.allows(clock::now(), bound))
+    }
+
+    /// Waits until [`Self::view`] is as fresh as a read needs that was just asked for. It is
+    /// linearizable then.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::TooOld`] when the leader can't be asked in time.
+    pub(crate) async fn wait_for_proof(&self, bound: Duration) -> Result<(), ReadError> {
+        let backoff = bound.clamp(PROOF_WAIT, self.node().config.read_timeout.max(PROOF_WAIT));
+        match timeout(backoff, self.read_barrier()).await {
+            Ok(Err(ReadError::ShuttingDown)) => Err(ReadError::ShuttingDown),
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(_)) | Err(_) => Err(ReadError::TooOld { bound }),
+        }
+    }
+}

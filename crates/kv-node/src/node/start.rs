@@ -1,0 +1,602 @@
+//! Starting a node: directory, identity, port, recovery, threads.
+
+use core::sync::atomic::AtomicBool;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use listen::{Boxed, Guests, HTTP_REFUSAL, Listener, Speech};
+use parking_lot::Mutex;
+use stdx::NodeId;
+use tokio::runtime;
+use tokio::sync::{mpsc, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::accounts::Permissions;
+use crate::api::Handle;
+use crate::api::admission::Admission;
+use crate::clock;
+use crate::config::{Cluster, Config, Valid};
+use crate::disk::{self, DataDir};
+use crate::error::{StartError, describe};
+use crate::features::{Features, Levels};
+use crate::ids::{HOME_GROUP, random};
+use crate::node::checkpointer::{CheckpointThread, Checkpointer};
+use crate::node::disk_watch::DiskCalls;
+use crate::node::entrance::OtherGrpc;
+use crate::node::full_disk::FullDisk;
+use crate::node::group::Group;
+use crate::node::handle::ReplicaHandle;
+use crate::node::hosting::assemble;
+use crate::node::inbox::{Inbox, Limits};
+use crate::node::join::{JOIN_PAUSE, ask_in_turn};
+use crate::node::log_writer::{LogQueue, LogWriter, Room};
+use crate::node::peer_endpoint::PeerEndpoint;
+use crate::node::recovery::{Recovery, recover};
+use crate::node::replica::Replicas;
+use crate::node::runner::{Queues, Runner, Running, spawn};
+use crate::node::shared::Shared;
+use crate::node::staleness::reads::keep_fresh;
+use crate::node::status::DiskStatus;
+use crate::node::telemetry::Metrics;
+use crate::node::timekeeping::reports::tell_time;
+use crate::node::upgrade::finish_upgrade;
+use crate::node::watches::watch::tell_watches;
+use crate::node::worker::{self, Worker};
+use crate::node::zones::declare_home;
+use crate::node::{Node, fetcher, repair};
+use crate::shards::state::Shards;
+use crate::shards::tend::tend_groups;
+use crate::snapshot::{self, SnapshotThread};
+use crate::trace::Trace;
+use crate::transport::{self, Book, GrpcQueues, Identity, Joined, Stores, Transport};
+use crate::visitors::Connections;
+
+/// Connections of gRPC clients that wait to be taken.
+const GRPC_BACKLOG: usize = 128;
+
+/// Rounds over all given members before joining is given up.
+const JOIN_ROUNDS: usize = 20;
+
+pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartError>> {
+    Box::pin(async move {
+        let data = DataDir::open(&config.data_dir)?;
+        let known = check_identity(&config, &data)?;
+        let listener = open_listener(&config)?;
+        let listen_address = listener.as_ref().map(Listener::local_addr);
+        let own_address = listen_address.map(|bound| config.advertised(bound));
+        let mut book = Book::load(&data.join("PEERS"))?;
+        if let Cluster::Static { peers, .. } = &config.cluster {
+            for (peer, address) in peers {
+                book.suggest(*peer, address);
+            }
+            // The book may hold other addresses for them, such as IPs that no certificate names.
+            if let Some(tls) = &config.tls {
+                tls.authorize_members(peers.values());
+            }
+        }
+        let stores = Stores::load(&data.join("STORES"))?;
+        let found = match known {
+            Some(identity) => keep_promises(&config, &data, identity).await?,
+            None => new_identity(&config, &data, own_address.as_deref(), &mut book).await?,
+        };
+        if let Some(address) = &own_address {
+            book.set(config.node_id, address, clock::wall_ms());
+        }
+        let features = Features::load(&config, data.identity_file().clone(), &found)?;
+        let data = Arc::new(data);
+        let mut found = found;
+        let recovery = match recover_here(&config, &data, &found).await {
+            Err(damage) if repair::is_damage(&damage) => {
+                let own = own_address.as_deref();
+                found = repair::ask_others(&config, &data, &found, own, &book, damage).await?;
+                let (task_config, task_data) = (config.clone(), Arc::clone(&data));
+                let identity = identity_of(&found);
+                blocking(move || repair::put_aside(&task_config, &task_data, identity, HOME_GROUP))
+                    .await?;
+                recover_here(&config, &data, &found).await?
+            }
+            recovered => recovered?,
+        };
+        if matches!(config.cluster, Cluster::Embedded) {
+            check_alone(&config, &recovery)?;
+        }
+        let assembly = Assembly {
+            config,
+            identity: identity_of(&found),
+            data: Arc::into_inner(data).expect("whoever worked in it has ended"),
+            book,
+            stores,
+            features,
+            recovery,
+            listener,
+        };
+        let (handle, runner, grpc) = assembly.run(found)?;
+        Ok(Node {
+            handle: Handle::new(handle),
+            listen_address,
+            grpc: Some(grpc),
+            runner,
+        })
+    })
+}
+
+const fn identity_of(found: &disk::Identity) -> Identity {
+    Identity {
+        cluster: found.cluster,
+        node: found.node,
+        store: found.store,
+    }
+}
+
+/// Opens log and engine on a thread that may wait for the disk.
+async fn recover_here(
+    config: &Valid<Config>,
+    data: &Arc<DataDir>,
+    found: &disk::Identity,
+) -> Result<Recovery, StartError> {
+    let (config, data, found) = (config.clone(), Arc::clone(data), found.clone());
+    blocking(move || {
+        let identity = identity_of(&found);
+        recover(&config, &data, identity, &found.voters)
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
+) -> Result<T, StartError> {
+    let done = spawn_blocking(work).await;
+    done.unwrap_or_else(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(error) => Err(StartError::Join {
+            reason: error.to_string().into(),
+        }),
+    })
+}
+
+/// The port for gRPC clients and other nodes; an embedded node has none.
+fn open_listener(config: &Config) -> Result<Option<Listener>, StartError> {
+    if matches!(config.cluster, Cluster::Embedded) {
+        return Ok(None);
+    }
+    listen::bind(&config.listen, config.reach)
+        .and_then(listen::Socket::listener)
+        .map(Some)
+        .map_err(StartError::Listen)
+}
+
+/// Whose directory it is, if that is this node; an error if not.
+fn check_identity(config: &Config, data: &DataDir) -> Result<Option<disk::Identity>, StartError> {
+    let Some(found) = data.identity()? else {
+        return Ok(None);
+    };
+    let cluster = match &config.cluster {
+        Cluster::Static { name, .. } => cluster_of(name),
+        Cluster::Single | Cluster::Embedded | Cluster::Join { .. } => found.cluster,
+    };
+    if found.cluster == cluster && found.node == config.node_id {
+        return Ok(Some(found));
+    }
+    let owner = |node: NodeId, cluster: u64| {
+        format!("node {} of cluster {cluster:016x}", node.get()).into_boxed_str()
+    };
+    Err(StartError::OtherIdentity {
+        dir: data.path().to_path_buf(),
+        found: owner(found.node, found.cluster),
+        expected: owner(config.node_id, cluster),
+    })
+}
+
+/// Lets pass what this node may have promised before it was stopped.
+///
+/// The core keeps still after a restart for as long as it promises now. If that was longer before, an
+/// old leader may still serve reads, so the node begins only when that time is over.
+async fn keep_promises(
+    config: &Config,
+    data: &DataDir,
+    found: disk::Identity,
+) -> Result<disk::Identity, StartError> {
+    let promise = config.raft.election_timeout_min;
+    if found.promise > promise {
+        tracing::info!(
+            "the election timeout was longer before: waiting {:?} until an old leader's lease is over",
+            found.promise
+        );
+        // A clock may be a little fast.
+        sleep(found.promise + found.promise / 100).await;
+    }
+    let identity = disk::Identity {
+        // Zero if an earlier version made the directory.
+        store: if found.store == 0 {
+            random()
+        } else {
+            found.store
+        },
+        promise,
+        ..found.clone()
+    };
+    if identity != found {
+        data.set_identity(&identity)?;
+    }
+    Ok(identity)
+}
+
+/// An embedded node can't reach others, so there must be none.
+fn check_alone(config: &Config, recovery: &Recovery) -> Result<(), StartError> {
+    let restored = &recovery.home.restored;
+    let last = restored.memberships.last();
+    let membership = last.map_or(&restored.base.membership, |(_, membership)| membership);
+    if membership.members().into_iter().eq([config.node_id]) {
+        return Ok(());
+    }
+    Err(StartError::NotAlone {
+        dir: config.data_dir.clone(),
+    })
+}
+
+/// The cluster id of a name: FNV-1a, which will never change.
+fn cluster_of(name: &str) -> u64 {
+    name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
+/// The identity of a node that starts for the first time.
+async fn new_identity(
+    config: &Config,
+    data: &DataDir,
+    own_address: Option<&str>,
+    book: &mut Book,
+) -> Result<disk::Identity, StartError> {
+    let newest = config.feature_level_max;
+    let (cluster, voters, levels) = match &config.cluster {
+        Cluster::Single | Cluster::Embedded => (random(), vec![config.node_id], Levels::at(newest)),
+        Cluster::Static { name, peers } => {
+            let voters = peers.keys().copied().collect();
+            (cluster_of(name), voters, Levels::founding(newest))
+        }
+        Cluster::Join { members } => {
+            let own_address = own_address.expect("whoever joins listens");
+            let (cluster, known, level) = join(config, members, own_address).await?;
+            book.merge(&known);
+            book.save(&data.join("PEERS"))
+                .map_err(|source| StartError::Io {
+                    action: "write",
+                    path: data.join("PEERS"),
+                    source,
+                })?;
+            (cluster, Vec::new(), Levels::at(level))
+        }
+    };
+    let joining = voters.is_empty();
+    let identity = disk::Identity {
+        cluster,
+        node: config.node_id,
+        voters,
+        joining,
+        store: random(),
+        promise: config.raft.election_timeout_min,
+    };
+    data.create_identity(&identity, levels)?;
+    Ok(identity)
+}
+
+/// Asks the given members, and whoever they point at, until one takes this node in.
+async fn join(
+    config: &Config,
+    members: &[String],
+    own_address: &str,
+) -> Result<(u64, Book, u32), StartError> {
+    let (tls, node, level) = (
+        config.tls.as_ref(),
+        config.node_id,
+        config.feature_level_max,
+    );
+    let ask = |member: String| async move {
+        transport::join(tls, &member, node, own_address, level).await
+    };
+    let joined = ask_in_turn(members, JOIN_ROUNDS, ask).await;
+    joined.map_err(|reason| StartError::Join {
+        reason: reason.into(),
+    })
+}
+
+/// Everything that a node is put together from.
+struct Assembly {
+    config: Valid<Config>,
+    identity: Identity,
+    data: DataDir,
+    book: Book,
+    stores: Stores,
+    features: Features,
+    recovery: Recovery,
+    listener: Option<Listener>,
+}
+
+type Started = (
+    ReplicaHandle,
+    Arc<Runner>,
+    mpsc::Receiver<tokio::net::TcpStream>,
+);
+
+impl Assembly {
+    fn run(self, found: disk::Identity) -> Result<Started, StartError> {
+        let Self {
+            config,
+            identity,
+            data,
+            book,
+            stores,
+            features,
+            recovery,
+            listener,
+        } = self;
+        let Recovery { log, home, others } = recovery;
+        let trace = open_trace(&config, &data)?;
+        let permissions =
+            Permissions::new(crate::catalogue::catalogue(), home.engine.view().system());
+        let node = Arc::new(share(config, identity, features, permissions, trace));
+        let mut groups = vec![assemble(&node, home)];
+        groups.extend(others.into_iter().map(|other| assemble(&node, other)));
+        let replica = Arc::clone(&groups[0].host.replica);
+        let members = replica.published.snapshot().membership.members();
+        // A node alone has nobody to wait for. One that is joining may not know the others yet.
+        if !found.joining && members.iter().eq([&identity.node]) {
+            node.features.advance(&members);
+        }
+        let endpoint = Arc::new(PeerEndpoint {
+            replica: Arc::clone(&replica),
+            transport: OnceLock::new(),
+        });
+        let parts = transport::Parts {
+            identity,
+            tls: node.config.tls.clone(),
+            queue_bytes_max: node.config.peer_queue_max.as_usize(),
+            book_file: data.join("PEERS"),
+            book,
+            stores,
+            owner: Arc::<PeerEndpoint>::clone(&endpoint),
+        };
+        let transport = Transport::new(parts, runtime::Handle::current());
+        let handle = ReplicaHandle {
+            replica,
+            transport: transport.clone(),
+        };
+        endpoint.transport.get_or_init(|| transport.downgrade());
+        let runner =
+            start_threads(&handle, log, groups, data).map_err(|source| StartError::Io {
+                action: "start the threads for",
+                path: node.config.data_dir.clone(),
+                source,
+            })?;
+        let (grpc_sender, grpc) = mpsc::channel(GRPC_BACKLOG);
+        spawn_tasks(&runner, &handle, listener, grpc_sender, found);
+        Ok((handle, runner, grpc))
+    }
+}
+
+/// Opens the trace, if one is wanted.
+fn open_trace(config: &Config, data: &DataDir) -> Result<Option<Trace>, StartError> {
+    let Some(file) = &config.trace_file else {
+        return Ok(None);
+    };
+    let path = data.path().join(file);
+    let opened = Trace::open(&path, config.node_id);
+    opened.map(Some).map_err(|source| StartError::Io {
+        action: "open the trace",
+        path,
+        source,
+    })
+}
+
+/// What threads, connections and handles of all groups share.
+fn share(
+    config: Valid<Config>,
+    identity: Identity,
+    features: Features,
+    permissions: Permissions,
+    trace: Option<Trace>,
+) -> Shared {
+    let guests = Guests::new(config.client_allowance);
+    Shared {
+        inbox: Arc::new(Inbox::new(Limits {
+            submissions_max: config.submissions_max,
+            submission_bytes_max: config.submissions_bytes_max.as_usize(),
+            message_bytes_max: config.received_bytes_max.as_usize(),
+        })),
+        config,
+        identity,
+        features,
+        replicas: Replicas::default(),
+        shards: Shards::default(),
+        permissions,
+        other_grpc: OtherGrpc::new(GRPC_BACKLOG),
+        resp_address: OnceLock::new(),
+        guests,
+        visitors: Connections::default(),
+        metrics: Metrics::new(),
+        full_disk: FullDisk::default(),
+        shutting_down: AtomicBool::new(false),
+        halted: AtomicBool::new(false),
+        damaged: AtomicBool::new(false),
+        disk: Mutex::new(DiskStatus::default()),
+        line: Mutex::default(),
+        disk_calls: DiskCalls::default(),
+        trace,
+        started: clock::now(),
+        failed: watch::Sender::new(None),
+        stop: watch::Sender::new(None),
+        stopped: watch::Sender::new(false),
+        alive: watch::Sender::new(()),
+    }
+}
+
+fn start_threads(
+    handle: &ReplicaHandle,
+    log: Box<dyn wal::Log>,
+    groups: Vec<Group>,
+    data: DataDir,
+) -> io::Result<Arc<Runner>> {
+    let (shared, transport) = (&handle.replica.node, &handle.transport);
+    let config = &shared.config;
+    let step = config
+        .checkpoint_dirty
+        .get()
+        .min(config.checkpoint_log.get())
+        / 2;
+    let queues = Queues {
+        log: Arc::new(LogQueue::default()),
+        fetches: Arc::new(fetcher::Queue::default()),
+        snapshots: Arc::new(snapshot::Queue::default()),
+        keeper: Arc::new(Checkpointer::new(step.max(1))),
+    };
+    let reader = log.reader();
+    // From here on the runner ends what holds each other.
+    for group in &groups {
+        group.host.tell_system();
+        shared.replicas.add(Arc::clone(&group.host.replica));
+    }
+    let writer = LogWriter {
+        log,
+        queue: Arc::clone(&queues.log),
+        shared: Arc::clone(shared),
+        snapshots: Arc::clone(&queues.snapshots),
+        cuts: Vec::new(),
+        left: Vec::new(),
+        room: Room::default(),
+    };
+    let worker = Worker::new(worker::Parts {
+        shared: Arc::clone(shared),
+        transport: transport.clone(),
+        log: Arc::clone(&queues.log),
+        fetches: Arc::clone(&queues.fetches),
+        snapshots: Arc::clone(&queues.snapshots),
+        keeper: Arc::clone(&queues.keeper),
+        groups,
+    });
+    let keeper = CheckpointThread {
+        keeper: Arc::clone(&queues.keeper),
+        shared: Arc::clone(shared),
+        transport: transport.clone(),
+    };
+    let snapshots = SnapshotThread {
+        queue: Arc::clone(&queues.snapshots),
+        shared: Arc::clone(shared),
+        files: BTreeMap::new(),
+    };
+    let fetches = Arc::clone(&queues.fetches);
+    let fetcher_shared = Arc::clone(shared);
+    let running = Running {
+        writer: spawn(shared, "log", move || writer.run())?,
+        keeper: spawn(shared, "keeper", move || keeper.run())?,
+        fetcher: spawn(shared, "fetch", move || {
+            fetcher::run(&fetches, &reader, &fetcher_shared)
+        })?,
+        snapshots: spawn(shared, "snapshot", move || snapshots.run())?,
+        worker: spawn(shared, "raft", move || worker.run())?,
+        tasks: Vec::new(),
+        data,
+    };
+    Ok(Arc::new(Runner {
+        home: Arc::clone(&handle.replica),
+        transport: transport.clone(),
+        queues,
+        running: Mutex::new(Some(running)),
+    }))
+}
+
+fn spawn_tasks(
+    runner: &Arc<Runner>,
+    handle: &ReplicaHandle,
+    listener: Option<Listener>,
+    grpc: mpsc::Sender<tokio::net::TcpStream>,
+    found: disk::Identity,
+) {
+    let mut tasks = Vec::new();
+    if let Some(listener) = listener {
+        let entrance = Admission {
+            home: handle.clone(),
+        }
+        .entrance(Speech::Http2, HTTP_REFUSAL);
+        let queues = GrpcQueues {
+            plain: grpc,
+            others: handle.node().other_grpc.sender.clone(),
+        };
+        let serving = transport::serve(handle.transport.clone(), listener, entrance, queues);
+        tasks.push(tokio::spawn(serving).abort_handle());
+    }
+    tasks.push(tokio::spawn(keep_fresh(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(tell_time(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(finish_upgrade(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(tell_watches(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
+    if found.joining && !handle.node().config.learner {
+        let task = promote_when_ready(handle.clone(), Arc::downgrade(runner), found);
+        tasks.push(tokio::spawn(task).abort_handle());
+    }
+    if let Some(zone) = handle.node().config.zone.clone() {
+        tasks.push(tokio::spawn(declare_home(handle.clone(), zone)).abort_handle());
+    }
+    if let Some(running) = &mut *runner.running.lock() {
+        running.tasks.append(&mut tasks);
+    }
+    let mut stop = handle.node().stop.subscribe();
+    let weak = Arc::downgrade(runner);
+    tokio::spawn(async move {
+        // An error means that the node and all handles are gone.
+        // The flag's lock is let go of before anything else happens.
+        let mode = stop.wait_for(Option::is_some).await.ok().and_then(|it| *it);
+        if let (Some(runner), Some(mode)) = (weak.upgrade(), mode) {
+            runner.shut_down(mode).await;
+        }
+    });
+}
+
+/// A node that joined asks for a vote as soon as it has caught up.
+async fn promote_when_ready(
+    handle: ReplicaHandle,
+    runner: std::sync::Weak<Runner>,
+    found: disk::Identity,
+) {
+    loop {
+        sleep(JOIN_PAUSE).await;
+        let own = handle.node().identity.node;
+        if handle
+            .replica
+            .published
+            .snapshot()
+            .membership
+            .voters
+            .contains(&own)
+        {
+            break;
+        }
+        let Some((_, Some(leader))) = handle.leader() else {
+            continue;
+        };
+        if !handle.is_learner() {
+            continue;
+        }
+        let tls = handle.node().config.tls.as_ref();
+        match transport::promote(tls, &leader, found.cluster, own).await {
+            Ok(Joined::Done { .. }) => tracing::info!("{own} has a vote"),
+            Ok(Joined::Refused { reason }) => tracing::debug!("no vote yet: {reason}"),
+            Ok(Joined::NotLeader { .. }) => {}
+            Err(error) => tracing::debug!("could not ask {leader} for a vote: {error}"),
+        }
+    }
+    let Some(runner) = runner.upgrade() else {
+        return;
+    };
+    let running = runner.running.lock();
+    let Some(running) = &*running else { return };
+    if let Err(error) = running.data.set_identity(&disk::Identity {
+        joining: false,
+        ..found
+    }) {
+        return tracing::warn!("{}", describe(&error));
+    }
+    repair::forget(&running.data);
+}

@@ -1,0 +1,168 @@
+//! The cluster's time at this node: its clocks, and what the other nodes tell of theirs.
+//!
+//! `kv_core::time` says what that time is, `kv_core::timekeeper` how a node knows it. Here is what
+//! reads the clocks, and who names those that are wrong.
+
+pub(crate) mod reports;
+
+use core::sync::atomic::{AtomicI64, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kv_core::{ClockReport, ClusterTime, Timekeeper};
+use parking_lot::Mutex;
+use raft::Membership;
+use stdx::{Instant, NodeId};
+
+use crate::clock;
+
+/// A node's knowledge of the time, for all of its threads.
+#[derive(Debug)]
+pub(crate) struct Timekeeping {
+    pub(crate) node: NodeId,
+    keeper: Mutex<Timekeeper>,
+    /// See [`crate::config::Config::clock_error_ms`].
+    pub(crate) error_ms: Arc<AtomicI64>,
+}
+
+/// Both clocks of this node.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    now: Instant,
+    date_ms: u64,
+}
+
+impl Timekeeping {
+    pub(crate) fn new(node: NodeId, applied: ClusterTime, error_ms: Arc<AtomicI64>) -> Self {
+        Self {
+            node,
+            keeper: Mutex::new(Timekeeper::new(node, clock::now(), applied)),
+            error_ms,
+        }
+    }
+
+    /// `None` if they could not be read at one moment: the time of day would seem to have leapt.
+    fn read(&self) -> Option<Reading> {
+        let clock::Reading { now, wall, .. } = clock::reading()?;
+        let date_ms = self.date_ms(wall);
+        Some(Reading { now, date_ms })
+    }
+
+    fn date_ms(&self, wall_nanos: u64) -> u64 {
+        let error_ms = self.error_ms.load(Ordering::Relaxed);
+        (wall_nanos / 1_000_000).saturating_add_signed(error_ms)
+    }
+
+    /// The count of the cluster's time, as far as this node knows.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.keeper.lock().now_ms(clock::now())
+    }
+
+    /// When the count will be `count_ms`; now if it is already.
+    pub(crate) fn when(&self, now: Instant, count_ms: u64) -> Instant {
+        self.keeper.lock().when(now, count_ms)
+    }
+
+    /// Entries up to this time were applied.
+    pub(crate) fn applied(&self, time: ClusterTime) {
+        self.keeper.lock().applied(clock::now(), time);
+    }
+
+    pub(crate) fn is_in_step(&self) -> bool {
+        self.keeper.lock().is_in_step()
+    }
+
+    /// This node leads; see [`Timekeeper::lead`].
+    pub(crate) fn lead(&self, voters: &BTreeSet<NodeId>, applied: ClusterTime) {
+        // Not read at one moment: a pause in between makes time that nobody counted a little longer.
+        let date_ms = self.date_ms(clock::wall_nanos());
+        let mut keeper = self.keeper.lock();
+        keeper.lead(clock::now(), date_ms, voters, applied);
+    }
+
+    /// This node doesn't lead any more.
+    pub(crate) fn follow(&self) {
+        self.keeper.lock().follow();
+    }
+
+    /// How far the calendar has to be ahead of the count, if it is wrong.
+    ///
+    /// Not while members of a version that knows no calendar are there: they could not go on.
+    pub(crate) fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64> {
+        let Reading { now, date_ms } = self.read()?;
+        let keeper = self.keeper.lock();
+        let ahead_ms = keeper.correction(now, date_ms, &members.voters, applied)?;
+        let all_know = keeper.all_know_calendars(&members.members());
+        all_know.then_some(ahead_ms)
+    }
+
+    /// What to tell others; nothing if the clocks can't be read.
+    pub(crate) fn report(&self) -> Option<ClockReport> {
+        let Reading { now, date_ms } = self.read()?;
+        Some(self.keeper.lock().report(now, date_ms))
+    }
+
+    /// Another node told what its clocks show, or spoke without telling it.
+    pub(crate) fn heard(&self, from: NodeId, report: Option<ClockReport>) {
+        let mut keeper = self.keeper.lock();
+        match report {
+            Some(report) => keeper.heard(clock::now(), from, report),
+            None => keeper.heard_nothing(from),
+        }
+    }
+
+    /// By how many ms everybody's time of day is ahead of the cluster's, as far as that is known.
+    pub(crate) fn errors(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        applied: ClusterTime,
+    ) -> BTreeMap<NodeId, i64> {
+        let Some(Reading { now, date_ms }) = self.read() else {
+            return BTreeMap::new();
+        };
+        let keeper = self.keeper.lock();
+        if !keeper.is_in_step() {
+            return BTreeMap::new();
+        }
+        keeper.errors(now, date_ms, voters, applied)
+    }
+}
+
+/// How wrong a clock is, for people.
+#[must_use]
+pub fn describe_error(ahead_ms: i64) -> String {
+    // To the nearest second, and no finer than matters.
+    let seconds = ahead_ms.unsigned_abs().saturating_add(500) / 1_000;
+    let units = [
+        ("d", 86_400, u64::MAX),
+        ("h", 3_600, 24),
+        ("min", 60, 60),
+        ("s", 1, 60),
+    ];
+    let parts = units.map(|(name, unit, most)| (seconds / unit % most, name));
+    let parts = parts.iter().skip_while(|(count, _)| *count == 0).take(2);
+    let parts = parts.filter(|(count, _)| *count > 0);
+    let parts: Vec<_> = parts
+        .map(|(count, name)| format!("{count} {name}"))
+        .collect();
+    let size = parts.join(" ");
+    let direction = if ahead_ms < 0 { "behind" } else { "ahead" };
+    format!("{size} {direction}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_is_told_in_the_largest_units() {
+        for (ahead_ms, text) in [
+            (1_499, "1 s ahead"),
+            (-61_000, "1 min 1 s behind"),
+            (3_599_999, "1 h ahead"),
+            (-90_059_000, "1 d 1 h behind"),
+        ] {
+            assert_eq!(describe_error(ahead_ms), text);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Sends this node's clock readings to its peers, and logs the clocks that are wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::timekeeper::{ASTRAY_MS, REPORT_PERIOD};
+use stdx::NodeId;
+use tokio::time::sleep;
+
+use crate::node::handle::ReplicaHandle;
+use crate::node::timekeeping::describe_error;
+
+impl ReplicaHandle {
+    /// The count of the cluster's time, which everything that ends by itself goes by: see
+    /// [`kv_core::time`]. It may be a little ahead of what is applied, and behind the leader's by the
+    /// delay of a message.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.replica.time.now_ms()
+    }
+
+    /// By how many ms the time of day of each node is ahead of the cluster's.
+    pub(crate) fn clock_errors(&self) -> BTreeMap<NodeId, i64> {
+        let membership = self.replica.published.snapshot().membership;
+        let applied = self.view().time();
+        self.replica.time.errors(&membership.voters, applied)
+    }
+}
+
+/// Tells the others what this node's clocks show, again and again, and the log whose are wrong.
+pub(crate) async fn tell_time(handle: ReplicaHandle) {
+    let own = handle.replica.time.node;
+    let (mut suspects, mut astray) = (BTreeSet::new(), BTreeSet::new());
+    loop {
+        handle.transport.tell_clocks();
+        for (node, ahead_ms) in handle.clock_errors() {
+            let is_astray = ahead_ms.unsigned_abs() > ASTRAY_MS;
+            let whose = if node == own { " (this node)" } else { "" };
+            if !is_astray {
+                suspects.remove(&node);
+            } else if suspects.insert(node) {
+                // What others said while this node was starting has waited for it, and makes their clocks look late.
+                continue;
+            }
+            if is_astray && astray.insert(node) {
+                tracing::warn!(
+                    "the time of day of {node}{whose} is {}: set its clock, or check its chrony or \
+                     ntpd; the cluster goes by the majority's",
+                    describe_error(ahead_ms)
+                );
+            } else if !is_astray && astray.remove(&node) {
+                tracing::info!("the time of day of {node}{whose} is right again");
+            }
+        }
+        sleep(REPORT_PERIOD).await;
+    }
+}

@@ -1,0 +1,599 @@
+//! The Raft thread: the loop that everything else waits for.
+//!
+//! ```text
+//! loop {
+//!     take everything that has arrived, or sleep until the next timeout
+//!     step the cores: completions, messages, timeouts, reads, proposals
+//!     until nothing is left to do {
+//!         hand all writes to the log thread     one write, one fdatasync, in parallel to what follows
+//!         apply what is committed, answer who waits for it
+//!         publish the lease and the commit index
+//!         send all messages                     what must be durable first comes out only later
+//!         deal with fetches, snapshots, events
+//!     }
+//!     publish role, lease and indexes for readers
+//! }
+//! ```
+//!
+//! The thread never waits for a disk, a socket or a lock that is held for long. It owns all groups
+//! of the node; another worker would own others.
+
+mod events;
+
+use core::mem;
+use core::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use group_core::Contact;
+use raft::{Pulses, RoleKind, SnapshotAction};
+use shard_core::CONTROLLER;
+use stdx::{GroupId, Instant, NodeId};
+use wal::Spares;
+
+use crate::error::{ExecuteError, describe};
+use crate::ids::{HOME_GROUP, random};
+use crate::node::checkpointer::Checkpointer;
+use crate::node::clocks::Clocks;
+use crate::node::disk_watch::Hang;
+use crate::node::fetcher;
+use crate::node::group::{self, Group};
+use crate::node::groups::Groups;
+use crate::node::inbox::{Admin, Control, Drained};
+use crate::node::inheritance::Inheritance;
+use crate::node::log_writer::{Job, LogQueue};
+use crate::node::publish::Snapshot;
+use crate::node::shared::Shared;
+use crate::node::status::Role;
+use crate::trace::Record;
+use crate::transport::submission::Submission;
+use crate::transport::{FrameBuilder, Transport};
+use crate::{clock, snapshot};
+
+/// How old the published status may be while the worker is busy.
+const STATUS_PERIOD: Duration = Duration::from_millis(20);
+
+/// How long an orderly end waits for proposals under way.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The Raft thread.
+pub(crate) struct Worker {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) transport: Transport,
+    pub(crate) log: Arc<LogQueue>,
+    pub(crate) fetches: Arc<fetcher::Queue>,
+    pub(crate) snapshots: Arc<snapshot::Queue>,
+    pub(crate) keeper: Arc<Checkpointer>,
+    pub(super) groups: Groups,
+    /// Groups that this node is about to leave: they get and do nothing.
+    pub(super) resting: Vec<Group>,
+    pub(super) writes: Vec<Job>,
+    pub(super) pulses: Pulses,
+    /// The disk was full at the last turn.
+    was_full: bool,
+    /// With the leader of the home group.
+    contact: Contact,
+    frames: BTreeMap<NodeId, FrameBuilder>,
+    status_due: Instant,
+    /// Something may have changed since the status was published.
+    outdated: bool,
+    /// Something happened that the status should show at once.
+    noteworthy: bool,
+    stopping: Option<Instant>,
+    clocks: Clocks,
+    hang: Hang,
+    /// Bytes of all entries applied since the start, of all groups.
+    applied_bytes: u64,
+}
+
+/// What a worker is made of.
+pub(crate) struct Parts {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) transport: Transport,
+    pub(crate) log: Arc<LogQueue>,
+    pub(crate) fetches: Arc<fetcher::Queue>,
+    pub(crate) snapshots: Arc<snapshot::Queue>,
+    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) groups: Vec<Group>,
+}
+
+impl Worker {
+    pub(crate) fn new(parts: Parts) -> Self {
+        let Parts {
+            shared,
+            transport,
+            log,
+            fetches,
+            snapshots,
+            keeper,
+            groups,
+        } = parts;
+        Self {
+            pulses: Pulses::new(&shared.config.raft, clock::now(), random()),
+            was_full: false,
+            contact: Contact::default(),
+            shared,
+            transport,
+            log,
+            fetches,
+            snapshots,
+            keeper,
+            groups: Groups::new(groups),
+            resting: Vec::new(),
+            writes: Vec::new(),
+            frames: BTreeMap::new(),
+            status_due: Instant::EPOCH,
+            outdated: false,
+            noteworthy: true,
+            stopping: None,
+            clocks: Clocks::default(),
+            hang: Hang::default(),
+            applied_bytes: 0,
+        }
+    }
+
+    /// Works until it is told to stop, or the node is halted.
+    pub(crate) fn run(mut self) -> Result<(), String> {
+        let mut drained = Drained::default();
+        for group in self.groups.iter() {
+            self.connect(group);
+        }
+        self.settle(clock::now())?;
+        while !self.is_over() {
+            let now = clock::now();
+            let gathering = self.groups.gathering();
+            let gather = (!gathering.is_empty()).then_some(self.shared.config.entry_delay);
+            let timeout = self.timeout(now).into_iter().chain(gather).min();
+            self.shared.inbox.take(timeout, gathering, &mut drained);
+            if self.shared.halted.load(Ordering::Acquire) {
+                break;
+            }
+            // Before anything that arrived is looked at.
+            let now = self.look_at_clocks(now, timeout);
+            self.check_disk_calls(now)?;
+            self.step(now, &mut drained);
+            self.settle(now)?;
+        }
+        self.shared.inbox.close();
+        self.groups.wake_all();
+        self.groups.awake().for_each(group::end);
+        Ok(())
+    }
+
+    /// Tells the cores when measured times are worth nothing, and what the true time is. Returns
+    /// the present.
+    fn look_at_clocks(&mut self, slept_from: Instant, asked: Option<Duration>) -> Instant {
+        let now = clock::now();
+        let sleep = asked.map(|asked| (asked, now.since(slept_from)));
+        let disrupted = self.clocks.look(now, sleep);
+        let true_time = if self.groups.need_true_time() {
+            let clock = &*self.shared.config.bounded_clock;
+            self.clocks.true_time(now, clock)
+        } else {
+            None
+        };
+        if !disrupted && true_time.is_none() {
+            return now;
+        }
+        if disrupted {
+            self.groups.wake_all();
+        } else {
+            self.groups.wake_timed();
+        }
+        for group in self.groups.awake() {
+            if disrupted {
+                group.host.replica.staleness.forget();
+                group.raft.on_clock_disrupted(now);
+            }
+            if let Some((now, bounds)) = true_time {
+                group.raft.on_true_time(now, bounds);
+            }
+        }
+        // What was just told carries times up to this one.
+        clock::now()
+    }
+
+    /// A log thread that never comes back from a call is a reason to end: whoever restarts the node
+    /// learns what is wrong, and a disk that can't be written can't be waited for for ever.
+    fn check_disk_calls(&mut self, now: Instant) -> Result<(), String> {
+        let limit = self.shared.config.disk_hang_timeout;
+        let call = self.shared.disk_calls.since();
+        if !self.hang.look(now, call, limit) {
+            return Ok(());
+        }
+        let dir = self.shared.config.data_dir.display();
+        Err(format!(
+            "the disk of {dir} has not answered for {limit:?}: check it, then restart the node"
+        ))
+    }
+
+    fn is_over(&self) -> bool {
+        self.stopping.is_some_and(|until| {
+            clock::now() >= until || !self.groups.iter().any(Group::has_proposals)
+        })
+    }
+
+    /// How long nothing has to be done unless something arrives.
+    fn timeout(&self, now: Instant) -> Option<Duration> {
+        let status = self.outdated.then_some(self.status_due);
+        let pulse = self
+            .groups
+            .are_several()
+            .then(|| self.pulses.poll_timeout());
+        let deadlines = [self.groups.due(), self.stopping, status, pulse];
+        let earliest = deadlines.into_iter().flatten().min()?;
+        Some(earliest.since(now))
+    }
+
+    /// A group that is here, also while it rests.
+    fn group(&mut self, id: GroupId) -> Option<&mut Group> {
+        let resting = self.resting.iter_mut().find(|group| group.id == id);
+        resting.or_else(|| self.groups.wake(id))
+    }
+
+    /// Everything that arrived goes into the cores.
+    fn step(&mut self, now: Instant, drained: &mut Drained) {
+        for control in drained.controls.drain(..) {
+            self.control(now, control);
+        }
+        for received in drained.messages.drain(..) {
+            if let Some(pulse) = &received.pulse {
+                self.pulses.on_pulse(now, received.from, pulse);
+            }
+            for (id, message) in received.messages {
+                if let Some(group) = self.groups.wake(id) {
+                    group.raft.on_message(now, received.from, message);
+                }
+            }
+        }
+        self.groups.wake_due(now);
+        self.rouse(now);
+        for group in self.groups.awake() {
+            group.on_time(now);
+        }
+        // Each group gets its own, in the order in which they came.
+        let readers = &mut drained.readers;
+        readers.sort_by_key(|reader| reader.group);
+        while let Some(id) = readers.last().map(|reader| reader.group) {
+            let own = readers.drain(readers.partition_point(|reader| reader.group < id)..);
+            // Readers of groups that aren't here learn it by being dropped.
+            if let Some(group) = self.groups.wake(id) {
+                group.read(now, own.map(|reader| reader.answer));
+            }
+        }
+        let submissions = &mut drained.submissions;
+        submissions.sort_by_key(|it| it.group);
+        while let Some(id) = submissions.last().map(|it| it.group) {
+            let own = submissions.drain(submissions.partition_point(|it| it.group < id)..);
+            match self.groups.wake(id) {
+                Some(group) => group.propose(now, own.map(|it| (it.responder, it.batch))),
+                None => own.for_each(
+                    |Submission {
+                         batch, responder, ..
+                     }| {
+                        // Other nodes have this group.
+                        responder.not_leader(ExecuteError::NoLeader { leader: None }, batch);
+                    },
+                ),
+            }
+        }
+        for group in self.groups.awake() {
+            group.flush(now);
+        }
+    }
+
+    /// Speaks for the groups that doze, and wakes those that something has happened to.
+    fn rouse(&mut self, now: Instant) {
+        if self.groups.are_several()
+            && let Some(pulse) = self.pulses.on_timeout(now)
+        {
+            self.transport.tell_pulse(&pulse);
+        }
+        while let Some((id, tiding)) = self.pulses.poll_tiding() {
+            if let Some(group) = self.group(id) {
+                group.raft.on_tiding(now, tiding);
+            }
+        }
+        // Writes to a full disk are refused before they get to their group, which has to hand over.
+        let is_full = self.shared.full_disk.is_full();
+        let is_other_disk = mem::replace(&mut self.was_full, is_full) != is_full;
+        if self.look_at_contact(now) || is_other_disk {
+            self.groups.wake_all();
+            self.groups.awake().for_each(|group| group.raft.stir(now));
+        }
+    }
+
+    /// Whether this node has just been cut off from the leader of the home group, or is no longer.
+    fn look_at_contact(&mut self, now: Instant) -> bool {
+        // Without a leader that group is woken by its timeouts, and a leader is news to it.
+        let home = self.groups.if_awake(HOME_GROUP);
+        let Some(has_leader) = home.map(|home| home.raft.leader().is_some()) else {
+            return false;
+        };
+        let timeout = self.shared.config.raft.election_timeout_max;
+        let is_news = self.contact.look(now, has_leader, timeout);
+        if is_news && self.contact.is_cut_off() && self.groups.are_several() {
+            let own = self.shared.identity.node;
+            tracing::warn!(
+                "{own} hears no leader of {HOME_GROUP}: it leaves other groups to nodes that do"
+            );
+        }
+        is_news
+    }
+
+    fn control(&mut self, now: Instant, control: Control) {
+        let raft = |worker: &mut Self, id, input: &mut dyn FnMut(&mut Group)| {
+            if let Some(group) = worker.group(id) {
+                input(group);
+            }
+        };
+        match control {
+            Control::Persisted(durables) => {
+                for (id, durable) in durables {
+                    if let Some(group) = self.group(id) {
+                        group.raft.on_persisted(now, durable);
+                    }
+                }
+            }
+            Control::Admin(id, admin) => self.administrate(now, id, admin),
+            Control::Fetched(id, fetched) => {
+                if let Some(group) = self.group(id) {
+                    group.raft.on_entries_fetched(now, fetched);
+                }
+            }
+            Control::ChunkRead(id, chunk) => {
+                if let Some(group) = self.group(id) {
+                    group.raft.on_snapshot_chunk_read(now, chunk);
+                }
+            }
+            Control::ChunkStored {
+                group,
+                snapshot,
+                bytes,
+            } => raft(self, group, &mut |group| {
+                group.raft.on_snapshot_chunk_stored(now, snapshot, bytes);
+            }),
+            Control::Installed {
+                group,
+                snapshot,
+                index,
+            } => raft(self, group, &mut |group| {
+                group.installed(now, snapshot, index);
+                group.host.tell_system();
+            }),
+            Control::SnapshotFailed(group, failure) => raft(self, group, &mut |group| {
+                group.raft.on_snapshot_failed(now, failure);
+            }),
+            Control::Compact {
+                group: id,
+                through,
+                spares,
+            } => {
+                self.compact(id, through);
+                if spares == Spares::Drop {
+                    self.writes.push(Job::SaveRoom);
+                }
+            }
+            Control::Host(group) => self.groups.insert(*group),
+            Control::Leaving(id, step) => self.leave(id, step),
+            Control::Stop => {
+                self.stopping
+                    .get_or_insert_with(|| now.after(DRAIN_TIMEOUT));
+            }
+        }
+    }
+
+    /// Does what an operator asks for.
+    fn administrate(&mut self, now: Instant, id: GroupId, admin: Admin) {
+        let Some(group) = self.group(id) else { return };
+        match admin {
+            Admin::Change { change, answer } => group.change(now, &change, answer),
+            Admin::Transfer { to, answer } => group.transfer(now, to, Some(answer)),
+        }
+    }
+
+    /// Every node is a member of the home group, so its members are whom this node talks to.
+    fn connect(&self, group: &Group) {
+        if group.id == HOME_GROUP {
+            let members = group.raft.membership().members();
+            self.transport.set_members(&members);
+        }
+    }
+
+    fn compact(&mut self, id: GroupId, through: stdx::LogIndex) {
+        if let Some(base) = self.group(id).and_then(|group| group.compact(through)) {
+            self.writes.push(Job::Compact(id, base));
+        }
+    }
+
+    /// Does what the cores want done until they want nothing.
+    fn settle(&mut self, now: Instant) -> Result<(), String> {
+        let mut groups = mem::take(&mut self.groups);
+        let mut busy = true;
+        while mem::take(&mut busy) {
+            // Writes start first: they take longest.
+            for group in groups.awake() {
+                while let Some(persist) = group.raft.poll_persist() {
+                    self.writes.push(Job::Persist(group.id, persist));
+                }
+                let commit = group.raft.committed();
+                self.writes.extend(group.host.commit_to_show(commit));
+            }
+            if !self.writes.is_empty() {
+                self.log.push(&mut self.writes);
+            }
+            // Applying before sending: readers here then rarely find themselves behind.
+            for group in groups.awake() {
+                busy |= self.apply(group)?;
+                group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
+                // The home group's heartbeats tell who is there, and group 0 is asked with every look at all keys.
+                let may_doze = group.id != HOME_GROUP && group.id != CONTROLLER;
+                let pulses = may_doze.then_some(&mut self.pulses);
+                busy |= group.settle(now, pulses);
+                self.publish(group);
+            }
+            self.send(&mut groups);
+            for group in groups.awake() {
+                busy |= self.storage(group);
+                busy |= self.events(group);
+            }
+        }
+        groups.rest(clock::now());
+        self.outdated = !self.noteworthy && now < self.status_due;
+        if !self.outdated {
+            for group in groups.take_outdated() {
+                group.host.replica.published.set_snapshot(status_of(group));
+            }
+            self.noteworthy = false;
+            self.status_due = now.after(STATUS_PERIOD);
+        }
+        self.groups = groups;
+        Ok(())
+    }
+
+    fn send(&mut self, groups: &mut Groups) {
+        for group in groups.awake() {
+            while let Some(envelope) = group.raft.poll_transmit() {
+                group
+                    .host
+                    .note(|| Record::of_message(envelope.to, &envelope.message));
+                let frame = self.frames.entry(envelope.to).or_default();
+                if let Some(item) = frame.push(group.id, &envelope.message) {
+                    self.transport.send(envelope.to, item);
+                }
+            }
+        }
+        for (to, frame) in &mut self.frames {
+            if let Some(item) = frame.finish() {
+                self.transport.send(*to, item);
+            }
+        }
+    }
+
+    fn apply(&mut self, group: &mut Group) -> Result<bool, String> {
+        let before = group.applied_bytes();
+        let mut busy = false;
+        while let Some(committed) = group.poll_committed() {
+            group::apply(group, committed).map_err(|error| {
+                let damaged = &group.host.replica.node.damaged;
+                damaged.fetch_or(error.is_damage(), Ordering::AcqRel);
+                describe(&error)
+            })?;
+            busy = true;
+        }
+        if busy {
+            self.applied_bytes += group.applied_bytes() - before;
+            self.keeper.applied(self.applied_bytes);
+        }
+        Ok(busy)
+    }
+
+    /// Passes on what needs a disk.
+    fn storage(&self, group: &mut Group) -> bool {
+        let mut busy = false;
+        while let Some(fetch) = group.raft.poll_fetch() {
+            self.fetches.push((group.id, fetch));
+            busy = true;
+        }
+        while let Some(action) = group.raft.poll_snapshot() {
+            let id = group.id;
+            let floor = group.raft.base().index;
+            self.snapshots.push(match action {
+                SnapshotAction::ReadChunk {
+                    to,
+                    snapshot,
+                    offset,
+                    bytes_max,
+                    floor: needed,
+                } => {
+                    let floor = floor.max(needed);
+                    let piece = snapshot::Piece {
+                        to,
+                        snapshot,
+                        offset,
+                        bytes_max,
+                        floor,
+                    };
+                    snapshot::Job::Read { group: id, piece }
+                }
+                SnapshotAction::Release { to, snapshot } => snapshot::Job::Release {
+                    group: id,
+                    to,
+                    snapshot,
+                },
+                SnapshotAction::StoreChunk {
+                    from: _,
+                    snapshot,
+                    offset,
+                    data,
+                } => snapshot::Job::Store {
+                    group: id,
+                    snapshot,
+                    offset,
+                    data,
+                },
+                SnapshotAction::Install { snapshot, base } => snapshot::Job::Install {
+                    group: id,
+                    snapshot,
+                    base,
+                },
+                SnapshotAction::Discard { snapshot } => snapshot::Job::Discard {
+                    group: id,
+                    snapshot,
+                },
+            });
+            busy = true;
+        }
+        busy
+    }
+
+    /// Shows lease, indexes and leadership to readers. Takes back before it gives.
+    fn publish(&mut self, group: &mut Group) {
+        let shown = group.publish();
+        let published = &group.host.replica.published;
+        if shown.revokes {
+            published.set_lease(None);
+        }
+        if let Some(floor) = shown.floor {
+            published.raise_floor(floor);
+        }
+        published.set_applied(shown.applied);
+        published.set_lease(shown.lease);
+        published.set_inheritance(shown.inherited, |basis| {
+            Inheritance::new(&group.raft, basis)
+        });
+        if shown.is_news {
+            published.set_leadership(shown.leadership, shown.leads);
+            self.noteworthy = true;
+            if group.id == HOME_GROUP {
+                let is_leader = &self.shared.metrics.is_leader;
+                is_leader.set(if shown.leads { 1.0 } else { 0.0 });
+            }
+        }
+    }
+}
+
+/// The state of a group as others may see it.
+pub(crate) fn status_of(group: &Group) -> Snapshot {
+    let raft = &group.raft;
+    let membership = Arc::clone(raft.membership());
+    let role = match raft.role() {
+        RoleKind::Leader => Role::Leader,
+        RoleKind::Candidate => Role::Candidate,
+        RoleKind::PreCandidate => Role::PreCandidate,
+        RoleKind::Follower if !membership.is_voter(raft.id()) => Role::Learner,
+        RoleKind::Follower => Role::Follower,
+    };
+    Snapshot {
+        role,
+        term: raft.term(),
+        last_index: raft.last_index(),
+        durable: raft.durable(),
+        committed: raft.committed(),
+        applied: raft.applied(),
+        first_index: raft.base().index.next(),
+        membership,
+        progress: raft.progress(),
+    }
+}

@@ -1,0 +1,64 @@
+//! What a node does about zones: it tells its own, and says when writes wait for one.
+
+use raft::{ChangeError, MembershipChange, Zone, ZoneChange};
+use stdx::NodeId;
+use tokio::time::sleep;
+
+use crate::error::AdminError;
+use crate::node::handle::ReplicaHandle;
+use crate::node::join::JOIN_PAUSE;
+use crate::transport::{self, Joined};
+
+impl ReplicaHandle {
+    /// Says in which zone a member is.
+    pub(crate) async fn set_home(&self, id: NodeId, zone: Zone) -> Result<(), AdminError> {
+        self.change_zone(ZoneChange::Home { id, zone }).await
+    }
+
+    pub(crate) async fn change_zone(&self, change: ZoneChange) -> Result<(), AdminError> {
+        // To ask for what is already so is no mistake.
+        let members = self.replica.published.snapshot().membership;
+        if self.replica.published.is_leading()
+            && members.with_zone_change(&change) == Err(ChangeError::Unchanged)
+        {
+            return Ok(());
+        }
+        self.change(MembershipChange::Zones(change)).await
+    }
+}
+
+/// Tells the cluster in which zone this node is, until it knows.
+pub(crate) async fn declare_home(handle: ReplicaHandle, zone: Zone) {
+    let identity = handle.node().identity;
+    let own = identity.node;
+    let mut told = false;
+    loop {
+        let members = handle.replica.published.snapshot().membership;
+        if members.zones.home(own) == Some(&zone) {
+            return;
+        }
+        let refused = match handle.leader() {
+            _ if !members.contains(own) => None,
+            Some((leader, _)) if leader == own => {
+                let set = handle.set_home(own, zone.clone()).await;
+                set.err().map(|error| error.to_string())
+            }
+            Some((_, Some(leader))) => {
+                let tls = handle.node().config.tls.as_ref();
+                match transport::declare_home(tls, &leader, identity.cluster, own, &zone).await {
+                    Ok(Joined::Refused { reason }) => Some(reason),
+                    Ok(Joined::Done { .. } | Joined::NotLeader { .. }) => None,
+                    Err(error) => Some(error.to_string()),
+                }
+            }
+            _ => None,
+        };
+        if let Some(reason) = refused.filter(|_| !told) {
+            tracing::warn!(
+                "the cluster does not take {own} to be in zone {zone}: {reason}; trying again"
+            );
+            told = true;
+        }
+        sleep(JOIN_PAUSE).await;
+    }
+}

@@ -1,0 +1,92 @@
+//! Sharding: the drivers of routing, two-phase commit, slot migration and rebalancing.
+//!
+//! The slot configuration is a record of the controller, group 0 (see `shard_core`). Nothing here
+//! runs while the cluster has one group.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | [`state`] | this node's view of the configuration |
+//! | [`controller`], [`controller_sync`] | create group 0, and keep its members those of the cluster |
+//! | [`change`] | configuration changes by administrators |
+//! | [`router`], [`parts`] | route requests; run cross-shard transactions |
+//! | [`tend`] | each leader's loop: migrations and abandoned transactions |
+//! | [`migration`], [`migration_source`], [`progress`], [`pace`] | slot migration, its progress and throttle |
+//! | [`members`], [`rules`], [`leaders`] | a group's replicas, lease policy, zones and leader |
+//! | [`requests`], [`load`] | request counts per slot, and balancing by load |
+//! | [`barrier`], [`supply`], [`restore`] | a consistent backup of all groups, and its restore |
+//! | [`follow`] | watches across groups |
+//! | [`health`], [`topology`] | degraded groups; the layout that cluster clients are shown |
+//!
+//! `docs/internals/sharding.md` has the protocols.
+
+mod backoff;
+mod barrier;
+mod change;
+mod controller;
+mod controller_sync;
+mod error;
+pub mod follow;
+mod health;
+mod leaders;
+mod load;
+mod members;
+mod migration;
+mod migration_source;
+mod pace;
+mod parts;
+mod progress;
+mod requests;
+mod restore;
+mod router;
+mod rules;
+pub(crate) mod state;
+pub(crate) mod supply;
+pub(crate) mod tend;
+pub mod topology;
+
+use core::sync::atomic::Ordering;
+
+use stdx::{GroupId, NodeId};
+
+use crate::error::ReadError;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+pub use error::ShardError;
+pub use health::{DegradedGroup, Health};
+pub use progress::Departure;
+pub use shard_core::Known;
+pub(crate) use shard_core::is_moving;
+pub use shard_core::{
+    CONTROLLER, ChangeError, Configuration, Group, Handover, Order, Progress, Sizing,
+};
+
+impl ReplicaHandle {
+    /// This node's replica of the home group.
+    pub(crate) fn home(&self) -> Result<Self, ReadError> {
+        self.of_group(HOME_GROUP).ok_or(ReadError::ShuttingDown)
+    }
+
+    /// The members of the cluster, as far as this node knows.
+    pub(crate) fn members(&self) -> Result<Vec<NodeId>, ReadError> {
+        let members = self.home()?.replica.published.snapshot().membership;
+        Ok(members.members().into_iter().collect())
+    }
+
+    /// The groups with data that this node leads.
+    pub(crate) fn led_groups(&self) -> Vec<GroupId> {
+        let replicas = self.node().replicas.all();
+        let led = replicas.iter().filter(|it| it.published.is_leading());
+        let led = led.map(|it| it.group);
+        led.filter(|group| *group != CONTROLLER).collect()
+    }
+
+    /// Whether there were ever several groups. Then what the home group knows isn't all about its data.
+    pub(crate) fn was_sharded(&self) -> bool {
+        self.node().shards.was_sharded.load(Ordering::Acquire)
+    }
+
+    /// Whether keys are in several groups. Then [`Self::view`] has only some of them.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.node().shards.is_sharded()
+    }
+}

@@ -1,0 +1,110 @@
+//! A moment at which all groups stand still.
+//!
+//! ```text
+//! group 1   Settle ..........  Stand --+        +-- Resume
+//! group 2            Settle .  Stand --+ moment +-- Resume
+//! group 3              Settle  Stand --+        +-- Resume
+//! ```
+//!
+//! Commands in several groups hold the keys of one group after the other. So they are ended in the same order: what has
+//! begun in a group finds the later ones open, and comes to its end. Then none is under way, and writes wait for two
+//! rounds. If all groups say at the end that they stood still until then, there was a moment at which all did.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use kv_core::shards::{Part, PartStep, Shift, ShiftStep};
+use kv_core::{Batch, Command, Reply, ReplyError};
+use stdx::GroupId;
+
+use crate::error::ExecuteError;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::backoff::Backoff;
+
+/// For how long commands in several groups wait at most if whoever asked for the halt fails.
+const SETTLED_MAX: Duration = Duration::from_secs(15);
+
+/// For how long writes wait at most.
+const STANDS_MAX: Duration = Duration::from_secs(2);
+
+const fn millis(span: Duration) -> u64 {
+    // Seconds, all of them.
+    span.as_secs() * 1_000
+}
+
+fn push(batch: &mut Batch, id: &[u8], step: PartStep<'_>) {
+    batch.push(&Command::Part(Box::new(Part { id, step })));
+}
+
+/// Tells a group that it is one of several, unless it knows: one that doesn't takes all slots for its own.
+pub(super) fn found(batch: &mut Batch, group: GroupId) {
+    if group != HOME_GROUP {
+        let (id, step) = (0, ShiftStep::Found);
+        batch.push(&Command::Shift(Box::new(Shift { id, step })));
+    }
+}
+
+impl ReplicaHandle {
+    /// Has these groups stand still at one moment, with no command in several of them half done. False if it didn't
+    /// come to that.
+    pub(super) async fn halt(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
+        let stood = match self.settle(id, groups).await {
+            Ok(()) => {
+                let for_ms = millis(STANDS_MAX);
+                self.all_do(id, groups, PartStep::Stand { for_ms }).await
+            }
+            Err(error) => Err(error),
+        };
+        // In any case: somebody may be waiting.
+        let stood_until_now = self.resume(id, groups).await;
+        Ok(stood? && stood_until_now?)
+    }
+
+    /// Waits until no command in several groups is under way, and keeps others from beginning.
+    pub(super) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
+        for group in groups {
+            let mut backoff = Backoff::new(self.node().config.leader_wait);
+            loop {
+                let mut batch = Batch::new();
+                found(&mut batch, *group);
+                let for_ms = millis(SETTLED_MAX);
+                push(&mut batch, id, PartStep::Settle { for_ms });
+                let asked = self.ask(*group, batch).await;
+                match asked.map(|mut replies| replies.pop()) {
+                    // Nothing of the kind can be under way in the middle of a restore.
+                    Ok(Some(Reply::Integer(0) | Reply::Error(ReplyError::Restoring))) => break,
+                    _ if backoff.wait().await => {}
+                    Err(error) => return Err(error),
+                    Ok(_) => return Err(ExecuteError::Overloaded),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a halt. True if all groups stood still until then.
+    pub(super) async fn resume(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
+        self.all_do(id, groups, PartStep::Resume).await
+    }
+
+    /// Whether all groups did this step.
+    async fn all_do(
+        &self,
+        id: &[u8],
+        groups: &[GroupId],
+        step: PartStep<'_>,
+    ) -> Result<bool, ExecuteError> {
+        let mut batches = BTreeMap::new();
+        for group in groups {
+            let mut batch = Batch::new();
+            push(&mut batch, id, step.clone());
+            batches.insert(*group, (batch, Vec::new()));
+        }
+        let mut did = true;
+        for (_, outcome) in self.ask_all(batches).await {
+            did &= outcome? == [Reply::Ok];
+        }
+        Ok(did)
+    }
+}

@@ -1,0 +1,139 @@
+//! Changing who should have which slots.
+
+use kv_core::{SystemChange, SystemRecords};
+use shard_core::{CONTROLLER, ChangeError, Configuration, Homes};
+use stdx::NodeId;
+
+use super::Known;
+use crate::error::ExecuteError;
+use crate::features::level::Feature;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::error::ShardError;
+use crate::shards::state::{RECORD, read};
+
+/// Attempts of a change while others make theirs.
+const ATTEMPTS: usize = 100;
+
+impl ReplicaHandle {
+    /// The records of group 0 as they certainly are, none if there is no such group; and the latest configuration with the members
+    /// of today.
+    async fn present(&self) -> Result<(SystemRecords, Known), ShardError> {
+        self.home()?.read_barrier().await?;
+        let system = match self.was_sharded() {
+            true => self.certain_records().await?,
+            false => SystemRecords::default(),
+        };
+        let members = self.members()?;
+        let present = match read(&system) {
+            Some(known) => Known::new(known.version, known.configuration.with_members(&members)),
+            None => Known::new(0, Configuration::first(members)),
+        };
+        Ok((system, present))
+    }
+
+    /// The configuration with a number, or the latest.
+    ///
+    /// # Errors
+    ///
+    /// When it can't be read, or isn't known any more.
+    pub(crate) async fn shards(&self, number: Option<u64>) -> Result<Configuration, ShardError> {
+        let (system, latest) = self.present().await?;
+        let latest = latest.configuration;
+        let Some(number) = number.filter(|&number| number != latest.number) else {
+            return Ok(latest);
+        };
+        Configuration::replaced(&system, number).ok_or(ShardError::Forgotten(number))
+    }
+
+    /// Changes the configuration, whatever others do at the same time.
+    ///
+    /// # Errors
+    ///
+    /// What `change` returns, and when it can't be written.
+    pub(crate) async fn change_shards(
+        &self,
+        change: impl Fn(&Configuration) -> Result<Configuration, ChangeError>,
+    ) -> Result<Configuration, ShardError> {
+        for _ in 0..ATTEMPTS {
+            let (_, present) = self.present().await?;
+            let mut next = change(&present.configuration)?.recall();
+            if !self.node().features.supports(Feature::ReplicaTargets) {
+                next = next.without_replica_targets();
+            }
+            self.check_nodes(&next)?;
+            if present.version == 0 {
+                self.found_controller().await?;
+            } else if self.write_shards(&present, &next).await? {
+                return Ok(next);
+            }
+        }
+        Err(ShardError::Contended)
+    }
+
+    /// Makes sure that no group needs a node that is about to go.
+    pub(crate) async fn do_without(&self, node: NodeId) -> Result<(), ShardError> {
+        if !self.was_sharded() {
+            return Ok(());
+        }
+        let present = self.shards(None).await?;
+        if present.without(node)?.is_some() {
+            let change = |it: &Configuration| Ok(it.without(node)?.unwrap_or_else(|| it.clone()));
+            self.change_shards(change).await?;
+        }
+        Ok(())
+    }
+
+    /// In which zones nodes are, as far as this one knows.
+    pub(crate) fn homes(&self) -> Homes {
+        let Some(home) = self.of_group(HOME_GROUP) else {
+            return Homes::new();
+        };
+        let members = home.replica.published.snapshot().membership;
+        let homes = members.zones.homes.iter();
+        homes
+            .map(|(id, zone)| (*id, zone.name().to_owned()))
+            .collect()
+    }
+
+    fn check_nodes(&self, next: &Configuration) -> Result<(), ShardError> {
+        let members = self.members()?;
+        let groups = next.groups.values().filter(|group| group.takes_part);
+        let mut nodes = groups.flat_map(|group| &group.nodes);
+        match nodes.find(|node| !members.contains(node)) {
+            Some(node) => Err(ShardError::Stranger(*node)),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes a configuration over the one that it was made from; false if that is not the latest any more.
+    pub(super) async fn write_shards(
+        &self,
+        present: &Known,
+        next: &Configuration,
+    ) -> Result<bool, ShardError> {
+        let records = next.records_over(&present.configuration, &self.heard_records());
+        let progress = self.progress_with(&present.configuration, next);
+        let writes = records.iter();
+        let mut change = SystemChange {
+            expected: vec![(RECORD, present.version)],
+            writes: writes
+                .map(|(name, value)| (&name[..], value.as_deref()))
+                .collect(),
+        };
+        if let Some((name, record)) = &progress {
+            change.writes.push((name, Some(record)));
+        }
+        match self.change_records(CONTROLLER, change).await {
+            // What is there now tells.
+            Err(ShardError::Execute(ExecuteError::Unknown)) => {
+                let system = self.certain_records().await?;
+                let mut records = records.iter();
+                Ok(records.all(|(name, value)| {
+                    system.get(name).map(|record| &record.value) == value.as_ref()
+                }))
+            }
+            outcome => outcome,
+        }
+    }
+}

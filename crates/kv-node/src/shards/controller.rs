@@ -1,0 +1,229 @@
+//! Group 0, which keeps the configurations: how it begins, and how its records are read.
+//!
+//! A cluster with one group has none. Whoever makes the first change writes a *charter* into the home group, and every node
+//! that applies it takes part in group 0 from then on:
+//!
+//! ```text
+//! shards/controller    kontiki-controller 1 | a line for each founder: its id, and the number of its directory
+//! ```
+//!
+//! A node that comes back with another directory has forgotten what it promised, so it is no founder, whatever its id.
+//!
+//! Group 0 begins with the configurations that earlier releases kept in the home group, or else with the first one.
+
+use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, SystemRecords};
+use shard_core::{CONTROLLER, Configuration};
+use stdx::{GroupId, NodeId};
+use tokio::time::{sleep, timeout};
+
+use super::ShardError;
+use crate::error::{ExecuteError, ReadError, describe};
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::backoff::PERIOD;
+use crate::shards::state::RECORD;
+
+pub(super) const CHARTER: &[u8] = b"shards/controller";
+
+const FIRST_LINE: &str = "kontiki-controller 1";
+
+/// Stands for the directory of a founder that was never met: it has promised nothing.
+const ANY_STORE: u64 = 0;
+
+/// The first voters of group 0, each with the number of its directory.
+#[derive(Debug, Eq, PartialEq)]
+struct Charter(Vec<(NodeId, u64)>);
+
+impl Charter {
+    fn to_text(&self) -> String {
+        let lines = self.0.iter();
+        let lines = lines.map(|(node, store)| format!("{} {store:016x}\n", node.get()));
+        format!("{FIRST_LINE}\n{}", lines.collect::<String>())
+    }
+
+    fn parse(record: &[u8]) -> Option<Self> {
+        let mut lines = str::from_utf8(record).ok()?.lines();
+        lines.next().filter(|line| *line == FIRST_LINE)?;
+        let founders = lines.map(|line| {
+            let (node, store) = line.split_once(' ')?;
+            let node = NodeId::new(node.parse().ok()?);
+            Some((node, u64::from_str_radix(store, 16).ok()?))
+        });
+        founders.collect::<Option<_>>().map(Self)
+    }
+
+    /// Whom a node takes for the members when it has nothing of the group yet. Who is no founder is told.
+    fn first_members(&self, node: NodeId, store: u64) -> Vec<NodeId> {
+        let is_founder = self.0.contains(&(node, store)) || self.0.contains(&(node, ANY_STORE));
+        let founders = self.0.iter().filter(|_| is_founder);
+        founders.map(|(node, _)| *node).collect()
+    }
+}
+
+/// Has this node take part in group 0, however long it takes.
+pub(super) async fn take_part(home: &ReplicaHandle) -> ReplicaHandle {
+    loop {
+        match begin(home).await {
+            Ok(controller) => return controller,
+            Err(why) => tracing::warn!("{CONTROLLER} can't begin here yet: {why}"),
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn begin(home: &ReplicaHandle) -> Result<ReplicaHandle, String> {
+    let charter = || home.view().system().get(CHARTER).cloned();
+    if charter().is_none() {
+        home.wait_ready().await;
+        let founded = home.found_controller().await;
+        founded.map_err(|error| describe(&error))?;
+    }
+    let charter = charter().and_then(|record| Charter::parse(&record.value));
+    let charter = charter.ok_or("its charter is not understood: use a newer release")?;
+    let own = home.node().identity;
+    let voters = charter.first_members(own.node, own.store);
+    let hosted = home.host(CONTROLLER, voters).await;
+    hosted.map_err(|error| describe(&error))?;
+    home.node().shards.news.send_replace(());
+    let controller = home.of_group(CONTROLLER);
+    controller.ok_or_else(|| ReadError::ShuttingDown.to_string())
+}
+
+/// Removes from the home group what group 0 has taken over.
+pub(super) async fn tidy(home: &ReplicaHandle) -> Result<(), ShardError> {
+    let system = home.view().system().clone();
+    let writes: Vec<_> = inherited(&system).map(|(name, _)| (name, None)).collect();
+    if !writes.is_empty() {
+        let expected = Vec::new();
+        home.change_records(HOME_GROUP, SystemChange { expected, writes })
+            .await?;
+    }
+    Ok(())
+}
+
+/// What an earlier release has written of the groups into the home group.
+fn inherited(home: &SystemRecords) -> impl Iterator<Item = (&[u8], &[u8])> {
+    let records = home.list(RECORD).filter(|(name, _)| **name != CHARTER);
+    records.map(|(name, record)| (&name[..], &record.value[..]))
+}
+
+impl ReplicaHandle {
+    /// Writes the charter, unless there is one. This node has applied it afterwards.
+    pub(super) async fn found_controller(&self) -> Result<(), ShardError> {
+        let home = self.home()?;
+        home.read_barrier().await?;
+        let own = self.node().identity;
+        let store_of = |node| match node == own.node {
+            true => own.store,
+            false => self.transport.store_of(node).unwrap_or(ANY_STORE),
+        };
+        let members = home.replica.published.snapshot().membership;
+        let founders = members.voters.iter().map(|node| (*node, store_of(*node)));
+        let charter = Charter(founders.collect()).to_text();
+        let change = SystemChange {
+            expected: vec![(CHARTER, 0)],
+            writes: vec![(CHARTER, Some(charter.as_bytes()))],
+        };
+        self.change_records(HOME_GROUP, change).await?;
+        Ok(home.read_barrier().await?)
+    }
+
+    /// The records of group 0 as they certainly are; the latest configuration is among them. The cluster has such a group, or
+    /// is about to.
+    pub(super) async fn certain_records(&self) -> Result<SystemRecords, ShardError> {
+        let controller = self.wait_for_controller().await?;
+        controller.read_barrier().await?;
+        if controller.view().system().get(RECORD).is_none() {
+            self.write_first_records().await?;
+            controller.read_barrier().await?;
+        }
+        Ok(controller.view().system().clone())
+    }
+
+    /// The same as far as this node has heard; none if there is no such group here.
+    pub(super) fn heard_records(&self) -> SystemRecords {
+        let controller = self.node().replicas.get(CONTROLLER);
+        controller.map_or_else(SystemRecords::default, |it| {
+            it.engine.view().system().clone()
+        })
+    }
+
+    /// This node's replica of group 0, which may be about to begin.
+    pub(super) async fn wait_for_controller(&self) -> Result<Self, ReadError> {
+        let mut news = self.node().shards.watch();
+        let begun = async {
+            loop {
+                if let Some(controller) = self.of_group(CONTROLLER) {
+                    return Ok(controller);
+                }
+                news.changed().await.map_err(|_| ReadError::ShuttingDown)?;
+            }
+        };
+        let begun = timeout(self.node().config.leader_wait, begun).await;
+        begun.unwrap_or(Err(ReadError::NoLeader { leader: None }))
+    }
+
+    /// Gives group 0 what it begins with, unless another node was faster.
+    async fn write_first_records(&self) -> Result<(), ShardError> {
+        let system = self.home()?.view().system().clone();
+        let mut first = bytes::BytesMut::new();
+        let mut writes: Vec<_> = inherited(&system)
+            .map(|(name, value)| (name, Some(value)))
+            .collect();
+        if system.get(RECORD).is_none() {
+            Configuration::first(self.members()?).encode(&mut first);
+            writes.push((RECORD, Some(&first)));
+        }
+        let expected = vec![(RECORD, 0)];
+        self.change_records(CONTROLLER, SystemChange { expected, writes })
+            .await?;
+        Ok(())
+    }
+
+    /// Changes records of a group's system; false if they aren't as expected.
+    pub(super) async fn change_records(
+        &self,
+        group: GroupId,
+        change: SystemChange<'_>,
+    ) -> Result<bool, ShardError> {
+        let mut batch = Batch::new();
+        batch.push(&Command::System(Box::new(change)));
+        match self.ask(group, batch).await?.pop() {
+            Some(Reply::Version(_)) => Ok(true),
+            Some(Reply::Error(ReplyError::VersionMismatch { .. })) => Ok(false),
+            Some(Reply::Error(error)) => Err(ShardError::Refused(error)),
+            _ => Err(ExecuteError::Unknown.into()),
+        }
+    }
+
+    /// The nodes of group 0 that have a vote, as far as this one knows; none while the cluster has no such group.
+    pub(crate) fn controller_nodes(&self) -> Vec<NodeId> {
+        let controller = self.node().replicas.get(CONTROLLER);
+        let members = controller.map(|it| it.published.snapshot().membership);
+        members.map_or_else(Vec::new, |it| it.voters.iter().copied().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_still_has_its_directory_is_a_founder() {
+        let all = [1, 2, 3].map(NodeId::new);
+        let charter = Charter(all.into_iter().zip([0xa, 0xb, ANY_STORE]).collect());
+        let charter = Charter::parse(charter.to_text().as_bytes()).unwrap();
+        for (node, store, is_founder) in [
+            (1, 0xa, true),
+            (1, 0xb, false),
+            (3, 0xc, true),
+            (4, 0xa, false),
+        ] {
+            let members = charter.first_members(NodeId::new(node), store);
+            assert_eq!(members, if is_founder { &all[..] } else { &[] });
+        }
+        for other in ["", "kontiki-controller 2\n", "kontiki-controller 1\n1\n"] {
+            assert_eq!(Charter::parse(other.as_bytes()), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Group 0 goes along with the home group: it has the same members, and as a rule the same leader.
+//!
+//! Members come to the home group first, and leave group 0 first, since nobody talks to a node that the home group has let go.
+//! Only a node that leads both groups changes them, one change at a time: so nobody takes a node in again that is half gone.
+//! Whoever leads group 0 alone hands it to the leader of the home group, and for that gives it a vote if it has none.
+
+use core::time::Duration;
+
+use raft::{Membership, MembershipChange};
+use shard_core::CONTROLLER;
+use stdx::NodeId;
+use tokio::time::sleep;
+
+use crate::error::{AdminError, describe};
+use crate::node::handle::ReplicaHandle;
+use crate::shards::ShardError;
+use crate::shards::backoff::Backoff;
+use crate::shards::controller::{take_part, tidy};
+use crate::shards::leaders::Succession;
+use crate::shards::rules::adopt_rules;
+
+/// For so long the home group must have had its leader. A node that ends hands over its groups one by one.
+const SETTLED: Duration = Duration::from_millis(200);
+
+/// Between two looks while something is waited for.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What is left to do after a step.
+enum Next {
+    More,
+    Later,
+    Nothing,
+}
+
+/// Takes part in group 0, and looks after it whenever this node leads it.
+pub(super) async fn escort(home: ReplicaHandle) {
+    let controller = take_part(&home).await;
+    let mut role = controller.replica.published.watch_leadership();
+    let mut home_role = home.replica.published.watch_leadership();
+    let mut members = home.replica.published.watch_members();
+    let mut succession = Succession::default();
+    loop {
+        let next = if role.borrow_and_update().serves {
+            let next = step(&controller, &home, &mut succession).await;
+            next.unwrap_or_else(|error| {
+                tracing::debug!("{CONTROLLER}: {}", describe(&error));
+                Next::Later
+            })
+        } else {
+            succession = Succession::default();
+            Next::Nothing
+        };
+        if matches!(next, Next::More) {
+            continue;
+        }
+        tokio::select! {
+            _ = role.changed() => {}
+            _ = home_role.changed() => {}
+            _ = members.changed() => {}
+            () = sleep(PAUSE), if matches!(next, Next::Later) => {}
+        }
+    }
+}
+
+async fn step(
+    controller: &ReplicaHandle,
+    home: &ReplicaHandle,
+    succession: &mut Succession,
+) -> Result<Next, ShardError> {
+    if !home.node().shards.has_configuration() {
+        home.certain_records().await?;
+    }
+    let own = home.node().identity.node;
+    let members = |handle: &ReplicaHandle| handle.replica.published.snapshot().membership;
+    let leader = || home.replica.published.leadership().leader;
+    let change = || match leader()? {
+        leader if leader == own => towards(&members(home), &members(controller)),
+        leader => vote_for(leader, &members(controller)),
+    };
+    if change().is_some() {
+        let _alone = home.node().shards.members.lock().await;
+        // Else it may be this node that is behind.
+        home.read_barrier().await?;
+        if let Some(change) = change() {
+            controller.change(change).await?;
+        }
+        return Ok(Next::More);
+    }
+    let other = leader().filter(|leader| *leader != own);
+    if succession.pass_on(controller, other, SETTLED).await {
+        return Ok(Next::Later);
+    }
+    if adopt_rules(controller, home).await? {
+        return Ok(Next::More);
+    }
+    tidy(home).await?;
+    Ok(Next::Nothing)
+}
+
+/// The next change that a group needs to have the members of the cluster. A vote comes last: it may have to wait for a node that
+/// is down.
+fn towards(cluster: &Membership, group: &Membership) -> Option<MembershipChange> {
+    let first_of = |these: &Membership, without: &Membership| {
+        let mut nodes = these.members().into_iter();
+        nodes.find(|node| !without.contains(*node))
+    };
+    let first_voter = |these: &Membership, without: &Membership| {
+        let mut voters = these.voters.iter().copied();
+        voters.find(|node| !without.is_voter(*node))
+    };
+    let change = first_of(cluster, group).map(MembershipChange::AddLearner);
+    change
+        .or_else(|| first_of(group, cluster).map(MembershipChange::Remove))
+        .or_else(|| first_voter(group, cluster).map(MembershipChange::Demote))
+        .or_else(|| first_voter(cluster, group).map(MembershipChange::Promote))
+}
+
+/// The next change that lets a node lead a group.
+fn vote_for(node: NodeId, group: &Membership) -> Option<MembershipChange> {
+    if !group.contains(node) {
+        return Some(MembershipChange::AddLearner(node));
+    }
+    (!group.is_voter(node)).then_some(MembershipChange::Promote(node))
+}
+
+impl ReplicaHandle {
+    /// Takes a node out of the home group, and before that out of group 0 if there is one.
+    pub(crate) async fn dismiss(&self, node: NodeId) -> Result<(), AdminError> {
+        if !self.was_sharded() {
+            return self.change(MembershipChange::Remove(node)).await;
+        }
+        let controller = self.lead_controller().await?;
+        if node == self.node().identity.node {
+            // It couldn't lead both to the end. Whoever asked asks the next one.
+            self.transfer(None).await?;
+            return Err(self.not_leader());
+        }
+        let _alone = self.node().shards.members.lock().await;
+        let members = controller.replica.published.snapshot().membership;
+        if members.contains(node) {
+            let removed = controller.change(MembershipChange::Remove(node)).await;
+            removed.map_err(|error| match error {
+                AdminError::NotLeader { .. } => self.not_leader(),
+                error => error,
+            })?;
+        }
+        self.change(MembershipChange::Remove(node)).await
+    }
+
+    /// Waits until this node, which leads the home group, leads group 0 as well.
+    async fn lead_controller(&self) -> Result<Self, AdminError> {
+        let own = self.node().identity.node;
+        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        while self.replica.published.leadership().leader == Some(own) {
+            // A new leader refuses membership changes until it has committed an entry.
+            let serves = |group: &Self| group.replica.published.leadership().serves;
+            let controller = self.of_group(CONTROLLER);
+            if let Some(controller) = controller.filter(|it| serves(it) && serves(self)) {
+                return Ok(controller);
+            }
+            if !backoff.wait().await {
+                return Err(AdminError::Refused {
+                    reason: "the controller (group 0) doesn't answer: see `kontiki status`".into(),
+                });
+            }
+        }
+        Err(self.not_leader())
+    }
+
+    fn not_leader(&self) -> AdminError {
+        let (leader, address) = self.leader().unzip();
+        let address = address.flatten();
+        AdminError::NotLeader { leader, address }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn members(voters: &[u64], learners: &[u64]) -> Membership {
+        let mut members = Membership::of_voters(voters.iter().copied().map(NodeId::new));
+        for node in learners {
+            let change = MembershipChange::AddLearner(NodeId::new(*node));
+            members = members.apply(&change).unwrap();
+        }
+        members
+    }
+
+    #[test]
+    fn a_group_comes_to_the_members_of_the_cluster() {
+        let mut group = members(&[1, 2, 3], &[]);
+        for cluster in [
+            members(&[1, 2, 3], &[4, 5]),
+            members(&[1, 4, 6], &[2]),
+            members(&[1], &[]),
+        ] {
+            while let Some(change) = towards(&cluster, &group) {
+                group = group.apply(&change).unwrap().leave_joint();
+            }
+            assert_eq!(group, cluster);
+        }
+        while let Some(change) = vote_for(NodeId::new(7), &group) {
+            group = group.apply(&change).unwrap().leave_joint();
+        }
+        assert_eq!(group, members(&[1, 7], &[]));
+    }
+}

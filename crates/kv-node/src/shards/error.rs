@@ -1,0 +1,37 @@
+//! Errors of configuration changes.
+
+use kv_core::ReplyError;
+use shard_core::ChangeError;
+use stdx::NodeId;
+use thiserror::Error;
+
+use crate::error::{AdminError, ExecuteError, ReadError};
+
+/// Why a change was not made.
+#[derive(Debug, Error)]
+pub enum ShardError {
+    /// It makes no sense.
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    /// A group can only be on nodes that belong to the cluster.
+    #[error("node {} is no member of the cluster", .0.get())]
+    Stranger(NodeId),
+    /// The latest configuration can't be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// Nothing was written, or perhaps it was.
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+    /// The members of a group can't be changed at the moment.
+    #[error(transparent)]
+    Members(#[from] AdminError),
+    /// Others were always faster.
+    #[error("others change the groups again and again: try again later")]
+    Contended,
+    /// Only the last thousand are kept, and fewer of large ones.
+    #[error("configuration {0} is not known (any more)")]
+    Forgotten(u64),
+    /// The state machine refused.
+    #[error("this cluster's groups can't be changed: {0}")]
+    Refused(ReplyError),
+}

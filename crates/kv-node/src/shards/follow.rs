@@ -1,0 +1,391 @@
+//! The changes of all groups: each group's in the order of its log, and each key's in the order in which they happened.
+//!
+//! Every group is followed by itself, at this node if it has a replica, else at another one. Where slots came to a group,
+//! what follows waits until the other one has told everything up to where they left it: both logs say where that is.
+
+pub(crate) mod remote;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use kv_core::{Change, Piece, Revision};
+use shard_core::Configuration;
+use stdx::{GroupId, LogIndex};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use crate::error::{ExecuteError, ReadError};
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::node::watches::WatchError;
+use crate::node::watches::watch::Watch;
+use crate::shards::backoff::Backoff;
+use remote::Question;
+
+/// What is read of a history at once.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// Shifts that are remembered.
+const LEFT_MAX: usize = 1_000;
+
+/// Why changes can't be told, or no more.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FollowError {
+    /// One group's watch failed.
+    #[error(transparent)]
+    Watch(#[from] WatchError),
+    /// The requested revision does not exist yet.
+    #[error("revision {} is yet to come: the latest is {}", from.get(), latest.get())]
+    Future {
+        /// The requested revision.
+        from: LogIndex,
+        /// The latest one.
+        latest: LogIndex,
+    },
+    /// The read barrier failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The shard configuration could not be read.
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+    /// Nobody has the log of a group that something is missing of.
+    #[error("there is no group {} any more: list the keys, and watch from there", .0.get())]
+    Ended(GroupId),
+    /// It can't be reached.
+    #[error("group {} can't be followed: {reason}", group.get())]
+    Away {
+        /// The group.
+        group: GroupId,
+        /// The last failure.
+        reason: Box<str>,
+    },
+}
+
+/// The first revisions that are wanted of some groups.
+pub type Places = BTreeMap<GroupId, LogIndex>;
+
+/// What one group told, or why it tells no more.
+pub(crate) type Told = (GroupId, Result<Piece, FollowError>);
+
+/// The changes of all groups.
+#[derive(Debug)]
+pub struct Following {
+    handle: ReplicaHandle,
+    prefix: Bytes,
+    groups: BTreeMap<GroupId, Followed>,
+    told: mpsc::Receiver<Told>,
+    teller: mpsc::Sender<Told>,
+    tellers: JoinSet<()>,
+    news: watch::Receiver<()>,
+    /// Shifts whose slots have left, as far as that was told, or happened before.
+    left: BTreeSet<u64>,
+    /// A group that may have had something to tell, and has ended.
+    ended: Option<GroupId>,
+}
+
+/// One of them.
+#[derive(Debug)]
+struct Followed {
+    /// Asks for the next piece.
+    go_on: mpsc::Sender<()>,
+    /// The first revision that wasn't passed on.
+    next: LogIndex,
+    /// What was told and not passed on yet, and how far that is.
+    held: VecDeque<Revision>,
+    held_through: Option<LogIndex>,
+    /// The shift that it waits for.
+    waits_for: Option<u64>,
+    /// The one that another group is certain to tell.
+    is_to_come: Option<u64>,
+}
+
+impl Followed {
+    /// What may be passed on: everything up to slots that came and didn't leave yet.
+    fn pass_on(&mut self, left: &mut BTreeSet<u64>) -> Option<Piece> {
+        let through = self.held_through?;
+        self.waits_for = None;
+        let mut revisions = Vec::new();
+        while let Some(revision) = self.held.front() {
+            self.waits_for = Change::all(&revision.changes).find_map(|change| match change {
+                Change::Came { shift } if !left.contains(&shift) => Some(shift),
+                _ => None,
+            });
+            if self.waits_for.is_some() {
+                break;
+            }
+            for change in Change::all(&revision.changes) {
+                match change {
+                    Change::Left { shift } => {
+                        left.insert(shift);
+                    }
+                    Change::Came { shift } => {
+                        left.remove(&shift);
+                    }
+                    _ => {}
+                }
+            }
+            // Those that were given up never come. Should one be needed after all, it is looked for.
+            while left.len() > LEFT_MAX {
+                left.pop_first();
+            }
+            revisions.extend(self.held.pop_front());
+        }
+        let through = match (revisions.last(), self.waits_for) {
+            (Some(last), Some(_)) => last.index,
+            (None, Some(_)) => return None,
+            (_, None) => {
+                self.held_through = None;
+                // If it has ended, that is told next.
+                let _is_asked = self.go_on.try_send(());
+                through
+            }
+        };
+        self.next = self.next.max(through.next());
+        Some(Piece { revisions, through })
+    }
+}
+
+impl Following {
+    /// Follows all groups from these places on, from the beginning where a group has none; or from now on.
+    pub(crate) async fn begin(
+        handle: ReplicaHandle,
+        prefix: Bytes,
+        places: Option<Places>,
+    ) -> Result<Self, FollowError> {
+        let news = handle.node().shards.watch();
+        let (teller, told) = mpsc::channel(1);
+        let mut following = Self {
+            prefix,
+            groups: BTreeMap::new(),
+            told,
+            teller,
+            tellers: JoinSet::new(),
+            news,
+            left: BTreeSet::new(),
+            ended: None,
+            handle,
+        };
+        let known = following.handle.certain_shards().await?;
+        let groups = alive(&known.configuration);
+        if let Some(places) = &places {
+            let all = &known.configuration.groups;
+            if let Some(group) = places.keys().find(|group| !all.contains_key(group)) {
+                return Err(FollowError::Ended(*group));
+            }
+            following.ended = all.keys().copied().find(|group| !groups.contains(group));
+        }
+        for group in groups {
+            let from = places.as_ref().map(|places| {
+                let place = places.get(&group).copied();
+                place.unwrap_or(LogIndex::new(1))
+            });
+            following.add(group, from).await?;
+        }
+        Ok(following)
+    }
+
+    /// The next revision of each group.
+    pub fn places(&self) -> Places {
+        let groups = self.groups.iter();
+        groups.map(|(id, group)| (*id, group.next)).collect()
+    }
+
+    async fn add(&mut self, group: GroupId, from: Option<LogIndex>) -> Result<(), FollowError> {
+        let (go_on, asked) = mpsc::channel(1);
+        let teller = self.teller.clone();
+        let mut backoff = Backoff::new(self.handle.node().config.leader_wait);
+        let next = loop {
+            if let Some(here) = self.handle.of_group(group) {
+                let watch = begin_here(here, self.prefix.clone(), from).await?;
+                let next = watch.place();
+                self.tellers.spawn(tell(group, watch, teller, asked));
+                break next;
+            }
+            let question = Question::Follow {
+                from,
+                prefix: self.prefix.clone(),
+            };
+            match remote::ask(&self.handle, group, &question).await {
+                Ok((next, answers)) => {
+                    self.tellers.spawn(answers.tell(teller, asked));
+                    break next;
+                }
+                // A new group may have yet to begin, here or there.
+                Err(FollowError::Away { .. }) if backoff.wait().await => {}
+                Err(error) => return Err(error),
+            }
+        };
+        let followed = Followed {
+            go_on,
+            next,
+            held: VecDeque::new(),
+            held_through: None,
+            waits_for: None,
+            is_to_come: None,
+        };
+        self.groups.insert(group, followed);
+        Ok(())
+    }
+
+    /// What happened next in one of the groups; perhaps nothing, through that revision.
+    ///
+    /// # Errors
+    ///
+    /// See [`FollowError`].
+    pub async fn next(&mut self) -> Result<(GroupId, Piece), FollowError> {
+        loop {
+            for (id, group) in &mut self.groups {
+                if let Some(piece) = group.pass_on(&mut self.left) {
+                    return Ok((*id, piece));
+                }
+            }
+            if self.look_back().await? {
+                continue;
+            }
+            tokio::select! {
+                told = self.told.recv() => {
+                    let Some((id, piece)) = told else {
+                        return Err(ReadError::ShuttingDown.into());
+                    };
+                    let piece = match piece {
+                        // Other nodes have it, or another one than before.
+                        Err(FollowError::Watch(WatchError::Left) | FollowError::Away { .. }) => {
+                            self.follow_elsewhere(id).await?;
+                            continue;
+                        }
+                        piece => piece?,
+                    };
+                    if let Some(group) = self.groups.get_mut(&id) {
+                        group.held = piece.revisions.into();
+                        group.held_through = Some(piece.through);
+                    }
+                }
+                changed = self.news.changed() => {
+                    changed.map_err(|_| ReadError::ShuttingDown)?;
+                    self.add_new().await?;
+                }
+            }
+        }
+    }
+
+    /// Goes on where a group's teller left off, which has ended.
+    async fn follow_elsewhere(&mut self, group: GroupId) -> Result<(), FollowError> {
+        let known = self.handle.known_shards()?;
+        if !alive(&known.configuration).contains(&group) {
+            return Err(FollowError::Ended(group));
+        }
+        let from = self.groups.get(&group).map(|followed| followed.next);
+        self.add(group, from).await
+    }
+
+    /// Groups that have just begun are followed from their beginning.
+    async fn add_new(&mut self) -> Result<(), FollowError> {
+        let known = self.handle.known_shards()?;
+        for group in alive(&known.configuration) {
+            if !self.groups.contains_key(&group) {
+                self.add(group, Some(LogIndex::new(1))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds out whether slots that a group waits for had left before the places from which the others are followed.
+    /// True if nobody has to tell that any more.
+    async fn look_back(&mut self) -> Result<bool, FollowError> {
+        let waiting = self.groups.iter().filter_map(|(id, group)| {
+            let shift = group.waits_for?;
+            (group.is_to_come != Some(shift)).then_some((*id, shift))
+        });
+        let waiting: Vec<_> = waiting.collect();
+        for (id, shift) in waiting {
+            let mut is_to_come = false;
+            for (other, group) in self.groups.iter().filter(|(other, _)| **other != id) {
+                let from = group.next;
+                is_to_come |= if let Some(here) = self.handle.of_group(*other) {
+                    leaves_here(&here, from, shift).await?
+                } else {
+                    let question = Question::Leaves { from, shift };
+                    let (found, _) = remote::ask(&self.handle, *other, &question).await?;
+                    found > LogIndex::ZERO
+                };
+            }
+            if !is_to_come {
+                // What it told before was perhaps never heard.
+                if let Some(ended) = self.ended {
+                    return Err(FollowError::Ended(ended));
+                }
+                self.left.insert(shift);
+                return Ok(true);
+            }
+            if let Some(group) = self.groups.get_mut(&id) {
+                group.is_to_come = Some(shift);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// The groups that have a log.
+fn alive(configuration: &Configuration) -> BTreeSet<GroupId> {
+    let groups = configuration.groups.iter();
+    let alive = groups.filter(|(id, group)| **id == HOME_GROUP || !group.nodes.is_empty());
+    alive.map(|(id, _)| *id).collect()
+}
+
+/// Begins to watch a group at this node, from a revision on or from now on.
+pub(crate) async fn begin_here(
+    handle: ReplicaHandle,
+    prefix: Bytes,
+    from: Option<LogIndex>,
+) -> Result<Watch, FollowError> {
+    handle.read_barrier().await?;
+    let next = handle.view().applied().next();
+    let from = from.unwrap_or(next);
+    if from > next {
+        return Err(FollowError::Future {
+            from,
+            latest: LogIndex::new(next.get() - 1),
+        });
+    }
+    let kept = handle.replica.engine.history().since(from, 0);
+    kept.map_err(WatchError::from)?;
+    Ok(Watch::new(handle, prefix, from)?)
+}
+
+/// Tells what a watch does, a piece whenever it is asked for.
+async fn tell(
+    group: GroupId,
+    mut watch: Watch,
+    teller: mpsc::Sender<Told>,
+    mut asked: mpsc::Receiver<()>,
+) {
+    loop {
+        let piece = watch.next().await.map_err(FollowError::from);
+        let is_over = piece.is_err();
+        if teller.send((group, piece)).await.is_err() || is_over || asked.recv().await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Whether slots left this group in a shift, from a revision on.
+pub(crate) async fn leaves_here(
+    handle: &ReplicaHandle,
+    mut from: LogIndex,
+    shift: u64,
+) -> Result<bool, FollowError> {
+    handle.read_barrier().await?;
+    let left = Change::Left { shift };
+    loop {
+        let piece = handle.replica.engine.history().since(from, PIECE_BYTES);
+        let piece = piece.map_err(WatchError::from)?;
+        let mut revisions = piece.revisions.iter();
+        if revisions.any(|revision| Change::all(&revision.changes).any(|change| change == left)) {
+            return Ok(true);
+        }
+        if piece.revisions.is_empty() {
+            return Ok(false);
+        }
+        from = piece.through.next();
+    }
+}

@@ -1,0 +1,247 @@
+//! The changes of a group from another node, on a connection of their own.
+//!
+//! ```text
+//! follow   group u64 | what u8 | from u64 | length u32 | prefix or shift u64 | hello's body     the first item
+//! answer   a piece with a place u64, then pieces with changes; or a refusal: code u8 | a number u64 | text
+//! changes  through u64 | (revision u64 | length u32 | changes) ..
+//! ```
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes};
+use kv_core::{HistoryGone, Piece};
+use listen::{ReadHalf, WriteHalf};
+use stdx::{GroupId, LogIndex, NodeId};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::node::handle::ReplicaHandle;
+use crate::node::watches::WatchError;
+use crate::shards::follow::{FollowError, Told, begin_here, leaves_here};
+use crate::transport::frame::{
+    FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, put_chunk, put_text, take_chunk,
+    take_text, take_u8, take_u64,
+};
+use crate::transport::peers::Transport;
+use crate::transport::stream::{open, put_piece, take_piece};
+
+const FOLLOW: u8 = 1;
+const LEAVES: u8 = 2;
+
+const GONE: u8 = 1;
+const TOO_MANY: u8 = 2;
+const FUTURE: u8 = 3;
+const OTHER: u8 = 4;
+
+/// What another node is asked about a group.
+#[derive(Clone, Debug)]
+pub(crate) enum Question {
+    /// Its changes from a revision on, or from now on.
+    Follow {
+        from: Option<LogIndex>,
+        prefix: Bytes,
+    },
+    /// Whether slots leave it in a shift, from a revision on.
+    Leaves { from: LogIndex, shift: u64 },
+}
+
+/// A group's changes on their way.
+pub(crate) struct Answers {
+    group: GroupId,
+    reader: ItemReader<ReadHalf>,
+    /// The other node ends when this is closed.
+    _writer: WriteHalf,
+}
+
+/// Asks a node that has a replica. What it says first is a place: where the changes begin, or whether slots leave.
+pub(crate) async fn ask(
+    handle: &ReplicaHandle,
+    group: GroupId,
+    question: &Question,
+) -> Result<(LogIndex, Answers), FollowError> {
+    let away = |reason| FollowError::Away { group, reason };
+    let known = handle.node().shards.known();
+    let nodes = known.and_then(|known| {
+        let group = known.configuration.groups.get(&group)?;
+        Some(group.nodes.clone())
+    });
+    let nodes: BTreeSet<NodeId> = nodes.into_iter().flatten().collect();
+    let mut failure = away("no other node has it".into());
+    for node in nodes {
+        if node == handle.node().identity.node {
+            continue;
+        }
+        let asked = ask_one(&handle.transport, node, group, question);
+        let answered = timeout(handle.node().config.read_timeout, asked).await;
+        match answered {
+            Ok(Ok(Ok(answer))) => return Ok(answer),
+            Ok(Ok(Err(refused))) => failure = refused,
+            Ok(Err(error)) => failure = away(error.to_string().into()),
+            Err(_) => failure = away("it doesn't answer in time".into()),
+        }
+    }
+    Err(failure)
+}
+
+async fn ask_one(
+    transport: &Transport,
+    node: NodeId,
+    group: GroupId,
+    question: &Question,
+) -> Result<Result<(LogIndex, Answers), FollowError>, FrameError> {
+    let mut item = ItemBuilder::new(Kind::Follow);
+    let body = item.body();
+    body.put_u64_le(group.get());
+    match question {
+        Question::Follow { from, prefix } => {
+            body.put_u8(FOLLOW);
+            body.put_u64_le(from.map_or(0, LogIndex::get));
+            put_chunk(body, prefix);
+        }
+        Question::Leaves { from, shift } => {
+            body.put_u8(LEAVES);
+            body.put_u64_le(from.get());
+            put_chunk(body, &shift.to_le_bytes());
+        }
+    }
+    body.put_slice(&transport.hello(node)[HEADER_BYTES..]);
+    let (mut reader, writer) = open(transport, node, item.finish()).await?;
+    Ok(match reader.next().await? {
+        (Kind::Piece, mut body) => {
+            let place = LogIndex::new(take_u64(&mut body)?);
+            let answers = Answers {
+                group,
+                reader,
+                _writer: writer,
+            };
+            Ok((place, answers))
+        }
+        (Kind::Refusal, body) => Err(refused(group, body)?),
+        _ => return Err(FrameError::Malformed { what: "an answer" }),
+    })
+}
+
+impl Answers {
+    /// Tells what comes, a piece whenever it is asked for.
+    pub(crate) async fn tell(mut self, teller: mpsc::Sender<Told>, mut asked: mpsc::Receiver<()>) {
+        loop {
+            let piece = self.next().await;
+            let is_over = piece.is_err();
+            let told = teller.send((self.group, piece)).await;
+            if told.is_err() || is_over || asked.recv().await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Result<Piece, FollowError> {
+        let group = self.group;
+        let away = |error: FrameError| FollowError::Away {
+            group,
+            reason: error.to_string().into(),
+        };
+        match self.reader.next().await.map_err(away)? {
+            (Kind::Piece, body) => take_piece(body).map_err(away),
+            (Kind::Refusal, body) => Err(refused(group, body).unwrap_or_else(away)),
+            _ => Err(away(FrameError::Malformed { what: "an answer" })),
+        }
+    }
+}
+
+fn refusal(error: &FollowError) -> Bytes {
+    let (code, number) = match error {
+        FollowError::Watch(WatchError::Gone(gone)) => (GONE, gone.first.get()),
+        FollowError::Watch(WatchError::TooMany) => (TOO_MANY, 0),
+        FollowError::Future { latest, .. } => (FUTURE, latest.get()),
+        _ => (OTHER, 0),
+    };
+    let mut item = ItemBuilder::new(Kind::Refusal);
+    item.body().put_u8(code);
+    item.body().put_u64_le(number);
+    put_text(item.body(), &error.to_string());
+    item.finish()
+}
+
+fn refused(group: GroupId, mut body: Bytes) -> Result<FollowError, FrameError> {
+    let code = take_u8(&mut body)?;
+    let number = LogIndex::new(take_u64(&mut body)?);
+    let text = take_text(&mut body)?;
+    Ok(match code {
+        GONE => WatchError::Gone(HistoryGone { first: number }).into(),
+        TOO_MANY => WatchError::TooMany.into(),
+        FUTURE => FollowError::Future {
+            from: number.next(),
+            latest: number,
+        },
+        _ => FollowError::Away {
+            group,
+            reason: text.into(),
+        },
+    })
+}
+
+/// Answers what another node asks about a group, until it goes away.
+pub(crate) async fn answer_follow(
+    home: &ReplicaHandle,
+    mut body: Bytes,
+    reader: &mut ItemReader<ReadHalf>,
+    mut writer: WriteHalf,
+) -> Result<(), FrameError> {
+    let group = GroupId::new(take_u64(&mut body)?);
+    let what = take_u8(&mut body)?;
+    let from = LogIndex::new(take_u64(&mut body)?);
+    let mut about = take_chunk(&mut body)?;
+    let known = home.transport.check_hello(Kind::Hello, body, None);
+    let handle = home.of_group(group);
+    let end = match (known, handle, what) {
+        (Err(error), ..) => Some(FollowError::Away {
+            group,
+            reason: error.to_string().into(),
+        }),
+        (_, None, _) => Some(FollowError::Away {
+            group,
+            reason: "it has no replica".into(),
+        }),
+        (_, Some(handle), LEAVES) => {
+            match leaves_here(&handle, from, take_u64(&mut about)?).await {
+                Ok(found) => {
+                    writer.write_all(&place(u64::from(found))).await?;
+                    None
+                }
+                Err(error) => Some(error),
+            }
+        }
+        (_, Some(handle), _) => {
+            let from = (from > LogIndex::ZERO).then_some(from);
+            match begin_here(handle, about, from).await {
+                Ok(mut watch) => {
+                    writer.write_all(&place(watch.place().get())).await?;
+                    loop {
+                        writer.flush().await?;
+                        let piece = tokio::select! {
+                            piece = watch.next() => piece,
+                            // It says nothing more: it is gone.
+                            _ = reader.next() => return Ok(()),
+                        };
+                        match piece {
+                            Ok(piece) => writer.write_all(&put_piece(&piece)).await?,
+                            Err(error) => break Some(error.into()),
+                        }
+                    }
+                }
+                Err(error) => Some(error),
+            }
+        }
+    };
+    if let Some(error) = end {
+        writer.write_all(&refusal(&error)).await?;
+    }
+    Ok(writer.shutdown().await?)
+}
+
+fn place(number: u64) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Piece);
+    item.body().put_u64_le(number);
+    item.finish()
+}

@@ -1,0 +1,146 @@
+//! Leaders are spread over the nodes: each group has one that leads it when all are well.
+//!
+//! A node without a replica of a group hears nothing of its elections. For such nodes the leader writes its term and its id into a
+//! record of group 0, as text: `7 2`.
+
+use core::time::Duration;
+
+use kv_core::{SystemChange, SystemRecord};
+use shard_core::CONTROLLER;
+use stdx::{GroupId, LogIndex, NodeId, Term};
+use tokio::time::Instant;
+
+use super::ShardError;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+
+/// For so long a leader must have seen that node well. It may just have handed over because it ends, or just have started.
+const WELL_MIN: Duration = Duration::from_secs(3);
+
+/// Entries that a node may lack, and how much longer than others it may have been silent, and still take over.
+const LAG_MAX: u64 = 1_000;
+const SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// What the names of those records begin with; the group's number follows.
+const PREFIX: &[u8] = b"shards/leader/";
+
+/// The node that should lead instead, since when a leader has known that, and where its log ended then.
+#[derive(Debug, Default)]
+pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
+
+impl Succession {
+    /// Hands a group with data over if it is time; whether there is anybody to hand over to.
+    pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> bool {
+        self.pass_on(handle, successor(handle), WELL_MIN).await
+    }
+
+    /// Hands over to a node that has been the next one for so long; whether there is one.
+    pub(super) async fn pass_on(
+        &mut self,
+        handle: &ReplicaHandle,
+        next: Option<NodeId>,
+        span: Duration,
+    ) -> bool {
+        self.0.take_if(|(node, ..)| Some(*node) != next);
+        let Some(next) = next else { return false };
+        let snapshot = handle.replica.published.snapshot();
+        let (_, since, last) = *self
+            .0
+            .get_or_insert_with(|| (next, Instant::now(), snapshot.last_index));
+        // A few entries may be a gigabyte, or a snapshot. Nothing is written while it gets them.
+        let mut peers = snapshot.progress.iter();
+        let keeps_up = peers.any(|peer| peer.id == next && peer.matched >= last);
+        if since.elapsed() < span {
+            return true;
+        }
+        self.0 = None;
+        if keeps_up {
+            // If it doesn't take over, this node leads on.
+            if let Err(error) = handle.transfer(Some(next)).await {
+                tracing::info!("{next} doesn't lead {}: {error}", handle.replica.group);
+            }
+        }
+        true
+    }
+}
+
+/// The node that should lead, if it is another one and well.
+fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
+    let group = handle.replica.group;
+    let known = handle.node().shards.known();
+    let known = known.filter(|_| group != HOME_GROUP && handle.is_sharded())?;
+    let snapshot = handle.replica.published.snapshot();
+    let nodes = known.configuration.groups.get(&group);
+    let nodes = nodes.filter(|group| group.before.is_empty());
+    let mut nodes = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
+    let rank = |node: &_| snapshot.membership.zones.rank(*node);
+    let best = nodes.iter().map(rank).min();
+    nodes.retain(|node| Some(rank(node)) == best);
+    let nth = usize::try_from(group.get() - 1).unwrap_or(0);
+    let planned = known.leaders().get(&group).filter(|it| nodes.contains(it));
+    let next = planned.or_else(|| nodes.get(nth % nodes.len().max(1)))?;
+    // Not the present: a group that dozes hears nobody.
+    let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
+    let is_well = snapshot.progress.iter().any(|peer| {
+        let is_heard = latest.is_some_and(|it| it.since(peer.last_heard) < SILENCE_MAX);
+        peer.id == *next && peer.lag < LAG_MAX && !peer.unfit && is_heard
+    });
+    is_well.then_some(*next)
+}
+
+fn record_of(group: GroupId) -> Vec<u8> {
+    [PREFIX, group.get().to_string().as_bytes()].concat()
+}
+
+fn read(record: &SystemRecord) -> Option<(Term, NodeId)> {
+    let (term, node) = str::from_utf8(&record.value).ok()?.split_once(' ')?;
+    Some((
+        Term::new(term.parse().ok()?),
+        NodeId::new(node.parse().ok()?),
+    ))
+}
+
+/// Writes down that this node leads its group, if some nodes can't know; whether that has to be looked at again.
+pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+    let (group, own) = (handle.replica.group, handle.node().identity.node);
+    let known = handle.node().shards.known().filter(|_| group != HOME_GROUP);
+    let is_on_few = known.is_some_and(|known| {
+        let (members, it) = (
+            known.configuration.members(),
+            known.configuration.groups.get(&group),
+        );
+        it.is_some_and(|it| it.nodes != members)
+    });
+    let role = handle.replica.published.leadership();
+    if !is_on_few || !role.serves {
+        return Ok(false);
+    }
+    let name = record_of(group);
+    let before = handle.heard_records().get(&name).cloned();
+    let told = before.as_ref().and_then(read);
+    if told.is_some_and(|(term, _)| term >= role.term) {
+        return Ok(false);
+    }
+    let value = format!("{} {}", role.term.get(), own.get());
+    let change = SystemChange {
+        expected: vec![(&name, before.map_or(0, |it| it.version))],
+        writes: vec![(&name, Some(value.as_bytes()))],
+    };
+    let is_written = handle.change_records(CONTROLLER, change).await?;
+    // Whoever wrote it last, this node has that now.
+    handle.certain_records().await?;
+    Ok(!is_written)
+}
+
+impl ReplicaHandle {
+    /// Who leads a group, as far as this node knows.
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        if let Some(replica) = self.node().replicas.get(group) {
+            return replica.published.leadership().leader;
+        }
+        let (_, leader) = read(self.heard_records().get(&record_of(group))?)?;
+        let known = self.node().shards.known()?;
+        let mut hosts = known.configuration.groups.get(&group)?.hosts();
+        (leader != self.node().identity.node && hosts.any(|it| it == leader)).then_some(leader)
+    }
+}

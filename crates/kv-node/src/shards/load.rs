@@ -1,0 +1,132 @@
+//! Slots and groups that follow the load.
+//!
+//! Nodes write down now and then what their clients asked for, in a record of group 0 each. The leader of the home group adds
+//! that up. It moves slots when it is worth it ([`Configuration::relieve`]), and has groups come and go where that is wanted
+//! ([`Configuration::resize`]).
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use kv_core::{SLOT_COUNT, SystemChange};
+use shard_core::{CONTROLLER, Configuration, Loads, Trend};
+use tokio::time::sleep;
+
+use super::ShardError;
+use super::members::ready;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::state::RECORD;
+
+/// What all have told is looked at after so many times that nodes told it: loads last longer than that, or aren't worth a move.
+const PATIENCE: u32 = 3;
+
+/// Counts, tells, and changes what follows the load, for as long as the node runs.
+pub(super) async fn spread_by_load(handle: ReplicaHandle) {
+    let mut requests = vec![0; usize::from(SLOT_COUNT)];
+    let mut watch = Watch::default();
+    for round in 1_u32.. {
+        sleep(handle.node().config.load_period).await;
+        // What was before counts half, so that chance counts less.
+        let counted = handle.node().shards.requests.take();
+        for (before, now) in requests.iter_mut().zip(counted) {
+            *before = u64::midpoint(*before, now);
+        }
+        let known = handle.node().shards.known();
+        if !known.is_some_and(|known| known.configuration.by_load) {
+            continue;
+        }
+        let done = async {
+            tell(&handle, &requests).await?;
+            if !handle.replica.published.is_leading() {
+                watch.trend = Trend::default();
+            } else if round.is_multiple_of(PATIENCE) {
+                watch.look(&handle).await?;
+            }
+            Ok::<_, ShardError>(())
+        };
+        if let Err(error) = done.await {
+            tracing::debug!("slots stay where they are: {error}");
+        }
+    }
+}
+
+fn record_of(node: &str) -> Vec<u8> {
+    [RECORD, b"/load/", node.as_bytes()].concat()
+}
+
+/// Writes down what clients ask this node for, and how much is in the groups that it leads.
+async fn tell(handle: &ReplicaHandle, requests: &[u64]) -> Result<(), ShardError> {
+    let led = handle.led_groups().into_iter();
+    let led = led.filter_map(|group| handle.node().replicas.get(group));
+    let bytes = led.map(|it| (it.group, it.engine.stats().data_bytes));
+    let (span, period) = (Loads::SPAN, handle.node().config.load_period);
+    let in_span = |count: u64| u128::from(count) * span.as_nanos() / period.as_nanos();
+    let requests = requests.iter().map(|count| in_span(*count).try_into());
+    let requests: Vec<_> = requests.map(|count| count.unwrap_or(u64::MAX)).collect();
+    let mut loads = BytesMut::new();
+    Loads::new(&requests, bytes.collect()).encode(&mut loads);
+    let name = record_of(&handle.node().identity.node.get().to_string());
+    let change = SystemChange {
+        expected: Vec::new(),
+        writes: vec![(&name, Some(&loads))],
+    };
+    handle.change_records(CONTROLLER, change).await?;
+    Ok(())
+}
+
+/// What the leader of the home group remembers from look to look.
+#[derive(Debug, Default)]
+struct Watch {
+    /// What each node told last, by its version: who tells nothing new is gone.
+    heard: BTreeMap<Vec<u8>, u64>,
+    trend: Trend,
+}
+
+impl Watch {
+    /// Has a group come or go, else moves slots from groups that carry much more than others.
+    async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ShardError> {
+        let loads = self.add_up(handle);
+        let present = handle.shards(None).await?;
+        let (homes, ready) = (handle.homes(), ready(handle));
+        let resized = self.trend.look(&present, &loads, &homes, &ready);
+        if let Some(next) = &resized {
+            announce(&present, next);
+        }
+        let Some(next) = resized.or_else(|| {
+            let next = present.relieve(&loads)?;
+            let count = next.unsettled().len();
+            tracing::info!("{count} slots move: some groups have much more to do than others");
+            Some(next)
+        }) else {
+            return Ok(());
+        };
+        // If an administrator was faster, it is looked at again.
+        let change = |it: &Configuration| Ok(if *it == present { &next } else { it }.clone());
+        handle.change_shards(change).await?;
+        Ok(())
+    }
+
+    fn add_up(&mut self, handle: &ReplicaHandle) -> Loads {
+        let mut loads = Loads::default();
+        let system = handle.heard_records();
+        for (name, record) in system.list(&record_of("")) {
+            let before = self.heard.insert(name.to_vec(), record.version);
+            if before != Some(record.version)
+                && let Ok(told) = Loads::decode(&record.value)
+            {
+                loads.add(&told);
+            }
+        }
+        loads
+    }
+}
+
+fn announce(present: &Configuration, next: &Configuration) {
+    let takes_part = |it: &Configuration, id| it.groups.get(id).is_some_and(|it| it.takes_part);
+    for (id, group) in &next.groups {
+        match (takes_part(present, id), group.takes_part) {
+            (false, true) => tracing::info!("{id} joins by itself, on {:?}", group.nodes),
+            (true, false) => tracing::info!("{id} leaves by itself: the others have room"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Which nodes have a group's replicas: what the configuration says becomes so, while the group serves.
+//!
+//! Its leader takes in who is new, without a vote; gives it one when it has caught up; and only then lets others go. If it
+//! has to go itself, it hands over first, and the next leader does the rest.
+//!
+//! The leader of the home group sees nodes come, and has the configuration give them their part.
+
+use std::collections::BTreeSet;
+
+use raft::MembershipChange;
+use stdx::NodeId;
+
+use super::ShardError;
+use crate::clock;
+use crate::error::AdminError;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::migration::configure;
+
+/// Does the next step; whether there may be more.
+pub(super) async fn change_members(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+    let group = handle.replica.group;
+    if group == HOME_GROUP {
+        return welcome(handle).await;
+    }
+    let known = handle.node().shards.known();
+    let wanted = known
+        .as_ref()
+        .and_then(|known| known.configuration.groups.get(&group));
+    let Some(wanted) = wanted.filter(|it| !it.before.is_empty()) else {
+        return Ok(false);
+    };
+    let own = handle.node().identity.node;
+    let members = handle.replica.published.snapshot().membership;
+    let mut nodes = wanted.nodes.iter();
+    let mut voters = wanted.nodes.iter();
+    let others = members.members().into_iter();
+    let others = others.filter(|node| !wanted.nodes.contains(node));
+    let change = if let Some(new) = nodes.find(|node| !members.contains(**node)) {
+        MembershipChange::AddLearner(*new)
+    } else if let Some(caught_up) = voters.find(|node| !members.voters.contains(node)) {
+        MembershipChange::Promote(*caught_up)
+    } else if let Some(gone) = others.min_by_key(|node| (*node == own, *node)) {
+        if gone == own {
+            // As long as it is a member it hears who leads, and its clients needn't notice.
+            handle.transfer(wanted.nodes.first().copied()).await?;
+            return Ok(true);
+        }
+        MembershipChange::Remove(gone)
+    } else {
+        configure(handle, |it| it.placed(group, &wanted.nodes)).await?;
+        tracing::info!("{group} is on the nodes {:?}", wanted.nodes);
+        return Ok(true);
+    };
+    match handle.change(change).await {
+        Ok(()) => Ok(true),
+        // It has yet to catch up, or another change to end.
+        Err(AdminError::Refused { reason }) => {
+            tracing::debug!("{group}: {reason}");
+            Ok(false)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Records membership changes, restores replica counts and fills new nodes. True if anything changed.
+async fn welcome(home: &ReplicaHandle) -> Result<bool, ShardError> {
+    let Some(known) = home.node().shards.known() else {
+        return Ok(false);
+    };
+    let membership = home.replica.published.snapshot().membership;
+    let members: Vec<_> = membership.members().into_iter().collect();
+    let stored = &known.configuration;
+    if stored.newcomers.is_empty() && stored.members() == members && !stored.lacks_replicas() {
+        return Ok(false);
+    }
+    let present = stored.clone().with_members(&members);
+    // A learner is still busy with the home group, or is meant to have nothing else.
+    let mut ready = ready(home);
+    ready.retain(|node| membership.is_voter(*node) || !present.newcomers.contains(node));
+    let homes = home.homes();
+    let restored = present.restore_replicas(&homes, &ready);
+    let next = restored
+        .or_else(|| present.fill(&homes, &ready))
+        .unwrap_or(present);
+    if next == *stored || !home.write_shards(&known, &next).await? {
+        return Ok(false);
+    }
+    if next.number != stored.number {
+        let moving = next.groups.values().filter(|it| !it.before.is_empty());
+        let count = moving.count();
+        tracing::info!("{count} groups get a replica on a new node");
+    }
+    Ok(true)
+}
+
+/// The nodes that could take a group in now, as the leader of the home group sees them.
+pub(super) fn ready(home: &ReplicaHandle) -> BTreeSet<NodeId> {
+    let progress = home.replica.published.snapshot().progress;
+    let (now, silence) = (clock::now(), home.node().config.raft.election_timeout_max);
+    // A quiesced leader exchanges no messages with its followers.
+    let quiet = match home.replica.published.leadership().dozes {
+        true => home.transport.live_nodes(),
+        false => BTreeSet::new(),
+    };
+    let others = progress.iter().filter(|it| !it.unfit);
+    let others = others.filter(|it| now.since(it.last_heard) <= silence || quiet.contains(&it.id));
+    let own = home.node().identity.node;
+    others.map(|it| it.id).chain([own]).collect()
+}

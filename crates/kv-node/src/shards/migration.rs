@@ -1,0 +1,236 @@
+//! What [`shard_core::hand_over()`] needs of a node.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use engine::{Bookmark, Exported};
+use kv_core::shards::{Shift, ShiftStep};
+use kv_core::{Batch, Command, Reply, ReplyError, SlotSet};
+use parking_lot::Mutex;
+use shard_core::{Configuration, Handover, Hands};
+use stdx::GroupId;
+use tokio::task::{JoinError, JoinSet, yield_now};
+use tokio::time::{Instant, sleep};
+
+use crate::error::{ExecuteError, describe};
+use crate::node::handle::ReplicaHandle;
+use crate::shards::ShardError;
+use crate::shards::backoff::Backoff;
+use crate::shards::migration_source::MigrationSource;
+use crate::shards::pace::Pace;
+
+/// Bytes of records that changed meanwhile, in one entry of the other group.
+const PIECE_BYTES: usize = 64 << 10;
+
+/// The pause before slots are frozen of which some keys are held, or opened that are still being dropped.
+const HELD_PAUSE: Duration = Duration::from_millis(4);
+
+/// What became of a piece, and how long that took.
+type Sent = (Result<Vec<Reply>, ExecuteError>, Duration);
+
+/// A node that hands over slots of a group that it leads.
+pub(super) struct Hand<'h> {
+    handle: &'h ReplicaHandle,
+    /// Until when it waits for those.
+    until: Instant,
+    times: Mutex<Times>,
+}
+
+/// When the slots were frozen, and when a group answered last.
+#[derive(Clone, Copy)]
+struct Times {
+    frozen: Option<Instant>,
+    answered: Instant,
+}
+
+impl<'h> Hand<'h> {
+    pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
+        let now = Instant::now();
+        Self {
+            handle,
+            until: now + handle.node().config.leader_wait,
+            times: Mutex::new(Times {
+                frozen: None,
+                answered: now,
+            }),
+        }
+    }
+
+    /// For how long nobody served the slots that have moved; `None` if another node froze them.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        let Times { frozen, answered } = *self.times.lock();
+        frozen.map(|frozen| answered - frozen)
+    }
+}
+
+impl Hands for Hand<'_> {
+    type Error = ShardError;
+
+    async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ShardError> {
+        let replies = ask_patiently(self.handle, group, || commands.clone()).await?;
+        self.times.lock().answered = Instant::now();
+        Ok(replies)
+    }
+
+    async fn copy(&self, handover: &Handover) -> Result<bool, ShardError> {
+        let handle = self.handle;
+        handle.replica.engine.track(handover.slots.clone());
+        let slots = Arc::new(handover.slots.clone());
+        let mut pace = Pace::new(handle);
+        let mut sending: JoinSet<Sent> = JoinSet::new();
+        let mut next = Some(Bookmark::default());
+        while let Some(bookmark) = next {
+            let stride = pace.stride();
+            let exported = handle.view().export(&slots, &bookmark, stride.bytes);
+            let exported = exported.map_err(|error| failed(&error))?;
+            // Not the time of the last entry, which may be long ago: keys would live longer by that.
+            let now_ms = handle.now_ms();
+            let Exported {
+                records,
+                data_bytes,
+                next: end,
+            } = exported;
+            next = end;
+            if records.is_empty() {
+                yield_now().await;
+                continue;
+            }
+            let (handle, id, to) = (handle.clone(), handover.id, handover.to);
+            sending.spawn(async move {
+                let began = Instant::now();
+                let step = || ShiftStep::Records {
+                    round: 0,
+                    now_ms,
+                    records: &records,
+                    gone: Vec::new(),
+                };
+                let sent = ask_patiently(&handle, to, || batch_of(id, step())).await;
+                if sent.is_ok() {
+                    handle.copied(data_bytes);
+                }
+                (sent, began.elapsed())
+            });
+            let mut slowest = None;
+            while let Some(sent) = match sending.len() >= stride.pieces {
+                true => sending.join_next().await,
+                false => sending.try_join_next(),
+            } {
+                let (true, took) = heard(sent)? else {
+                    return Ok(false);
+                };
+                slowest = slowest.max(Some(took));
+            }
+            pace.rest(slowest).await;
+        }
+        while let Some(sent) = sending.join_next().await {
+            if let (false, _) = heard(sent)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn changed(&self) -> Option<Vec<Box<[u8]>>> {
+        let touched = self.handle.replica.engine.take_touched();
+        (!touched.everything).then(|| touched.keys.into_iter().collect())
+    }
+
+    fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>]) -> Result<(Batch, usize), ShardError> {
+        let (now_ms, view) = (self.handle.now_ms(), self.handle.view());
+        let mut bytes = 0;
+        // A value can be as long as an entry: one at a time then.
+        let few = keys.iter().take_while(|key| {
+            let before = bytes;
+            let value = view.get(key).ok().flatten();
+            bytes += key.len() + value.map_or(0, |found| found.value.len());
+            before == 0 || bytes <= PIECE_BYTES
+        });
+        let count = few.count();
+        let exported = view.export_keys(keys[..count].iter().map(|key| &**key));
+        let (exported, gone) = exported.map_err(|error| failed(&error))?;
+        let step = ShiftStep::Records {
+            round,
+            now_ms,
+            records: &exported.records,
+            gone,
+        };
+        Ok((batch_of(id, step), count))
+    }
+
+    fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
+        self.handle.view().versions_of(slots)
+    }
+
+    async fn catch_up(&self) -> Result<(), ShardError> {
+        self.times.lock().frozen = Some(Instant::now());
+        Ok(self.handle.read_barrier().await?)
+    }
+
+    async fn wait(&self) -> bool {
+        let waits = Instant::now() < self.until;
+        if waits {
+            sleep(HELD_PAUSE).await;
+        }
+        waits
+    }
+
+    async fn configure(
+        &self,
+        change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
+    ) -> Result<bool, ShardError> {
+        self.handle.waited(self.pause());
+        configure(self.handle, change).await
+    }
+}
+
+/// Makes the next configuration of the one that counts, unless `change` makes none.
+pub(super) async fn configure(
+    handle: &ReplicaHandle,
+    change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
+) -> Result<bool, ShardError> {
+    let mut backoff = Backoff::new(handle.node().config.leader_wait);
+    loop {
+        match shard_core::configure(&MigrationSource(handle), &change).await {
+            Err(_) if backoff.wait().await => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Has a group run commands that may be repeated, until it answers.
+pub(super) async fn ask_patiently(
+    handle: &ReplicaHandle,
+    group: GroupId,
+    batch: impl Fn() -> Batch,
+) -> Result<Vec<Reply>, ExecuteError> {
+    let mut backoff = Backoff::new(handle.node().config.leader_wait);
+    loop {
+        match handle.ask(group, batch()).await {
+            // All groups stand still.
+            Ok(replies)
+                if replies.contains(&Reply::Error(ReplyError::Held)) && backoff.wait().await => {}
+            Err(_) if backoff.wait().await => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+pub(super) fn batch_of(id: u64, step: ShiftStep<'_>) -> Batch {
+    let mut batch = Batch::new();
+    batch.push(&Command::Shift(Box::new(Shift { id, step })));
+    batch
+}
+
+/// Whether the other group took a piece, and how long that took.
+fn heard(sent: Result<Sent, JoinError>) -> Result<(bool, Duration), ExecuteError> {
+    let (replies, took) = sent.unwrap_or((Err(ExecuteError::Unknown), Duration::ZERO));
+    Ok((replies? == [Reply::Ok], took))
+}
+
+fn failed(error: &engine::EngineError) -> ExecuteError {
+    tracing::error!(
+        "could not read records to hand them over: {}",
+        describe(error)
+    );
+    ExecuteError::NoLeader { leader: None }
+}

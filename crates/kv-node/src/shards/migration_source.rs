@@ -1,0 +1,127 @@
+//! What [`shard_core::lead()`] needs of a node.
+
+use core::time::Duration;
+use std::sync::Arc;
+
+use kv_core::shards::{ShiftStep, Underway};
+use kv_core::{Reply, SlotSet};
+use shard_core::{Configuration, Configurer, Handover, Leader, Outcome, hand_over};
+use stdx::GroupId;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep};
+
+use crate::clock;
+use crate::error::{ExecuteError, describe};
+use crate::ids::random;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::migration::{Hand, ask_patiently, batch_of};
+use crate::shards::pace::{Pace, handover_bytes};
+use crate::shards::progress::telling;
+use crate::shards::{Known, ShardError};
+
+/// So few slots may always go together.
+const SLOTS_LEAST: u64 = 64;
+
+/// A node as the leader of a group.
+pub(super) struct MigrationSource<'h>(pub(super) &'h ReplicaHandle);
+
+/// The configuration that counts, while no other leader at this node changes it.
+pub(super) struct Turn<'h> {
+    known: Arc<Known>,
+    _alone: MutexGuard<'h, ()>,
+}
+
+impl AsRef<Configuration> for Turn<'_> {
+    fn as_ref(&self) -> &Configuration {
+        &self.known.configuration
+    }
+}
+
+impl<'h> Configurer for MigrationSource<'h> {
+    type Error = ShardError;
+    type Latest = Turn<'h>;
+
+    async fn latest(&self) -> Result<Turn<'h>, ShardError> {
+        Ok(Turn {
+            _alone: self.0.node().shards.turn.lock().await,
+            known: self.0.certain_shards().await?,
+        })
+    }
+
+    async fn replace(&self, latest: Turn<'h>, next: &Configuration) -> Result<bool, ShardError> {
+        self.0.write_shards(&latest.known, next).await
+    }
+
+    fn now(&self) -> stdx::Instant {
+        clock::now()
+    }
+
+    fn random(&self) -> u64 {
+        random()
+    }
+
+    async fn rest(&self, span: Duration) {
+        sleep(span).await;
+    }
+}
+
+impl Leader for MigrationSource<'_> {
+    fn group(&self) -> GroupId {
+        self.0.replica.group
+    }
+
+    fn shifts(&self) -> Vec<Underway> {
+        self.0.view().shifts()
+    }
+
+    async fn shift(&self, id: u64, step: ShiftStep<'_>) -> Result<Reply, ShardError> {
+        let batch = batch_of(id, step);
+        let mut replies = ask_patiently(self.0, self.group(), || batch.clone()).await?;
+        Ok(replies.pop().ok_or(ExecuteError::Unknown)?)
+    }
+
+    async fn drop_records(&self, id: u64) -> Result<(), ShardError> {
+        let mut pace = Pace::new(self.0);
+        loop {
+            let (began, count_max) = (Instant::now(), pace.stride().dropped);
+            match self.shift(id, ShiftStep::Drop { count_max }).await? {
+                Reply::Integer(_) => pace.rest(Some(began.elapsed())).await,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    fn slots_at_once(&self, held: usize) -> usize {
+        // What has gone before is about to be dropped, and counts among the data until then.
+        let going = self.shifts().into_iter().map(|shift| shift.slots.len());
+        let with_data = held + going.sum::<usize>();
+        let bytes_each = self.0.replica.engine.stats().data_bytes / (with_data as u64).max(1) + 1;
+        let slots = (handover_bytes(self.0) / bytes_each).max(SLOTS_LEAST);
+        usize::try_from(slots).unwrap_or(usize::MAX)
+    }
+
+    async fn hand_over(&self, handover: &Handover) -> Result<Outcome<ShardError>, ShardError> {
+        let Handover {
+            slots, from, to, ..
+        } = handover;
+        let hand = Hand::new(self.0);
+        let outcome = telling(self.0, handover, hand_over(&hand, handover)).await;
+        self.0.replica.engine.track(SlotSet::default());
+        let outcome = outcome?;
+        match &outcome {
+            Outcome::Moved => {
+                let waited = hand.pause().map_or_else(String::new, |pause| {
+                    format!("; writes to them waited {} ms", pause.as_millis())
+                });
+                tracing::info!("slots {slots} went from {from} to {to}{waited}");
+            }
+            // It is tried again at once, so nobody has to do anything.
+            Outcome::Stayed(Some(error)) => {
+                tracing::info!("slots {slots} stay in {from} for now: {}", describe(error));
+            }
+            Outcome::Stayed(None) => tracing::info!("slots {slots} stay in {from} for now"),
+            Outcome::Open => tracing::info!("{to} can't say yet whether it has the slots {slots}"),
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,164 @@
+//! How fast slots move: as fast as can be while nobody else asks for anything, else so that clients hardly notice.
+//!
+//! Nobody knows how busy the nodes of two groups are, but entries tell: they take longer while others wait as well.
+
+use core::mem;
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+
+use kv_core::Change;
+use stdx::LogIndex;
+use tokio::time::{Instant, sleep};
+
+use crate::node::handle::ReplicaHandle;
+
+/// An entry that takes longer than this shares the nodes with others, even if none has ever been faster.
+const USUAL: Duration = Duration::from_millis(10);
+
+/// The longest pause: slots arrive some day, however busy all are.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The least pause between two entries while there are clients.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+
+/// For so long after a request, more are expected.
+const COMPANY_STAYS: Duration = Duration::from_millis(50);
+
+/// How much is done in one entry. Others wait while it is applied, and every entry costs a sync.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stride {
+    /// Bytes of records that are copied.
+    pub(super) bytes: usize,
+    /// Such entries on their way at the same time.
+    pub(super) pieces: usize,
+    /// Records that are dropped.
+    pub(super) dropped: u64,
+}
+
+impl Stride {
+    /// Less than a millisecond of a Raft thread.
+    const SHORT: Self = Self {
+        bytes: 32 << 10,
+        pieces: 8,
+        dropped: 384,
+    };
+    /// Pieces of twice the size cost more processor time.
+    const LONG: Self = Self {
+        bytes: 256 << 10,
+        pieces: 16,
+        dropped: 4_096,
+    };
+}
+
+/// About how much data is handed over at once. What clients write to it while it is copied has to be noted, and is sent twice.
+pub(super) fn handover_bytes(handle: &ReplicaHandle) -> u64 {
+    match handle.node().shards.had_company.load(Ordering::Relaxed) {
+        true => 8 << 20,
+        false => 32 << 20,
+    }
+}
+
+/// The pace of one hand-over.
+pub(super) struct Pace<'h> {
+    handle: &'h ReplicaHandle,
+    /// What changes when clients ask this node for anything.
+    turn: u32,
+    /// From where on it isn't known whether clients of any node have written to this group.
+    revision: LogIndex,
+    /// Until then there are clients.
+    company_until: Instant,
+    added: Added,
+}
+
+impl<'h> Pace<'h> {
+    pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
+        Self {
+            handle,
+            turn: handle.node().shards.requests.turn(),
+            revision: handle.replica.engine.history().next(),
+            // As long as it takes to see some.
+            company_until: Instant::now() + 2 * PAUSE_MIN,
+            added: Added::default(),
+        }
+    }
+
+    fn has_company(&mut self) -> bool {
+        let (shared, now) = (&self.handle.replica, Instant::now());
+        let (turn, history) = (shared.node.shards.requests.turn(), shared.engine.history());
+        let changes = history.since(mem::replace(&mut self.revision, history.next()), 1);
+        let is_unchanged = changes.is_ok_and(|it| {
+            it.revisions
+                .iter()
+                .all(|it| Change::all(&it.changes).all(|it| it.key().is_none()))
+        });
+        let is_seen = mem::replace(&mut self.turn, turn) != turn || !is_unchanged;
+        if is_seen {
+            self.company_until = now + COMPANY_STAYS;
+        }
+        let has_company = now < self.company_until;
+        // What is only assumed at the beginning says nothing of the next hand-over.
+        if is_seen || !has_company {
+            shared
+                .node
+                .shards
+                .had_company
+                .store(is_seen, Ordering::Relaxed);
+        }
+        has_company
+    }
+
+    /// How much the next entry may do.
+    pub(super) fn stride(&mut self) -> Stride {
+        if self.has_company() {
+            Stride::SHORT
+        } else {
+            Stride::LONG
+        }
+    }
+
+    /// Leaves the nodes to clients for a moment, if there are any. The last entry `took` so long, if it has ended.
+    pub(super) async fn rest(&mut self, took: Option<Duration>) {
+        if self.has_company() {
+            let added = took.map(|took| self.added.pause_after(took));
+            sleep(added.unwrap_or_default().max(PAUSE_MIN)).await;
+        }
+    }
+}
+
+/// What others add to the time that an entry takes.
+#[derive(Debug)]
+struct Added {
+    /// What the fastest entry took.
+    fastest: Duration,
+}
+
+impl Default for Added {
+    fn default() -> Self {
+        Self { fastest: USUAL }
+    }
+}
+
+impl Added {
+    /// Twice what others added.
+    fn pause_after(&mut self, took: Duration) -> Duration {
+        self.fastest = self.fastest.min(took);
+        let added = took.saturating_sub(2 * self.fastest);
+        (2 * added).min(PAUSE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_with_what_others_add() {
+        let ms = Duration::from_millis;
+        let mut added = Added::default();
+        for (took, pause) in [(8, 0), (4, 0), (8, 0), (20, 24), (5, 0), (900, 250)] {
+            assert_eq!(added.pause_after(ms(took)), ms(pause), "{took}");
+        }
+        // The first one may be among others already.
+        assert_eq!(Added::default().pause_after(ms(50)), ms(60));
+    }
+}

@@ -1,0 +1,120 @@
+//! A node as the coordinator of cross-shard commands, and recovery of abandoned transactions.
+
+use core::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kv_core::shards::HeldPart;
+use kv_core::{Batch, Reply};
+use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part};
+use stdx::GroupId;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::error::{ExecuteError, describe};
+use crate::features::level::Feature;
+use crate::ids::{HOME_GROUP, random};
+use crate::node::handle::ReplicaHandle;
+use crate::shards::backoff::{Backoff, PERIOD};
+
+/// Parts that the leader of one group ends at the same time.
+const ENDING_MAX: usize = 1_024;
+
+/// A node that runs a command in several groups.
+pub(super) struct Across<'h>(pub(super) &'h ReplicaHandle);
+
+impl Coordinator for Across<'_> {
+    type Error = ExecuteError;
+    type Patience = Backoff;
+
+    const UNKNOWN: ExecuteError = ExecuteError::Unknown;
+
+    fn holder(&self, slot: u16, attempt: usize) -> GroupId {
+        let known = self.0.node().shards.known();
+        known.map_or(HOME_GROUP, |known| known.at(attempt).holder(slot))
+    }
+
+    async fn ask(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, ExecuteError> {
+        self.0.ask(group, commands).await
+    }
+
+    fn tell(&self, slot: u16, commands: Batch) {
+        let handle = self.0.clone();
+        self.0.transport.spawn(async move {
+            if ask_slot(&Across(&handle), slot, &commands).await.is_none() {
+                tracing::debug!("slot {slot} was not told that a command has ended");
+            }
+        });
+    }
+
+    fn patience(&self) -> Backoff {
+        Backoff::new(self.0.node().config.leader_wait)
+    }
+
+    async fn wait(&self, backoff: &mut Backoff) -> bool {
+        backoff.wait().await
+    }
+
+    fn unique(&self) -> [u8; 16] {
+        (u128::from(random()) << 64 | u128::from(random())).to_le_bytes()
+    }
+
+    fn known(&self) -> Option<Arc<Known>> {
+        self.0.node().shards.known()
+    }
+
+    fn supports_slot_locks(&self) -> bool {
+        self.0.node().features.supports(Feature::ScopedRequests)
+    }
+}
+
+/// Lets go of keys that have been held for long, while this node leads their group.
+///
+/// The slot that decides about a part may be in a group that is down, or frozen until this very leader has handed it over. So
+/// no part waits for another one, and hand-overs wait for none.
+pub(super) async fn end_abandoned(handle: ReplicaHandle) {
+    let mut leadership = handle.replica.published.watch_leadership();
+    let (mut ending, mut names) = (JoinSet::new(), BTreeSet::new());
+    let mut has_counted = false;
+    loop {
+        let role = *leadership.borrow_and_update();
+        let leads = role.serves && handle.was_sharded();
+        let parts = match leads {
+            true => handle.view().parts_older_than(0),
+            false => Vec::new(),
+        };
+        // Else the next leader counts them.
+        if core::mem::replace(&mut has_counted, leads) || leads {
+            let group = handle.replica.group.get().to_string();
+            let count = u32::try_from(parts.len()).unwrap_or(u32::MAX);
+            metrics::gauge!("kontiki_transactions_unfinished", "group" => group).set(count);
+        }
+        // A group wakes up before it holds keys.
+        let looks_again = role.serves && !(role.dozes && parts.is_empty());
+        // They fail only when the runtime ends.
+        while let Some(Ok(name)) = ending.try_join_next() {
+            names.remove(&name);
+        }
+        // Not by the time of the last entry: there may be none after the part's own.
+        let now_ms = handle.now_ms();
+        let held = |part: &HeldPart| Duration::from_millis(now_ms.saturating_sub(part.since_ms));
+        for part in parts.into_iter().filter(|part| held(part) >= HELD_MAX) {
+            if names.len() < ENDING_MAX && names.insert(part.id.clone()) {
+                ending.spawn(end(handle.clone(), part));
+            }
+        }
+        tokio::select! {
+            _ = leadership.changed() => {}
+            () = sleep(PERIOD), if looks_again => {}
+        }
+    }
+}
+
+/// One attempt; the part's name.
+async fn end(handle: ReplicaHandle, part: HeldPart) -> Box<[u8]> {
+    let group = handle.replica.group;
+    if let Err(error) = end_part(&Across(&handle), group, &part).await {
+        tracing::debug!("{group} holds keys for longer: {}", describe(&error));
+    }
+    part.id
+}

@@ -1,0 +1,237 @@
+//! How far groups are with the slots that they give away.
+//!
+//! Whoever leads such a group counts, and writes it down in a record of group 0: together with each configuration that
+//! begins or ends a hand-over, and every second in between. So every node can tell, and what went is known for good as soon
+//! as it is elsewhere.
+
+use core::convert::Infallible;
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use kv_core::{SystemChange, SystemRecords};
+use shard_core::{CONTROLLER, Configuration, Handover, Progress};
+use stdx::GroupId;
+use tokio::time::sleep;
+
+use crate::api::monitor::Monitor;
+use crate::clock;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::state::RECORD;
+
+/// How often it is told how far a hand-over is.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// What the names of these records begin with; the group's number follows.
+const PREFIX: &[u8] = b"shards/moved/";
+
+/// Slots that leave a group, or have left it since a configuration was made.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Departure {
+    /// How many have yet to leave.
+    pub slots_left: u64,
+    /// How far that is; all zero until the first ones set out.
+    pub progress: Progress,
+}
+
+fn record_of(group: GroupId) -> Vec<u8> {
+    [PREFIX, group.get().to_string().as_bytes()].concat()
+}
+
+/// What was written of a group, if it is about the configuration with this number.
+fn told(system: &SystemRecords, group: GroupId, number: u64) -> Option<Progress> {
+    let record = system.get(&record_of(group))?;
+    let progress = Progress::decode(&record.value).ok();
+    progress.filter(|progress| progress.number == number)
+}
+
+impl ReplicaHandle {
+    /// Notes that another group has got so many bytes of this one's slots.
+    pub(super) fn copied(&self, bytes: u64) {
+        let mut journeys = self.node().shards.journeys.lock();
+        let journey = journeys.entry(self.replica.group).or_default();
+        journey.copied(clock::now(), bytes);
+    }
+
+    /// Notes for how long nobody served the slots that go.
+    pub(super) fn waited(&self, pause: Option<Duration>) {
+        if let Some(pause) = pause {
+            let mut journeys = self.node().shards.journeys.lock();
+            let journey = journeys.entry(self.replica.group).or_default();
+            journey.waited(pause);
+        }
+    }
+
+    /// Today, in milliseconds since 1970, as the cluster has it.
+    fn date_ms(&self) -> u64 {
+        // Not that of the last entry, which may be long ago.
+        let now_ms = self.now_ms();
+        self.view().time().date_of(now_ms)
+    }
+
+    /// Begins to count for a hand-over, unless that is done; how far it is.
+    fn count_for(&self, configuration: &Configuration, handover: &Handover) -> Progress {
+        let (group, number) = (self.replica.group, configuration.number);
+        let (now, date_ms) = (clock::now(), self.date_ms());
+        let before = told(&self.heard_records(), group, number);
+        let before = before.unwrap_or_else(|| Progress::new(number, date_ms));
+        let data_bytes = self.replica.engine.stats().data_bytes;
+        let mut journeys = self.node().shards.journeys.lock();
+        let journey = journeys.entry(group).or_default();
+        journey.begin(now, before, configuration, handover, data_bytes);
+        journey.progress(now, number, date_ms)
+    }
+
+    /// What is to be written with a configuration that begins or ends a hand-over of this group: a record, and its name.
+    pub(super) fn progress_with(
+        &self,
+        present: &Configuration,
+        next: &Configuration,
+    ) -> Option<(Vec<u8>, BytesMut)> {
+        let group = self.replica.group;
+        let ours = |it: &&Handover| it.from == group;
+        let is_new = |it: &&Handover| it.id > present.last_handover;
+        let has_arrived = |it: &&Handover| {
+            let slot = it.slots.iter().next();
+            slot.is_some_and(|slot| next.holder(slot) == it.to)
+        };
+        let begun = next.handovers.iter().filter(ours).find(is_new);
+        let ended = present.handovers.iter().filter(ours).find(has_arrived);
+        let progress = match (begun, ended) {
+            (Some(handover), _) => self.count_for(next, handover),
+            (None, Some(handover)) => {
+                self.count_for(present, handover);
+                let date_ms = self.date_ms();
+                let journeys = self.node().shards.journeys.lock();
+                journeys[&group].arrived(clock::now(), next.number, date_ms)
+            }
+            (None, None) => return None,
+        };
+        let leaving = next.leaving().get(&group).copied().unwrap_or(0);
+        measure(group, leaving, &progress);
+        let mut record = BytesMut::new();
+        progress.encode(&mut record);
+        Some((record_of(group), record))
+    }
+
+    /// Tells how far a hand-over is again and again.
+    async fn keep_telling(&self, id: u64) -> Infallible {
+        loop {
+            sleep(PERIOD).await;
+            self.tell_progress(id).await;
+        }
+    }
+
+    /// Writes down how far a hand-over is, unless the configuration changes just now.
+    async fn tell_progress(&self, id: u64) {
+        let Some(known) = self.node().shards.known() else {
+            return;
+        };
+        let configuration = &known.configuration;
+        let mut handovers = configuration.handovers.iter();
+        let Some(handover) = handovers.find(|it| it.id == id) else {
+            return;
+        };
+        let progress = self.count_for(configuration, handover);
+        let leaving = configuration.leaving().get(&handover.from).copied();
+        measure(handover.from, leaving.unwrap_or(0), &progress);
+        let (name, mut record) = (record_of(handover.from), BytesMut::new());
+        progress.encode(&mut record);
+        let change = SystemChange {
+            // What is told when the slots have arrived may not be overwritten.
+            expected: vec![(RECORD, known.version)],
+            writes: vec![(&name, Some(&record))],
+        };
+        if let Err(error) = self.change_records(CONTROLLER, change).await {
+            tracing::debug!("nobody hears how far {} is: {error}", handover.from);
+        }
+    }
+}
+
+/// Tells how far a hand-over is for as long as it takes.
+pub(super) async fn telling<T>(
+    handle: &ReplicaHandle,
+    handover: &Handover,
+    hand_over: impl Future<Output = T>,
+) -> T {
+    let outcome = tokio::select! {
+        outcome = hand_over => outcome,
+        never = handle.keep_telling(handover.id) => match never {},
+    };
+    if !handle.replica.published.is_leading() {
+        // Another node's metrics go on.
+        measure(handover.from, 0, &Progress::default());
+    }
+    outcome
+}
+
+#[expect(clippy::cast_precision_loss, reason = "metrics are floats")]
+fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
+    let Progress {
+        bytes,
+        copied,
+        left,
+        rate,
+        waited_us,
+        ..
+    } = *progress;
+    // Whoever has nothing to give away doesn't do it at any rate.
+    let rate = if slots_left > 0 { rate } else { 0 };
+    let time_left = progress
+        .time_left()
+        .map_or(f64::INFINITY, |it| it.as_secs_f64());
+    for (name, value) in [
+        ("kontiki_moving_slots", slots_left as f64),
+        ("kontiki_moving_copied_bytes", (bytes + copied) as f64),
+        ("kontiki_moving_left_bytes", left as f64),
+        ("kontiki_moving_bytes_per_second", rate as f64),
+        ("kontiki_moving_left_seconds", time_left),
+        (
+            "kontiki_moving_writes_waited_seconds",
+            waited_us as f64 / 1e6,
+        ),
+    ] {
+        metrics::gauge!(name, "group" => group.get().to_string()).set(value);
+    }
+}
+
+impl Monitor {
+    /// What each group gives away because of this configuration, as far as this node knows. Groups that give nothing aren't
+    /// there.
+    #[must_use]
+    pub fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
+        let system = self.home.heard_records();
+        let leaving = configuration.leaving();
+        let departure = |group: &GroupId| {
+            let slots_left = leaving.get(group).copied().unwrap_or(0);
+            let progress = told(&system, *group, configuration.number);
+            let departure = Departure {
+                slots_left,
+                progress: progress.unwrap_or_default(),
+            };
+            (slots_left > 0 || progress.is_some()).then_some((*group, departure))
+        };
+        configuration.groups.keys().filter_map(departure).collect()
+    }
+
+    /// What has gone from all groups because of the configuration with this number; `None` if that isn't known (any more).
+    #[must_use]
+    pub fn moved_for(&self, number: u64) -> Option<Progress> {
+        let system = self.home.heard_records();
+        let told = system.list(PREFIX).filter_map(|(_, record)| {
+            let progress = Progress::decode(&record.value).ok();
+            progress.filter(|progress| progress.number == number)
+        });
+        told.reduce(|one, other| Progress {
+            began_ms: one.began_ms.min(other.began_ms),
+            told_ms: one.told_ms.max(other.told_ms),
+            slots: one.slots + other.slots,
+            bytes: one.bytes + other.bytes,
+            copied: one.copied + other.copied,
+            left: one.left + other.left,
+            rate: one.rate + other.rate,
+            waited_us: one.waited_us.max(other.waited_us),
+            number,
+        })
+    }
+}

@@ -1,0 +1,300 @@
+//! A backup into a cluster of several groups: all of it in all of them, or nothing.
+//!
+//! Each group gets the records of its slots and hides them. When all have everything they are sealed: who reads waits.
+//! Then a record of the system says once what becomes of it, and every group does that. If whoever drives it fails, the
+//! groups' leaders look at that record; if there is none, nothing is restored.
+
+use core::time::Duration;
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use kv_core::layout::take_record;
+use kv_core::restore::{RESTORED, decision_record};
+use kv_core::system::RESTORES;
+use kv_core::{
+    Batch, Command, Reply, ReplyError, Restore, RestoreStep, StateMachine, SystemChange, hash_slot,
+};
+use stdx::GroupId;
+use tokio::time::Instant;
+
+use crate::error::ExecuteError;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::backoff::Backoff;
+use crate::shards::barrier::found;
+use crate::shards::state::with_data;
+
+/// What the record says when nothing is restored.
+const GIVEN_UP: &[u8] = b"0";
+
+/// A group that is sealed for so long asks what becomes of that.
+const SEALED_MAX: Duration = Duration::from_secs(2);
+
+impl ReplicaHandle {
+    /// Runs a step of a restore. The reply is that of a single group which has everything.
+    pub(crate) async fn restore_anywhere(
+        &self,
+        id: u64,
+        step: RestoreStep<'_>,
+    ) -> Result<Reply, ExecuteError> {
+        match step {
+            RestoreStep::Begin { state } | RestoreStep::Join { state } => {
+                self.begin_restore(id, state).await
+            }
+            RestoreStep::Records { records } => self.bring_records(id, records).await,
+            RestoreStep::Seal | RestoreStep::End { .. } | RestoreStep::Abandon => {
+                let count = match step {
+                    RestoreStep::End { count } => Some(count),
+                    _ => None,
+                };
+                self.end_restore(id, count).await
+            }
+        }
+    }
+
+    /// Has all groups begin, one after the other: as soon as one has keys, none does.
+    async fn begin_restore(&self, id: u64, state: &[u8]) -> Result<Reply, ExecuteError> {
+        let keys = Box::pin(self.execute_widely(&Command::Count)).await?;
+        if matches!(keys, Reply::Integer(count) if count > 0) {
+            return Ok(keys);
+        }
+        let halt = [b"restore ", &id.to_le_bytes()[..]].concat();
+        let begun = self.join_restore(id, state, &halt).await;
+        if !matches!(begun, Ok(Reply::Ok)) {
+            let groups = with_data(&self.certain_shards().await?.configuration);
+            self.resume(&halt, &groups).await?;
+        }
+        begun
+    }
+
+    async fn join_restore(
+        &self,
+        id: u64,
+        state: &[u8],
+        halt: &[u8],
+    ) -> Result<Reply, ExecuteError> {
+        let machine = StateMachine::decode(state).map_err(|_| ExecuteError::Unknown)?;
+        let mut others_state = BytesMut::new();
+        machine.without_system().encode(&mut others_state);
+        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        let mut joined = Vec::new();
+        loop {
+            let groups = with_data(&self.certain_shards().await?.configuration);
+            let Some(group) = groups.iter().find(|group| !joined.contains(*group)) else {
+                break;
+            };
+            if joined.is_empty() {
+                // What was decided of commands under way is forgotten with everything else.
+                self.settle(halt, &groups).await?;
+            }
+            let state = match *group {
+                HOME_GROUP => state,
+                _ => &others_state[..],
+            };
+            let step = RestoreStep::Join { state };
+            match self.do_restore(*group, id, step).await? {
+                Reply::Ok => joined.push(*group),
+                Reply::Integer(count) => {
+                    self.end_restore(id, None).await?;
+                    return Ok(Reply::Integer(count));
+                }
+                // Slots are on their way, or another restore isn't decided yet.
+                _ if backoff.wait().await => {}
+                _ => return Ok(Reply::Nil),
+            }
+        }
+        self.forget_decisions(id).await?;
+        Ok(Reply::Ok)
+    }
+
+    async fn do_restore(
+        &self,
+        group: GroupId,
+        id: u64,
+        step: RestoreStep<'_>,
+    ) -> Result<Reply, ExecuteError> {
+        let mut batch = Batch::new();
+        if let RestoreStep::Join { .. } = step {
+            found(&mut batch, group);
+        }
+        batch.push(&Command::Restore(Restore { id, step }));
+        let mut replies = self.ask(group, batch).await?;
+        replies.pop().ok_or(ExecuteError::Unknown)
+    }
+
+    /// Sends each record to the group that has its slot. The others hear that it goes on.
+    async fn bring_records(&self, id: u64, records: &[u8]) -> Result<Reply, ExecuteError> {
+        self.hear_of_shards().await?;
+        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        loop {
+            let known = self.known_shards()?;
+            let groups = with_data(&known.configuration);
+            let mut shares: BTreeMap<GroupId, Vec<u8>> = groups
+                .into_iter()
+                .map(|group| (group, Vec::new()))
+                .collect();
+            let mut rest = records;
+            let mut front = rest;
+            while let Some((key, _)) = take_record(&mut rest) {
+                let (record, _) = front.split_at(front.len() - rest.len());
+                front = rest;
+                let share = shares.entry(known.configuration.holder(hash_slot(key)));
+                share.or_default().extend_from_slice(record);
+            }
+            let batches = shares.iter().map(|(group, records)| {
+                let mut batch = Batch::new();
+                let step = RestoreStep::Records { records };
+                batch.push(&Command::Restore(Restore { id, step }));
+                (*group, (batch, Vec::new()))
+            });
+            let mut worst = Reply::Ok;
+            for (_, outcome) in self.ask_all(batches.collect()).await {
+                match outcome?.pop() {
+                    Some(Reply::Ok) => {}
+                    Some(other) if worst != Reply::Nil => worst = other,
+                    _ => {}
+                }
+            }
+            match worst {
+                // This node has yet to hear who has which slots.
+                Reply::Error(ReplyError::Elsewhere) if backoff.wait().await => {}
+                worst => return Ok(worst),
+            }
+        }
+    }
+
+    /// Ends a restore: so that everybody sees it if so many records came to all groups, else with nothing.
+    async fn end_restore(&self, id: u64, count: Option<u64>) -> Result<Reply, ExecuteError> {
+        let groups = with_data(&self.certain_shards().await?.configuration);
+        let mut came = 0;
+        let mut is_sealed = true;
+        if count.is_some() {
+            for group in &groups {
+                match self.do_restore(*group, id, RestoreStep::Seal).await? {
+                    Reply::Integer(count) => came += u64::try_from(count).unwrap_or(0),
+                    _ => is_sealed = false,
+                }
+            }
+        }
+        let wanted = match count {
+            Some(count) if is_sealed && count != came => {
+                return Ok(Reply::Integer(i64::try_from(came).unwrap_or(i64::MAX)));
+            }
+            Some(_) if is_sealed => RESTORED,
+            // If it was restored before, that counts.
+            _ => GIVEN_UP,
+        };
+        let is_restored = self.decide_restore(id, wanted).await?;
+        let mut is_known = false;
+        for group in &groups {
+            let reply = self.conclude_restore(*group, id, is_restored).await?;
+            is_known |= reply == Reply::Ok;
+        }
+        let is_wanted = is_restored == count.is_some();
+        Ok(match is_wanted && (is_restored || is_known) {
+            true => Reply::Ok,
+            false => Reply::Nil,
+        })
+    }
+
+    /// Says what becomes of a restore, unless that was said before. Returns whether it is restored.
+    async fn decide_restore(&self, id: u64, wanted: &[u8]) -> Result<bool, ExecuteError> {
+        let name = decision_record(id);
+        let mut batch = Batch::new();
+        batch.push(&Command::System(Box::new(SystemChange {
+            expected: vec![(&name, 0)],
+            writes: vec![(&name, Some(wanted))],
+        })));
+        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        loop {
+            match self.ask(HOME_GROUP, batch.clone()).await.as_deref() {
+                Ok([Reply::Version(_)]) => return Ok(wanted == RESTORED),
+                Ok([Reply::Error(ReplyError::VersionMismatch { .. })]) => {
+                    if let Some(is_restored) = self.decided_restore(&name).await? {
+                        return Ok(is_restored);
+                    }
+                }
+                _ => {}
+            }
+            if !backoff.wait().await {
+                return Err(ExecuteError::Unknown);
+            }
+        }
+    }
+
+    async fn decided_restore(&self, name: &[u8]) -> Result<Option<bool>, ExecuteError> {
+        let no_leader = ExecuteError::NoLeader { leader: None };
+        let home = self.of_group(HOME_GROUP).ok_or(no_leader)?;
+        home.read_barrier().await.map_err(|_| no_leader)?;
+        let decided = home
+            .view()
+            .system()
+            .get(name)
+            .map(|record| record.value == RESTORED);
+        Ok(decided)
+    }
+
+    /// Has a group do what was decided.
+    async fn conclude_restore(
+        &self,
+        group: GroupId,
+        id: u64,
+        is_restored: bool,
+    ) -> Result<Reply, ExecuteError> {
+        if !is_restored {
+            return self.do_restore(group, id, RestoreStep::Abandon).await;
+        }
+        // It says how many came, if it hasn't shown them yet.
+        match self.do_restore(group, id, RestoreStep::Seal).await? {
+            Reply::Integer(count) => {
+                let count = u64::try_from(count).unwrap_or(0);
+                self.do_restore(group, id, RestoreStep::End { count }).await
+            }
+            _ => Ok(Reply::Ok),
+        }
+    }
+
+    /// Once all groups take part in another restore, nobody asks what became of earlier ones.
+    async fn forget_decisions(&self, id: u64) -> Result<(), ExecuteError> {
+        let home = self.of_group(HOME_GROUP);
+        let system = home.map(|home| home.view().system().clone());
+        let own = decision_record(id);
+        let names = system.iter().flat_map(|system| system.list(RESTORES));
+        let names: Vec<_> = names.filter(|(name, _)| **name != own).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.push(&Command::System(Box::new(SystemChange {
+            writes: names.iter().map(|(name, _)| (&name[..], None)).collect(),
+            ..SystemChange::default()
+        })));
+        self.ask(HOME_GROUP, batch).await.map(drop)
+    }
+}
+
+/// A restore that a group is sealed for, and since when its leader knows.
+#[derive(Debug, Default)]
+pub(super) struct Sealed(Option<(u64, Instant)>);
+
+impl Sealed {
+    /// Ends what somebody left undecided.
+    pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
+        let sealed = handle.view().sealed_restore();
+        let Some(id) = sealed else {
+            self.0 = None;
+            return Ok(());
+        };
+        match self.0 {
+            Some((known, since)) if known == id => {
+                if since.elapsed() >= SEALED_MAX {
+                    let is_restored = handle.decide_restore(id, GIVEN_UP).await?;
+                    let group = handle.replica.group;
+                    handle.conclude_restore(group, id, is_restored).await?;
+                }
+            }
+            _ => self.0 = Some((id, Instant::now())),
+        }
+        Ok(())
+    }
+}

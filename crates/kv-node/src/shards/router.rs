@@ -1,0 +1,276 @@
+//! Drives [`shard_core::route`] on a node: finds each group's replica or members, and asks them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::{EngineError, ReadView, slot_of_cursor};
+use kv_core::{Batch, Command, Reply, ReplyError};
+use shard_core::{Group, Order, Router, merge, route, safe_to_retry};
+use stdx::GroupId;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::Known;
+use super::parts::Across;
+use crate::error::{ExecuteError, ReadError};
+use crate::node::handle::{ReplicaHandle, execute_error};
+use crate::shards::backoff::Backoff;
+use crate::shards::state::{RECORD, read};
+
+/// The result of a batch.
+type Outcome = Result<Vec<Reply>, ExecuteError>;
+
+impl Router for Across<'_> {
+    fn slot_of_cursor(&self, cursor: u64) -> u16 {
+        slot_of_cursor(cursor).unwrap_or(0)
+    }
+
+    fn observe(&self, command: &Command<'_>) {
+        self.0.node().shards.requests.seen(command);
+    }
+
+    /// The result counts only if no slot changed its group meanwhile.
+    async fn scatter(&self, command: &Command<'_>) -> Result<Reply, ExecuteError> {
+        let before = self.0.certain_shards().await?;
+        let is_read = command.is_read();
+        if !is_read && !before.is_at_rest() {
+            return Ok(Reply::Error(ReplyError::Elsewhere));
+        }
+        let mut batch = Batch::new();
+        batch.push(command);
+        let groups = before.configuration.held_by_each().into_keys();
+        let batches = groups.map(|group| (group, (batch.clone(), Vec::new())));
+        let scattered = async {
+            let mut pieces = Vec::new();
+            for (_, outcome) in self.0.ask_all(batches.collect()).await {
+                pieces.push(outcome?.pop().ok_or(ExecuteError::Unknown)?);
+            }
+            let has_moved = self.0.certain_shards().await?.version != before.version;
+            pieces.extend(has_moved.then_some(Reply::Error(ReplyError::Elsewhere)));
+            Ok(merge(command, pieces))
+        };
+        match scattered.await {
+            // Some groups may have been cleared.
+            Ok(Reply::Error(_)) | Err(_) if !is_read => Err(ExecuteError::Unknown),
+            outcome => outcome,
+        }
+    }
+}
+
+impl ReplicaHandle {
+    pub(super) fn known_shards(&self) -> Result<Arc<Known>, ExecuteError> {
+        let no_leader = ExecuteError::NoLeader { leader: None };
+        self.node().shards.known().ok_or(no_leader)
+    }
+
+    /// Waits until this node knows any configuration: one that has just come may not.
+    pub(super) async fn hear_of_shards(&self) -> Result<(), ExecuteError> {
+        if !self.node().shards.has_configuration() {
+            Box::pin(self.certain_shards()).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a node that may be behind can send a batch to the home group unrouted. The group
+    /// refuses keys that have moved, but cannot tell that a keyspace-wide command misses some.
+    pub(crate) async fn is_all_at_home(&self, batch: &Batch) -> Result<bool, ReadError> {
+        if batch.each().any(|(command, _)| command.is_keyspace_wide()) {
+            self.read_barrier().await?;
+            let known = self.node().shards.known();
+            if known.is_some_and(|known| !known.is_at_rest()) {
+                return Ok(false);
+            }
+        }
+        Ok(!self.is_sharded())
+    }
+
+    /// Runs a batch in a sharded cluster.
+    pub(crate) async fn execute_anywhere(&self, batch: Batch, order: Order) -> Outcome {
+        self.hear_of_shards().await?;
+        route(&Across(self), &batch, order).await
+    }
+
+    /// Reroutes the commands that the home group refused because this node had not heard of the
+    /// sharding yet, as far as that keeps the order.
+    pub(crate) async fn execute_moved(
+        &self,
+        batch: &Batch,
+        mut replies: Vec<Reply>,
+        order: Order,
+    ) -> Outcome {
+        let places = safe_to_retry(batch, &replies, order);
+        let commands: Vec<_> = batch.each().collect();
+        let mut again = Batch::new();
+        for nth in &places {
+            again.push_encoded(commands[*nth].1);
+        }
+        // After it, this node knows at least what the refusing group knew.
+        let outcome = match self.certain_shards().await {
+            Ok(_) => self.execute_anywhere(again, order).await,
+            Err(error) => Err(error),
+        };
+        let answers = match outcome {
+            Ok(answers) => answers,
+            Err(error) if places.len() == replies.len() => return Err(error),
+            Err(ExecuteError::Unknown) => vec![Reply::Error(ReplyError::Undecided); places.len()],
+            Err(_) => vec![Reply::Error(ReplyError::NotReached); places.len()],
+        };
+        for (nth, reply) in places.into_iter().zip(answers) {
+            replies[nth] = reply;
+        }
+        Ok(replies)
+    }
+
+    /// Asks several groups at once.
+    pub(super) async fn ask_all(
+        &self,
+        mut batches: BTreeMap<GroupId, (Batch, Vec<usize>)>,
+    ) -> Vec<(Vec<usize>, Outcome)> {
+        if batches.len() <= 1 {
+            let Some((group, (batch, members))) = batches.pop_first() else {
+                return Vec::new();
+            };
+            return vec![(members, self.ask(group, batch).await)];
+        }
+        let mut asked = JoinSet::new();
+        for (group, (batch, members)) in batches {
+            let handle = self.clone();
+            asked.spawn(async move { (members, handle.ask(group, batch).await) });
+        }
+        asked.join_all().await
+    }
+
+    /// Has a group run commands whose keys it has, whoever leads it. They aren't looked at again.
+    pub(crate) async fn ask(&self, group: GroupId, mut batch: Batch) -> Outcome {
+        match self.ask_near(group, &mut batch).await {
+            Some(outcome) => outcome,
+            None => self.ask_members(group, batch).await,
+        }
+    }
+
+    /// Asks the replica that is here. `None` if there is none, or if the group went elsewhere before it did anything.
+    async fn ask_near(&self, group: GroupId, batch: &mut Batch) -> Option<Outcome> {
+        let handle = self.near(group)?;
+        let outcome = if batch.is_read_only() {
+            handle.answer(batch).await
+        } else {
+            handle.execute_in_place(batch).await
+        };
+        let is_refused = matches!(
+            outcome,
+            Err(ExecuteError::NoLeader { .. } | ExecuteError::ShuttingDown)
+        );
+        let has_left = is_refused && handle.replica.is_retired() && !batch.is_empty();
+        (!has_left).then_some(outcome)
+    }
+
+    /// The replica that is here, if it is worth asking. While the group's nodes change, it may be one that goes, and
+    /// hears of no leader any more.
+    fn near(&self, group: GroupId) -> Option<Self> {
+        let handle = self.of_group(group)?;
+        let known = self.node().shards.known();
+        let groups = known.as_ref().map(|it| &it.configuration.groups);
+        let is_changing = groups
+            .and_then(|groups| groups.get(&group))
+            .is_some_and(|it| !it.before.is_empty());
+        let hears = || handle.replica.published.leadership().leader.is_some();
+        (!is_changing || hears()).then_some(handle)
+    }
+
+    /// Answers commands that only look from this group's replica.
+    pub(crate) async fn answer(&self, batch: &Batch) -> Outcome {
+        let failed = |error: EngineError| {
+            tracing::error!("could not read: {error}");
+            ExecuteError::NoLeader { leader: None }
+        };
+        for (command, _) in batch.each().filter(|(it, _)| it.is_keyspace_wide()) {
+            let reads = match &command {
+                Command::Read(read) => &read.reads[..],
+                single => core::slice::from_ref(single),
+            };
+            for read in reads {
+                if let Command::List(query) = read {
+                    self.prepare_listing(query).await.map_err(failed)?;
+                }
+            }
+        }
+        if let Some(guard) = self.try_read() {
+            let replies = answers(&guard.view(), batch).map_err(failed)?;
+            if guard.confirm() {
+                return Ok(replies);
+            }
+        }
+        self.read_barrier().await.map_err(execute_error)?;
+        answers(&self.view(), batch).map_err(failed)
+    }
+
+    /// Asks the members of a group that isn't here.
+    async fn ask_members(&self, group: GroupId, mut batch: Batch) -> Outcome {
+        let mut backoff = Backoff::new(self.node().config.leader_wait);
+        let (mut next, mut hint) = (0, self.leader_of(group));
+        loop {
+            // It may have just begun here.
+            if let Some(outcome) = self.ask_near(group, &mut batch).await {
+                return outcome;
+            }
+            let known = self.known_shards()?;
+            let group_of = known.configuration.groups.get(&group);
+            let own = self.node().identity.node;
+            let nodes = group_of.into_iter().flat_map(Group::hosts);
+            let nodes: Vec<_> = nodes.filter(|node| *node != own).collect();
+            let Some(node) = hint
+                .take()
+                .or_else(|| nodes.get(next % nodes.len().max(1)).copied())
+            else {
+                return Err(ExecuteError::NoLeader { leader: None });
+            };
+            next += 1;
+            let given_up = sleep_until(Instant::now() + self.node().config.execute_timeout);
+            let asked = self.transport.forward(node, group, &batch, given_up);
+            match asked.await {
+                Err(ExecuteError::NoLeader { leader }) => hint = leader.filter(|it| *it != node),
+                Err(ExecuteError::ShuttingDown) => {}
+                // The connection broke. Nothing can have happened.
+                Err(ExecuteError::Unknown) if batch.is_read_only() => {}
+                outcome => return outcome,
+            }
+            if !backoff.wait().await {
+                return Err(ExecuteError::NoLeader { leader: None });
+            }
+        }
+    }
+
+    /// Routes one command.
+    pub(super) async fn execute_widely(
+        &self,
+        command: &Command<'_>,
+    ) -> Result<Reply, ExecuteError> {
+        let mut batch = Batch::new();
+        batch.push(command);
+        let mut replies = self.execute_anywhere(batch, Order::PerKey).await?;
+        replies.pop().ok_or(ExecuteError::Unknown)
+    }
+
+    /// The configuration that counts now.
+    pub(crate) async fn certain_shards(&self) -> Result<Arc<Known>, ExecuteError> {
+        let no_leader = ExecuteError::NoLeader { leader: None };
+        // On the heap: it may ask group 0 to do something, and whoever asks may come here.
+        let system = Box::pin(self.certain_records()).await;
+        let system = system.map_err(|_| no_leader)?;
+        let version = system.get(RECORD).map(|record| record.version);
+        let known = self.node().shards.known();
+        match known.filter(|known| Some(known.version) == version) {
+            Some(known) => Ok(known),
+            None => read(&system).map(Arc::new).ok_or(no_leader),
+        }
+    }
+}
+
+fn answers(view: &ReadView<'_>, batch: &Batch) -> Result<Vec<Reply>, EngineError> {
+    let mut replies = Vec::with_capacity(batch.len());
+    for (command, _) in batch.each() {
+        // `Tick` is the only one that has no answer in a view.
+        replies.push(view.answer(&command)?.unwrap_or(Reply::Ok));
+    }
+    Ok(replies)
+}

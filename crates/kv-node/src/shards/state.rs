@@ -1,0 +1,159 @@
+//! This node's view of the shard configuration.
+
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use engine::ReadView;
+use kv_core::SystemRecords;
+use kv_core::system::SHARDS;
+use parking_lot::{Mutex, RwLock};
+use shard_core::{Configuration, Journey, Known};
+use stdx::GroupId;
+use tokio::sync::watch;
+
+use crate::ids::HOME_GROUP;
+use crate::shards::requests;
+
+/// What is counted for each group that this node leads.
+pub(super) type Journeys = Mutex<BTreeMap<GroupId, Journey>>;
+
+/// The record that has the latest configuration. Earlier ones are behind it: `shards/7`.
+pub(super) const RECORD: &[u8] = SHARDS;
+
+/// What a node knows of the groups.
+#[derive(Debug)]
+pub(crate) struct Shards {
+    known: RwLock<Option<Arc<Known>>>,
+    /// Keys may be in more than one group.
+    is_sharded: AtomicBool,
+    /// The cluster has a group 0, or is about to.
+    pub(super) was_sharded: AtomicBool,
+    /// The revision of the home group's records that was looked at.
+    seen: AtomicU64,
+    /// Rings when any of this changes, or group 0 begins here.
+    pub(super) news: watch::Sender<()>,
+    pub(super) requests: requests::Requests,
+    pub(super) journeys: Journeys,
+    /// Whether clients were there when slots last moved.
+    pub(super) had_company: AtomicBool,
+    /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
+    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Held while the members of group 0 change: see [`escort`].
+    pub(super) members: tokio::sync::Mutex<()>,
+}
+
+impl Default for Shards {
+    fn default() -> Self {
+        Self {
+            known: RwLock::default(),
+            is_sharded: AtomicBool::new(false),
+            was_sharded: AtomicBool::new(false),
+            seen: AtomicU64::new(0),
+            news: watch::Sender::new(()),
+            requests: requests::Requests::default(),
+            journeys: Journeys::default(),
+            had_company: AtomicBool::new(true),
+            turn: tokio::sync::Mutex::default(),
+            members: tokio::sync::Mutex::default(),
+        }
+    }
+}
+
+/// What the records of group 0 say, if anything.
+pub(super) fn read(system: &SystemRecords) -> Option<Known> {
+    let record = system.get(RECORD)?;
+    match Configuration::decode(&record.value) {
+        Ok(configuration) => Some(Known::new(record.version, configuration)),
+        Err(error) => {
+            tracing::error!("who has which slots is not understood ({error}): use a newer release");
+            None
+        }
+    }
+}
+
+impl Shards {
+    /// The home group has applied something.
+    ///
+    /// It may have given slots away before this node's group 0 has heard of it. So who has caught up with the home group knows
+    /// that it isn't all there is.
+    #[inline]
+    pub(crate) fn home_applied(&self, view: &ReadView<'_>) {
+        let system = view.system();
+        if self.seen.load(Ordering::Relaxed) != system.revision() {
+            self.seen.store(system.revision(), Ordering::Relaxed);
+            if system.list(RECORD).next().is_some() {
+                self.raise(&self.was_sharded);
+            }
+        }
+        if !self.is_sharded() && !has_everything(view) {
+            self.raise(&self.is_sharded);
+        }
+    }
+
+    #[cold]
+    fn raise(&self, flag: &AtomicBool) {
+        if !flag.swap(true, Ordering::AcqRel) {
+            self.news.send_replace(());
+        }
+    }
+
+    /// Group 0 has applied something.
+    pub(crate) fn controller_applied(&self, system: &SystemRecords) {
+        let known = self.known.read().as_ref().map(|known| known.version);
+        if system.get(RECORD).map(|record| record.version) == known {
+            return;
+        }
+        let Some(next) = read(system) else { return };
+        // Where there may be more groups soon, commands go their way already: there they are counted.
+        let is_sharded = next.configuration.groups.len() > 1 || next.configuration.sizing.is_some();
+        let mut known = self.known.write();
+        *known = Some(Arc::new(next));
+        self.is_sharded.fetch_or(is_sharded, Ordering::AcqRel);
+        self.was_sharded.store(true, Ordering::Release);
+        drop(known);
+        self.news.send_replace(());
+    }
+
+    #[inline]
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.is_sharded.load(Ordering::Acquire)
+    }
+
+    /// Notes that the home group has everything again, if it does at this node.
+    pub(crate) fn come_together(&self, view: &ReadView<'_>) {
+        // Neither changes while it is held.
+        let known = self.known.read();
+        let stays = |it: &Configuration| it.is_spread() || it.sizing.is_some();
+        let stays = known.as_ref().is_none_or(|it| stays(&it.configuration));
+        if !stays && has_everything(view) {
+            self.is_sharded.store(false, Ordering::Release);
+        }
+    }
+
+    pub(super) fn has_configuration(&self) -> bool {
+        self.known.read().is_some()
+    }
+
+    pub(crate) fn known(&self) -> Option<Arc<Known>> {
+        self.known.read().clone()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<()> {
+        self.news.subscribe()
+    }
+}
+
+/// Whether a group serves all slots, and none come or go.
+#[inline]
+fn has_everything(view: &ReadView<'_>) -> bool {
+    view.slots().is_none() || view.has_all_slots() && view.shifts().is_empty()
+}
+
+/// The groups that have slots or are about to get some, and the home group, which is the first.
+pub(super) fn with_data(configuration: &Configuration) -> Vec<GroupId> {
+    let mut groups: BTreeSet<_> = configuration.held_by_each().into_keys().collect();
+    groups.extend(configuration.handovers.iter().map(|it| it.to));
+    groups.insert(HOME_GROUP);
+    groups.into_iter().collect()
+}

@@ -1,0 +1,246 @@
+//! Snapshots of all groups as they stand still, from this node where it has a replica, else from another one.
+//!
+//! ```text
+//! who has a replica          who makes the backup
+//! writes a checkpoint
+//! about how much it is  -->
+//!                       <--  its turn: one group after the other, in the order of their numbers, so that no two
+//!                            backups wait for each other
+//! ready                 -->
+//!                            halts all groups
+//! the snapshot of that  -->  ..
+//! ```
+
+pub(crate) mod remote;
+
+use core::time::Duration;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::{Buf, Bytes};
+use engine::{Engine, EngineError, Waiting};
+use stdx::{GroupId, NodeId};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::timeout;
+
+use crate::error::ExecuteError;
+use crate::ids::random;
+use crate::node::handle::ReplicaHandle;
+use crate::shards::state::with_data;
+
+/// Attempts at a halt that all groups keep.
+const ATTEMPTS: usize = 3;
+
+/// How long a replica may take to write a checkpoint.
+const PREPARING_MAX: Duration = Duration::from_secs(240);
+
+/// How long it may take to be ready then.
+const READY_MAX: Duration = Duration::from_secs(30);
+
+/// How long a replica waits for the halt at most.
+const HALT_MAX: Duration = Duration::from_secs(60);
+
+/// Bytes of one piece, and pieces that wait.
+const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const PIECES_MAX: usize = 8;
+
+/// What a replica sends; text where it can't go on.
+pub(crate) type Piece = Result<Bytes, Box<str>>;
+
+/// The end of a replica.
+#[derive(Debug)]
+pub(crate) struct Source {
+    pub(crate) halt: Bytes,
+    pub(crate) turn: oneshot::Receiver<()>,
+    pub(crate) pieces: mpsc::Sender<Piece>,
+}
+
+impl Source {
+    /// Sends what is wanted of an engine, for as long as somebody wants it.
+    pub(crate) fn serve(self, engine: &dyn Engine) {
+        let Self { halt, turn, pieces } = self;
+        if let Err(error) = send(engine, &halt, turn, &pieces) {
+            drop(pieces.blocking_send(Err(error.to_string().into())));
+        }
+    }
+}
+
+fn send(
+    engine: &dyn Engine,
+    halt: &[u8],
+    turn: oneshot::Receiver<()>,
+    pieces: &mpsc::Sender<Piece>,
+) -> Result<(), EngineError> {
+    engine.checkpoint()?;
+    let data_bytes = engine.stats().data_bytes.to_le_bytes();
+    let about = Bytes::copy_from_slice(&data_bytes);
+    if pieces.blocking_send(Ok(about)).is_err() || turn.blocking_recv().is_err() {
+        return Ok(());
+    }
+    let began = Instant::now();
+    let mut wait = |waiting| match waiting {
+        Waiting::Ready => pieces.blocking_send(Ok(Bytes::new())).is_ok(),
+        // Until then the engine writes no other checkpoint.
+        Waiting::Still => !pieces.is_closed() && began.elapsed() < HALT_MAX,
+    };
+    let Some(mut snapshot) = engine.snapshot_of_halt(halt, &mut wait)? else {
+        let text =
+            "the groups did not stand still in time, or all keys were deleted right behind it";
+        drop(pieces.blocking_send(Err(text.into())));
+        return Ok(());
+    };
+    loop {
+        let mut piece = Vec::with_capacity(PIECE_BYTES);
+        let mut some = snapshot.by_ref().take(PIECE_BYTES as u64);
+        let read = some.read_to_end(&mut piece);
+        read.map_err(EngineError::SnapshotRead)?;
+        if piece.is_empty() || pieces.blocking_send(Ok(piece.into())).is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// The other end: a group's snapshot, to be read.
+#[derive(Debug)]
+pub(crate) struct Supply {
+    turn: Option<oneshot::Sender<()>>,
+    pieces: mpsc::Receiver<Piece>,
+    piece: Bytes,
+    /// About how many bytes of keys and values there are.
+    pub(crate) data_bytes: u64,
+}
+
+impl Supply {
+    /// Both ends.
+    fn new(halt: &Bytes) -> (Source, Self) {
+        let (turn, its_turn) = oneshot::channel();
+        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let source = Source {
+            halt: halt.clone(),
+            turn: its_turn,
+            pieces: sender,
+        };
+        let supply = Self {
+            turn: Some(turn),
+            pieces,
+            piece: Bytes::new(),
+            data_bytes: 0,
+        };
+        (source, supply)
+    }
+
+    async fn next(&mut self, span: Duration) -> Result<Bytes, SupplyError> {
+        match timeout(span, self.pieces.recv()).await {
+            Ok(Some(Ok(piece))) => Ok(piece),
+            Ok(Some(Err(text))) => Err(SupplyError::Failed(text)),
+            Ok(None) => Err(SupplyError::Failed("the node went away".into())),
+            Err(_) => Err(SupplyError::Failed("it took too long".into())),
+        }
+    }
+
+    async fn prepared(&mut self) -> Result<(), SupplyError> {
+        let mut about = self.next(PREPARING_MAX).await?;
+        self.data_bytes = about.try_get_u64_le().unwrap_or(0);
+        Ok(())
+    }
+
+    async fn ready(&mut self) -> Result<(), SupplyError> {
+        // If nobody is there to take its turn, that is found out next.
+        if let Some(turn) = self.turn.take() {
+            let _is_there = turn.send(());
+        }
+        self.next(READY_MAX).await.map(drop)
+    }
+}
+
+impl Read for Supply {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            self.piece = match self.pieces.blocking_recv() {
+                Some(piece) => piece.map_err(|text| io::Error::other(String::from(text)))?,
+                None => return Ok(0),
+            };
+        }
+        let count = self.piece.len().min(into.len());
+        self.piece.copy_to_slice(&mut into[..count]);
+        Ok(count)
+    }
+}
+
+/// Why there is no snapshot of all groups.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SupplyError {
+    /// The write barrier could not be set.
+    #[error(transparent)]
+    Execute(#[from] ExecuteError),
+    /// No replica of a group provided a snapshot.
+    #[error("no snapshot of group {} could be had: {reason}", group.get())]
+    Missing {
+        /// The group.
+        group: GroupId,
+        /// The last failure.
+        reason: Box<str>,
+    },
+    /// A transfer failed.
+    #[error("{0}")]
+    Failed(Box<str>),
+    /// The write barrier did not hold in all groups at once.
+    #[error("the groups did not stand still at one moment: try again")]
+    Restless,
+}
+
+impl ReplicaHandle {
+    /// The snapshots of all groups at one moment, that of the home group first. Everything that was acknowledged before
+    /// is in them, and each command in several groups is whole or not at all.
+    pub(crate) async fn supplies(&self) -> Result<Vec<Supply>, SupplyError> {
+        for _ in 0..ATTEMPTS {
+            let id = [random().to_le_bytes(), random().to_le_bytes()].concat();
+            let halt = Bytes::from(id);
+            let groups = with_data(&self.certain_shards().await?.configuration);
+            let mut preparing = JoinSet::new();
+            for (nth, group) in groups.iter().copied().enumerate() {
+                let (handle, halt) = (self.clone(), halt.clone());
+                preparing.spawn(async move { (nth, handle.prepare(group, &halt).await) });
+            }
+            let mut prepared = preparing.join_all().await;
+            prepared.sort_by_key(|(nth, _)| *nth);
+            let supplies = prepared.into_iter().map(|(_, supply)| supply);
+            let mut supplies = supplies.collect::<Result<Vec<_>, _>>()?;
+            for supply in &mut supplies {
+                supply.ready().await?;
+            }
+            if self.halt(&halt, &groups).await? {
+                return Ok(supplies);
+            }
+        }
+        Err(SupplyError::Restless)
+    }
+
+    /// Finds a replica of a group that has written down what it has.
+    async fn prepare(&self, group: GroupId, halt: &Bytes) -> Result<Supply, SupplyError> {
+        if let Some(here) = self.of_group(group) {
+            let (source, mut supply) = Supply::new(halt);
+            let engine = Arc::clone(&here.replica.engine);
+            spawn_blocking(move || source.serve(&*engine));
+            supply.prepared().await?;
+            return Ok(supply);
+        }
+        let known = self.known_shards()?;
+        let nodes = known.configuration.groups.get(&group);
+        let nodes: Vec<NodeId> = nodes.map_or_else(Vec::new, |group| group.nodes.clone());
+        let mut reason = "no node has it".into();
+        for node in nodes {
+            let (source, mut supply) = Supply::new(halt);
+            let transport = self.transport.clone();
+            self.transport
+                .spawn(async move { remote::fetch(&transport, node, group, source).await });
+            match supply.prepared().await {
+                Ok(()) => return Ok(supply),
+                Err(error) => reason = error.to_string().into(),
+            }
+        }
+        Err(SupplyError::Missing { group, reason })
+    }
+}

@@ -1,0 +1,132 @@
+//! A group's snapshot from another node, on a connection of its own: it is long, and nothing else may wait behind it.
+//!
+//! Who asks says hello and what it wants in one item. The pieces that come are those of `shards::supply`; an empty one the
+//! other way says that it is this replica's turn.
+
+use bytes::{BufMut, Bytes};
+use listen::{ReadHalf, WriteHalf};
+use stdx::{GroupId, NodeId};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+
+use crate::node::handle::ReplicaHandle;
+use crate::shards::supply::{PIECES_MAX, Piece, Source};
+use crate::transport::frame::{
+    FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, put_chunk, take_chunk, take_u64,
+};
+use crate::transport::peers::Transport;
+use crate::transport::stream::open;
+
+/// Gets a group's snapshot from another node, for `source` to pass on.
+pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, source: Source) {
+    let pieces = source.pieces.clone();
+    if let Err(error) = ask(transport, node, group, source).await {
+        // Whoever wanted it may be gone.
+        drop(pieces.send(Err(format!("{node}: {error}").into())).await);
+    }
+}
+
+async fn ask(
+    transport: &Transport,
+    node: NodeId,
+    group: GroupId,
+    source: Source,
+) -> Result<(), FrameError> {
+    let Source { halt, turn, pieces } = source;
+    let mut item = ItemBuilder::new(Kind::Fetch);
+    item.body().put_u64_le(group.get());
+    put_chunk(item.body(), &halt);
+    item.body()
+        .put_slice(&transport.hello(node)[HEADER_BYTES..]);
+    let (mut reader, mut writer) = open(transport, node, item.finish()).await?;
+    if !pass_on(&mut reader, &pieces).await? || turn.await.is_err() {
+        return Ok(());
+    }
+    writer.write_all(&piece(&[])).await?;
+    writer.flush().await?;
+    while pass_on(&mut reader, &pieces).await? {}
+    Ok(())
+}
+
+/// Passes on one piece; false at the end. Who reads the snapshot notices if that came too early.
+async fn pass_on(
+    reader: &mut ItemReader<ReadHalf>,
+    pieces: &mpsc::Sender<Piece>,
+) -> Result<bool, FrameError> {
+    match reader.next().await {
+        Ok((Kind::Piece, body)) => Ok(pieces.send(Ok(body)).await.is_ok()),
+        Ok((Kind::Refusal, text)) => {
+            let text = String::from_utf8_lossy(&text);
+            Err(FrameError::Refused(text.into()))
+        }
+        Ok(_) => Err(FrameError::Malformed {
+            what: "an item on the way to a snapshot",
+        }),
+        Err(FrameError::Closed) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn piece(bytes: &[u8]) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Piece);
+    item.body().put_slice(bytes);
+    item.finish()
+}
+
+fn refusal(text: &str) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Refusal);
+    item.body().put_slice(text.as_bytes());
+    item.finish()
+}
+
+/// Sends another node what it asked for, until it goes away.
+pub(crate) async fn answer_fetch(
+    home: &ReplicaHandle,
+    mut body: Bytes,
+    reader: &mut ItemReader<ReadHalf>,
+    mut writer: WriteHalf,
+) -> Result<(), FrameError> {
+    let group = GroupId::new(take_u64(&mut body)?);
+    let halt = take_chunk(&mut body)?;
+    if let Err(error) = home.transport.check_hello(Kind::Hello, body, None) {
+        writer.write_all(&refusal(&error.to_string())).await?;
+        writer.shutdown().await?;
+        return Err(error);
+    }
+    let (turn, its_turn) = oneshot::channel();
+    let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
+    let source = Source {
+        halt,
+        turn: its_turn,
+        pieces: sender,
+    };
+    match home.of_group(group) {
+        Some(handle) => drop(spawn_blocking(move || {
+            source.serve(&*handle.replica.engine);
+        })),
+        None => drop(source.pieces.try_send(Err("it has no replica".into()))),
+    }
+    let mut turn = Some(turn);
+    loop {
+        tokio::select! {
+            next = pieces.recv() => match next {
+                Some(Ok(bytes)) => {
+                    writer.write_all(&piece(&bytes)).await?;
+                    writer.flush().await?;
+                }
+                Some(Err(text)) => {
+                    writer.write_all(&refusal(&text)).await?;
+                    return Ok(writer.shutdown().await?);
+                }
+                None => return Ok(writer.shutdown().await?),
+            },
+            item = reader.next() => match (item?, turn.take()) {
+                ((Kind::Piece, _), Some(turn)) => {
+                    let _is_there = turn.send(());
+                }
+                _ => return Err(FrameError::Malformed { what: "an item behind a question" }),
+            },
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Looking after the groups of a node: which of them it has, and all that their leaders do without being asked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::shards::ShiftStep;
+use kv_core::{SLOT_COUNT, SlotSet};
+use shard_core::{Leader as _, lead};
+use stdx::GroupId;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::ShardError;
+use super::leaders::{Succession, announce};
+use super::load::spread_by_load;
+use super::members::change_members;
+use super::parts::end_abandoned;
+use super::restore::Sealed;
+use super::rules::adopt_rules;
+use crate::error::describe;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+use crate::node::watches::watch::tell_watches;
+use crate::shards::backoff::PERIOD;
+use crate::shards::controller_sync::escort;
+use crate::shards::migration_source::MigrationSource;
+
+/// Looks after the groups of a node for as long as it runs.
+pub(crate) async fn tend_groups(handle: ReplicaHandle) {
+    // They end when the node does, or when other nodes have the group.
+    let mut tended: BTreeMap<GroupId, JoinSet<()>> = BTreeMap::new();
+    // Those that the node is leaving. Should one of them come back, it begins when that is done.
+    let (mut leaving, mut left) = (BTreeSet::new(), JoinSet::new());
+    let mut news = handle.node().shards.watch();
+    let mut controller = JoinSet::new();
+    loop {
+        if handle.was_sharded() && controller.is_empty() {
+            controller.spawn(escort(handle.clone()));
+        }
+        if let Some(known) = handle.node().shards.known() {
+            let own = handle.node().identity.node;
+            for (id, group) in &known.configuration.groups {
+                // Every node belongs to the home group.
+                if leaving.contains(id) {
+                    continue;
+                }
+                if *id != HOME_GROUP && !tended.contains_key(id) && handle.has_lost(*id) {
+                    let (handle, id) = (handle.clone(), *id);
+                    leaving.insert(id);
+                    left.spawn(async move {
+                        handle.renew(id).await;
+                        id
+                    });
+                    continue;
+                }
+                if *id != HOME_GROUP && !group.hosts().any(|node| node == own) {
+                    tended.remove(id);
+                    if handle.of_group(*id).is_some() {
+                        let (handle, id) = (handle.clone(), *id);
+                        leaving.insert(id);
+                        left.spawn(async move {
+                            handle.leave(id).await;
+                            id
+                        });
+                    }
+                    continue;
+                }
+                if tended.contains_key(id) {
+                    continue;
+                }
+                match handle.host(*id, group.first_members(own).to_vec()).await {
+                    Ok(()) => tended.extend(tasks_of(&handle, *id).map(|tasks| (*id, tasks))),
+                    Err(error) => {
+                        tracing::error!("{own} can't take part in {id}: {}", describe(&error));
+                    }
+                }
+            }
+        }
+        tokio::select! {
+            changed = news.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            Some(Ok(group)) = left.join_next() => {
+                leaving.remove(&group);
+            }
+        }
+    }
+}
+
+/// Begins all that is done for a group that is here.
+fn tasks_of(home: &ReplicaHandle, group: GroupId) -> Option<JoinSet<()>> {
+    let handle = home.of_group(group)?;
+    let mut tasks = JoinSet::new();
+    if group == HOME_GROUP {
+        tasks.spawn(spread_by_load(handle.clone()));
+    } else {
+        tasks.spawn(tell_watches(handle.clone()));
+    }
+    tasks.spawn(end_abandoned(handle.clone()));
+    tasks.spawn(tend(handle, home.clone()));
+    Some(tasks)
+}
+
+/// Looks after one group while this node leads it.
+async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
+    let group = handle.replica.group;
+    let mut news = handle.node().shards.watch();
+    let mut rules = home.replica.published.watch_members();
+    let mut leadership = handle.replica.published.watch_leadership();
+    let mut succession = Succession::default();
+    let mut sealed = Sealed::default();
+    loop {
+        let role = *leadership.borrow_and_update();
+        // Nothing is left half done in a group that doesn't wake up first.
+        let mut looks_again = true;
+        if role.serves {
+            if let Err(error) = sealed.look(&handle).await {
+                tracing::debug!("{group}: {}", describe(&error));
+            }
+            match lead_once(&handle, &home).await {
+                Ok(true) => continue,
+                Ok(false) => {
+                    let is_waiting = succession.look(&handle).await;
+                    looks_again = is_waiting || !role.dozes || !is_at_rest(&handle);
+                }
+                Err(error) => tracing::debug!("{group}: {}", describe(&error)),
+            }
+        }
+        if group == HOME_GROUP {
+            handle.node().shards.come_together(&handle.view());
+            if handle.is_sharded()
+                && let Err(error) = handle.declare_resp_address().await
+            {
+                tracing::debug!("others don't know this node's door: {error}");
+            }
+        }
+        let cares = role.serves || group == HOME_GROUP;
+        tokio::select! {
+            _ = leadership.changed() => {}
+            _ = news.changed(), if cares => {}
+            _ = rules.changed(), if cares => {}
+            () = sleep(PERIOD), if cares && looks_again => {}
+        }
+        if role.serves && !handle.replica.published.leadership().serves {
+            // The next leader counts them.
+            count_slots(group, 0);
+            succession = Succession::default();
+        }
+    }
+}
+
+/// Does what is next; whether there may be more.
+async fn lead_once(handle: &ReplicaHandle, home: &ReplicaHandle) -> Result<bool, ShardError> {
+    // Nothing else depends on these two.
+    let (adopted, announced) = tokio::join!(adopt_rules(handle, home), announce(handle));
+    if change_members(handle).await? || handle.is_sharded() && tend_once(handle).await? {
+        return Ok(true);
+    }
+    Ok(adopted? || announced?)
+}
+
+/// Whether nothing waits for time to pass.
+fn is_at_rest(handle: &ReplicaHandle) -> bool {
+    let is_placed = handle.node().shards.known().is_none_or(|known| {
+        let group = known.configuration.groups.get(&handle.replica.group);
+        group.is_none_or(|it| it.before.is_empty())
+    });
+    is_placed && handle.view().sealed_restore().is_none()
+}
+
+/// Does what is next about slots; whether there may be more.
+async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
+    let group = handle.replica.group;
+    let Some(known) = handle.node().shards.known() else {
+        return Ok(false);
+    };
+    if group != HOME_GROUP && handle.view().slots().is_none() {
+        MigrationSource(handle).shift(0, ShiftStep::Found).await?;
+    }
+    let slots = handle.view().slots().map(SlotSet::len);
+    count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
+    let gives = known.givers.contains(&group);
+    lead(&MigrationSource(handle), &known.configuration, gives).await
+}
+
+fn count_slots(group: GroupId, slots: usize) {
+    let slots = u32::try_from(slots).expect("there are few slots");
+    metrics::gauge!("kontiki_group_slots", "group" => group.get().to_string()).set(slots);
+}

@@ -1,0 +1,179 @@
+//! Where clients find the leaders of the groups: what `CLUSTER SLOTS` is made of.
+//!
+//! Nodes write down where their Redis door is, once there are several groups.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use kv_core::{Batch, Command, SystemChange, SystemRecord};
+use listen::host_of;
+use stdx::{GroupId, NodeId};
+
+use super::ShardError;
+use crate::api::monitor::Monitor;
+use crate::ids::HOME_GROUP;
+use crate::node::handle::ReplicaHandle;
+
+/// What the names of these records begin with; the node's number follows.
+const PREFIX: &[u8] = b"doors/resp/";
+
+/// A node, as Redis clients reach it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Place {
+    /// The node.
+    pub node: NodeId,
+    /// Its host name or IP address.
+    pub host: String,
+    /// Its RESP port.
+    pub port: u16,
+}
+
+impl Place {
+    fn read((name, record): (&Bytes, &SystemRecord)) -> Option<Self> {
+        let node = core::str::from_utf8(name.strip_prefix(PREFIX)?).ok()?;
+        let address = core::str::from_utf8(&record.value).ok()?;
+        let (_, port) = address.rsplit_once(':')?;
+        Some(Self {
+            node: NodeId::new(node.parse().ok()?),
+            // Redis clients expect IPv6 addresses without brackets.
+            host: host_of(address).to_owned(),
+            port: port.parse().ok()?,
+        })
+    }
+}
+
+/// Who serves what.
+#[derive(Clone, Debug)]
+pub struct Topology {
+    /// The number of the configuration.
+    pub number: u64,
+    /// All nodes whose door is known.
+    pub places: Vec<Place>,
+    /// The nodes of each group whose door is known, its leader first.
+    pub groups: BTreeMap<GroupId, Vec<NodeId>>,
+    /// Runs of slots, and who has them.
+    pub runs: Vec<(u16, u16, GroupId)>,
+}
+
+impl Topology {
+    /// A node's RESP address, if it is known.
+    #[must_use]
+    pub fn place(&self, node: NodeId) -> Option<&Place> {
+        self.places.iter().find(|place| place.node == node)
+    }
+
+    /// The runs of a group.
+    pub fn runs_of(&self, group: GroupId) -> impl Iterator<Item = (u16, u16)> {
+        let runs = self.runs.iter();
+        runs.filter(move |(.., of)| *of == group)
+            .map(|(first, last, _)| (*first, *last))
+    }
+
+    /// The groups that a node leads.
+    pub fn led_by(&self, node: NodeId) -> impl Iterator<Item = GroupId> {
+        let led = move |nodes: &Vec<NodeId>| nodes.first() == Some(&node);
+        let groups = self.groups.iter();
+        groups.filter(move |(_, it)| led(it)).map(|(id, _)| *id)
+    }
+}
+
+impl ReplicaHandle {
+    /// The host that cluster clients should dial to reach a listener of this node at `local`. With
+    /// TLS, that is one which the certificate is valid for.
+    pub(crate) fn client_host(&self, local: IpAddr) -> String {
+        let advertised = self.transport.address(self.node().identity.node);
+        let advertised = advertised.as_deref().map(host_of);
+        let ip = local.to_canonical().to_string();
+        // A wildcard listener is reached at the same host as other nodes use.
+        let host = advertised.filter(|_| local.is_unspecified()).unwrap_or(&ip);
+        let tls = self.node().config.tls.as_ref();
+        let certified = tls.and_then(|tls| tls.certified_host(&[host, advertised.unwrap_or(host)]));
+        certified.unwrap_or_else(|| host.to_owned())
+    }
+
+    /// Writes down where this node's Redis door is, unless that is known.
+    pub(super) async fn declare_resp_address(&self) -> Result<(), ShardError> {
+        let own = self.node().identity.node;
+        let Some(door) = self.node().resp_address.get() else {
+            return Ok(());
+        };
+        let host = self.client_host(door.ip());
+        let (name, address) = (name_of(own), format!("{host}:{}", door.port()));
+        let known = self.view().system().get(&name).cloned();
+        if known.is_some_and(|known| known.value == address.as_bytes()) {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        batch.push(&Command::System(Box::new(SystemChange {
+            expected: Vec::new(),
+            writes: vec![(&name, Some(address.as_bytes()))],
+        })));
+        self.ask(HOME_GROUP, batch).await?;
+        Ok(())
+    }
+}
+
+/// The name of a node's record.
+fn name_of(node: NodeId) -> Vec<u8> {
+    [PREFIX, node.get().to_string().as_bytes()].concat()
+}
+
+impl Monitor {
+    /// Who serves what; `None` while one group has everything.
+    pub fn topology(&self) -> Option<Topology> {
+        if !self.home.is_sharded() {
+            return None;
+        }
+        let known = self.home.node().shards.known()?;
+        let configuration = &known.configuration;
+        let home = self.home.of_group(HOME_GROUP)?;
+        let system = home.view().system().clone();
+        let places: Vec<_> = system.list(PREFIX).filter_map(Place::read).collect();
+        let has_listener = |node: &NodeId| places.iter().any(|place| place.node == *node);
+        let mut groups = BTreeMap::new();
+        let mut runs = Vec::new();
+        for (id, held) in &configuration.held_by_each() {
+            let Some(group) = configuration.groups.get(id) else {
+                continue;
+            };
+            let leader = self.home.leader_of(*id);
+            let mut nodes: Vec<_> = group.hosts().filter(has_listener).collect();
+            nodes.sort_by_key(|node| (Some(*node) != leader, *node));
+            groups.insert(*id, nodes);
+            let ranges = held.ranges().into_iter();
+            runs.extend(ranges.map(|(first, last)| (first, last, *id)));
+        }
+        runs.sort_unstable();
+        Some(Topology {
+            number: configuration.number,
+            places,
+            groups,
+            runs,
+        })
+    }
+
+    /// The node that leads a slot's group, if it isn't this one, its door is known, and the slot stays.
+    #[must_use]
+    pub fn leader_elsewhere(&self, slot: u16) -> Option<Place> {
+        if !self.home.is_sharded() {
+            return None;
+        }
+        let known = self.home.node().shards.known()?;
+        let configuration = &known.configuration;
+        let holder = configuration.holder(slot);
+        // Nodes hear one after the other that a slot has arrived. Until the last one has, they would send clients to and fro, and
+        // go-redis gives up after three times (`MaxRedirects`).
+        let mut handovers = configuration.handovers.iter();
+        if configuration.wanted(slot) != holder || handovers.any(|it| it.slots.contains(slot)) {
+            return None;
+        }
+        let leader = self.home.leader_of(holder)?;
+        if leader == self.home.node().identity.node {
+            return None;
+        }
+        let home = self.home.of_group(HOME_GROUP)?;
+        let name = Bytes::from(name_of(leader));
+        Place::read((&name, home.view().system().get(&name)?))
+    }
+}

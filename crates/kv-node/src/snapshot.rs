@@ -1,0 +1,241 @@
+//! Snapshots between nodes: one thread that does all of their file work.
+//!
+//! The sender writes the engine's snapshot to a file first (a *spool*), because a follower reads
+//! it piece by piece, with pauses, from its start or from wherever it was interrupted. The receiver
+//! collects the pieces in a file of its own, and only a complete one touches the engine. See
+//! `receive.rs` for what a crash in between leaves behind.
+
+mod receive;
+mod send;
+
+pub(crate) use receive::{clean_up, pending_installation};
+
+use core::mem;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
+use raft::{LogBase, SnapshotFailure, SnapshotId};
+use stdx::{GroupId, LogIndex, NodeId};
+
+use crate::disk::group_dir;
+use crate::node::inbox::Control;
+use crate::node::replica::Replica;
+use crate::node::shared::Shared;
+use crate::snapshot::receive::Receiver;
+use crate::snapshot::send::Spools;
+
+/// The piece of a snapshot that a follower gets next.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Piece {
+    pub(crate) to: NodeId,
+    pub(crate) snapshot: Option<SnapshotId>,
+    pub(crate) offset: u64,
+    pub(crate) bytes_max: usize,
+    /// An older snapshot would not help: the log begins here.
+    pub(crate) floor: LogIndex,
+}
+
+/// Work for the snapshot thread.
+#[derive(Debug)]
+pub(crate) enum Job {
+    Read {
+        group: GroupId,
+        piece: Piece,
+    },
+    Release {
+        group: GroupId,
+        to: NodeId,
+        snapshot: SnapshotId,
+    },
+    Store {
+        group: GroupId,
+        snapshot: SnapshotId,
+        offset: u64,
+        data: Bytes,
+    },
+    Install {
+        group: GroupId,
+        snapshot: SnapshotId,
+        base: LogBase,
+    },
+    Discard {
+        group: GroupId,
+        snapshot: SnapshotId,
+    },
+    /// The log stands on the installed snapshot: its files are not needed any more.
+    Forget(GroupId),
+    /// This node has left the group.
+    Leave(GroupId),
+}
+
+impl Job {
+    const fn group(&self) -> GroupId {
+        match self {
+            Self::Read { group, .. }
+            | Self::Release { group, .. }
+            | Self::Store { group, .. }
+            | Self::Install { group, .. }
+            | Self::Discard { group, .. }
+            | Self::Forget(group)
+            | Self::Leave(group) => *group,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    jobs: Vec<Job>,
+    closed: bool,
+}
+
+/// The way to the snapshot thread. Bounded: Raft has one piece per follower under way.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    state: Mutex<State>,
+    notifier: Condvar,
+}
+
+impl Queue {
+    pub(crate) fn push(&self, job: Job) {
+        self.state.lock().jobs.push(job);
+        self.notifier.notify_one();
+    }
+
+    pub(crate) fn close(&self) {
+        self.state.lock().closed = true;
+        self.notifier.notify_one();
+    }
+
+    fn take(&self) -> Option<Vec<Job>> {
+        let mut state = self.state.lock();
+        loop {
+            if state.closed {
+                return None;
+            }
+            if !state.jobs.is_empty() {
+                return Some(mem::take(&mut state.jobs));
+            }
+            self.notifier.wait(&mut state);
+        }
+    }
+}
+
+/// The snapshot thread.
+pub(crate) struct SnapshotThread {
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) files: BTreeMap<GroupId, Files>,
+}
+
+/// The snapshots of one group that are sent and received.
+pub(crate) struct Files {
+    replica: Arc<Replica>,
+    spools: Spools,
+    receiver: Receiver,
+}
+
+impl Files {
+    fn new(replica: Arc<Replica>) -> Self {
+        let dir = group_dir(&replica.node.config.data_dir, replica.group).join("snapshots");
+        Self {
+            replica,
+            spools: Spools::new(dir.clone()),
+            receiver: Receiver::new(dir),
+        }
+    }
+}
+
+impl SnapshotThread {
+    /// Works until the queue is closed.
+    pub(crate) fn run(mut self) -> Result<(), String> {
+        while let Some(jobs) = self.queue.take() {
+            for job in jobs {
+                self.work(job)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The files of a group; `None` if it isn't here any more, or not yet: then nobody waits for an answer.
+    fn files(&mut self, group: GroupId) -> Option<&mut Files> {
+        Some(match self.files.entry(group) {
+            Entry::Occupied(files) => files.into_mut(),
+            Entry::Vacant(place) => place.insert(Files::new(self.shared.replicas.get(group)?)),
+        })
+    }
+
+    fn work(&mut self, job: Job) -> Result<(), String> {
+        let group = job.group();
+        let Some(files) = self.files(group) else {
+            return Ok(());
+        };
+        let Files {
+            replica,
+            spools,
+            receiver,
+        } = files;
+        let engine = &*replica.engine;
+        let answer = match job {
+            Job::Read { group, piece } => match spools.read(engine, piece) {
+                Ok(chunk) => Control::ChunkRead(group, chunk),
+                Err(error) => {
+                    let to = piece.to;
+                    tracing::warn!("could not read a snapshot for {to}: {error}; trying again");
+                    Control::SnapshotFailed(group, SnapshotFailure::Read { to })
+                }
+            },
+            Job::Release { to, snapshot, .. } => {
+                spools.release(to, snapshot);
+                return Ok(());
+            }
+            Job::Store {
+                group,
+                snapshot,
+                offset,
+                data,
+            } => match receiver.store(snapshot, offset, &data) {
+                Ok(bytes) => Control::ChunkStored {
+                    group,
+                    snapshot,
+                    bytes,
+                },
+                Err(error) => {
+                    tracing::warn!("could not store a piece of a snapshot: {error}");
+                    Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
+                }
+            },
+            Job::Install {
+                group,
+                snapshot,
+                base,
+            } => match receiver.install(engine, group, snapshot, &base)? {
+                Ok(()) => Control::Installed {
+                    group,
+                    snapshot,
+                    index: base.index,
+                },
+                Err(error) => {
+                    tracing::warn!("could not install a snapshot: {error}; asking again");
+                    Control::SnapshotFailed(group, SnapshotFailure::Receive { snapshot })
+                }
+            },
+            Job::Discard { snapshot, .. } => {
+                receiver.discard(snapshot);
+                return Ok(());
+            }
+            Job::Forget(_) => {
+                receiver.forget();
+                return Ok(());
+            }
+            Job::Leave(_) => {
+                self.files.remove(&group);
+                return Ok(());
+            }
+        };
+        self.shared.inbox.control(answer);
+        Ok(())
+    }
+}

@@ -1,0 +1,449 @@
+//! What one node has on disk, made into a cluster of its own: for when the majority is lost for good.
+//!
+//! The old directory is read and never changed. All of it happens in a copy beside the new name, which
+//! it gets when it is whole. The copy is of a new cluster, so that nobody who is left of the old one
+//! ever talks to it.
+
+mod copy;
+mod error;
+mod groups;
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::{Engine as _, EngineError, FjallEngine, SnapshotSource};
+use kv_core::SlotSet;
+use kv_core::system::SHARDS;
+use raft::{LogBase, Membership, Payload};
+use shard_core::CONTROLLER;
+use stdx::{GroupId, LogIndex, NodeId, Term};
+use wal::{CorruptError, DumpError, LogReader, OpenError, Opened, Recovered};
+
+use crate::disk::{DataDir, Identity, group_dir};
+use crate::ids::{HOME_GROUP, random};
+use crate::log_entry::{KIND_MEMBERSHIP, decode_entry};
+use crate::log_lines::LogLines;
+use crate::node::hosting;
+use crate::node::recovery::write_base;
+use crate::snapshot::pending_installation;
+pub use error::SurvivorError;
+
+/// Bytes of entries that are applied at once.
+const PIECE_BYTES: usize = 4 << 20;
+/// Damaged places that are cut off before a log is given up: each may hide another one.
+const CUTS_MAX: u32 = 100;
+
+/// A node's data directory, locked.
+#[derive(Debug)]
+pub struct Survivor {
+    data: DataDir,
+    identity: Identity,
+    members: BTreeSet<NodeId>,
+    last: Option<(Term, LogIndex)>,
+    /// The same of all groups beside the first one.
+    others: BTreeMap<GroupId, Option<(Term, LogIndex)>>,
+    damage: Option<CorruptError>,
+}
+
+/// A cluster that was made of a survivor.
+#[derive(Clone, Debug)]
+pub struct Revived {
+    /// The new cluster's number.
+    pub cluster: u64,
+    /// The last entry that it holds.
+    pub revision: LogIndex,
+    /// What the survivor knew to be committed. What follows it may have been refused or forgotten.
+    pub committed: LogIndex,
+    /// The number of keys.
+    pub keys: u64,
+    /// When the last entry was written, in milliseconds since 1970.
+    pub date_ms: u64,
+    /// Where the old log could not be read: what stood behind that is missing.
+    pub damage: Option<CorruptError>,
+    /// The groups that it was made of, if there were several.
+    pub groups: Vec<Found>,
+    /// Slots whose keys nobody had.
+    pub lost: SlotSet,
+}
+
+/// What was found of a group.
+#[derive(Clone, Copy, Debug)]
+pub struct Found {
+    /// Which one.
+    pub group: GroupId,
+    /// The node that knew the most of it.
+    pub node: NodeId,
+    /// Its last entry.
+    pub revision: LogIndex,
+}
+
+impl Survivor {
+    /// Looks at the directory of a node that doesn't run.
+    ///
+    /// # Errors
+    ///
+    /// When it is none, or in use.
+    pub fn open(dir: &Path) -> Result<Self, SurvivorError> {
+        let no_node = || SurvivorError::NoNode {
+            dir: dir.to_path_buf(),
+        };
+        // Opening would make it.
+        if !dir.join("IDENTITY").is_file() {
+            return Err(no_node());
+        }
+        let data = DataDir::open(dir)?;
+        let identity = data.identity()?.ok_or_else(no_node)?;
+        let copied = wal::open_copy(&data.join("wal"), Arc::new(LogLines), vec![KIND_MEMBERSHIP]);
+        let (mut groups, damage) = match copied {
+            Ok(copied) => (copied.opened.groups, None),
+            Err(DumpError::Open(OpenError::Corrupt(damage))) => (BTreeMap::new(), Some(damage)),
+            Err(error) => return Err(error.into()),
+        };
+        let found = groups.remove(&HOME_GROUP).unwrap_or_default();
+        let others = hosting::on_disk(dir)?.into_iter();
+        Ok(Self {
+            others: others
+                .map(|(group, _)| (group, groups.get(&group).map(last)))
+                .collect(),
+            members: members(&found).unwrap_or_else(|| identity.voters.iter().copied().collect()),
+            last: damage.is_none().then(|| last(&found)),
+            data,
+            identity,
+            damage,
+        })
+    }
+
+    /// Where it is.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.data.path()
+    }
+
+    /// Which node it is.
+    #[must_use]
+    pub const fn node(&self) -> NodeId {
+        self.identity.node
+    }
+
+    /// Its cluster.
+    #[must_use]
+    pub const fn cluster(&self) -> u64 {
+        self.identity.cluster
+    }
+
+    /// Who had a vote in the cluster, as far as this node knew.
+    #[must_use]
+    pub const fn members(&self) -> &BTreeSet<NodeId> {
+        &self.members
+    }
+
+    /// Term and index of its last entry: the higher, the more it knows. Nothing if its log is damaged.
+    #[must_use]
+    pub const fn last(&self) -> Option<(Term, LogIndex)> {
+        self.last
+    }
+
+    /// The same of any of its groups.
+    fn last_of(&self, group: GroupId) -> Option<(Term, LogIndex)> {
+        match group {
+            HOME_GROUP => self.last,
+            group => self.others.get(&group).copied().flatten(),
+        }
+    }
+
+    /// The other groups of its cluster that it has replicas of.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        let groups = self.others.keys().copied();
+        groups.filter(|group| *group != CONTROLLER)
+    }
+
+    /// Whether its cluster has had several groups. This node may have none of the others.
+    #[must_use]
+    pub fn has_groups(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// What is wrong with its log.
+    #[must_use]
+    pub const fn damage(&self) -> Option<&CorruptError> {
+        self.damage.as_ref()
+    }
+
+    /// The state that its last checkpoint left on disk, as a snapshot.
+    ///
+    /// # Errors
+    ///
+    /// When the storage engine can't be read.
+    pub fn checkpoint(&self) -> Result<Box<dyn SnapshotSource>, SurvivorError> {
+        self.checkpoint_of(HOME_GROUP)
+    }
+
+    /// The same of any of its groups.
+    ///
+    /// # Errors
+    ///
+    /// When the storage engine can't be read.
+    pub fn checkpoint_of(&self, group: GroupId) -> Result<Box<dyn SnapshotSource>, SurvivorError> {
+        let dir = group_dir(self.dir(), group).join("engine");
+        let read = open_engine(&dir, group).and_then(|engine| engine.snapshot());
+        read.map_err(|source| SurvivorError::Engine { dir, source })
+    }
+
+    /// Makes a cluster of it, in a directory that isn't there yet or is empty.
+    ///
+    /// # Errors
+    ///
+    /// When the directory is taken, the disk full, or the storage engine damaged. Nothing is left then.
+    pub fn revive(self, into: &Path) -> Result<Revived, SurvivorError> {
+        if self.has_groups() {
+            return Self::revive_together(&[self], into, Lost::Refuse);
+        }
+        stage(into, |staged| self.revive_in(staged))
+    }
+
+    /// Makes a cluster of one group out of one that had several. Of each, the survivor is taken that knows the most of it.
+    /// `lost`: what to do if nobody has some of the keys.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::revive`].
+    pub fn revive_together(
+        survivors: &[Self],
+        into: &Path,
+        lost: Lost,
+    ) -> Result<Revived, SurvivorError> {
+        stage(into, |staged| groups::revive(survivors, staged, lost))
+    }
+
+    fn revive_in(self, staged: &Path) -> Result<Revived, SurvivorError> {
+        let new = DataDir::open(staged)?;
+        for name in ["engine", "snapshots"] {
+            copy::copy(&self.data.join(name), &new.join(name))?;
+        }
+        let old_log = new.join("old-wal");
+        copy::copy(&self.data.join("wal"), &old_log)?;
+
+        let dir = new.join("engine");
+        let of_engine = |source| SurvivorError::Engine {
+            dir: self.data.join("engine"),
+            source,
+        };
+        let engine = open_engine(&dir, HOME_GROUP).map_err(of_engine)?;
+        // A crash may have left the engine behind the log's beginning.
+        pending_installation(&new.join("snapshots"), &engine)?;
+        let committed = engine.applied();
+        let (mut opened, mut damage) = open_damaged(&old_log)?;
+        let found = opened.as_mut().and_then(|it| it.groups.remove(&HOME_GROUP));
+        let found = found.unwrap_or_default();
+        if let Some(opened) = &opened {
+            let reader = opened.log.reader();
+            let last = (HOME_GROUP, found.last_index);
+            damage = apply(&engine, &*reader, last)?.or(damage);
+        }
+        drop(opened);
+        if engine.view().system().list(SHARDS).next().is_some() {
+            // It ended before group 0 had begun here.
+            drop(engine);
+            for dir in [dir, new.join("snapshots"), old_log] {
+                copy::remove(&dir)?;
+            }
+            drop(new);
+            return groups::revive(&[self], staged, Lost::Refuse);
+        }
+        let revision = engine.persist().map_err(of_engine)?;
+        let view = engine.view();
+        let (keys, time) = (view.len(), view.time());
+        drop(view);
+        let term = engine.applied_term();
+        drop(engine);
+        copy::remove(&new.join("snapshots"))?;
+        let cluster = self.begin(&new, &old_log, (revision, term))?;
+        copy::remove(&old_log)?;
+        Ok(Revived {
+            cluster,
+            revision,
+            committed,
+            keys,
+            date_ms: time.date_of(time.now_ms()),
+            damage: damage.map(|damage| self.damage_in(&old_log, damage)),
+            groups: Vec::new(),
+            lost: SlotSet::default(),
+        })
+    }
+
+    /// Begins a cluster of this node alone behind an entry. Its log is in the form of another one.
+    fn begin(
+        &self,
+        new: &DataDir,
+        old_log: &Path,
+        (index, term): (LogIndex, Term),
+    ) -> Result<u64, SurvivorError> {
+        let identity = Identity {
+            cluster: random(),
+            node: self.node(),
+            voters: vec![self.node()],
+            joining: false,
+            store: random(),
+            promise: Duration::ZERO,
+        };
+        let base = LogBase {
+            index,
+            term,
+            membership: Arc::new(Membership::of_voters([self.node()])),
+        };
+        begin_log(&new.join("wal"), old_log, identity.cluster, &base)?;
+        new.create_identity(&identity, self.data.identity_file().levels()?)?;
+        Ok(identity.cluster)
+    }
+
+    /// Damage of a copied log, where it is in the original.
+    fn damage_in(&self, copy: &Path, damage: CorruptError) -> CorruptError {
+        CorruptError {
+            file: self.original(copy, &damage.file),
+            ..damage
+        }
+    }
+
+    /// The file that a file of the copied log was copied from.
+    fn original(&self, copy: &Path, file: &Path) -> PathBuf {
+        let name = file.strip_prefix(copy).unwrap_or(file);
+        self.data.join("wal").join(name)
+    }
+}
+
+/// What to do if nobody has some of the keys.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Lost {
+    /// Say so, and make nothing.
+    Refuse,
+    /// Go on without them.
+    Accept,
+}
+
+/// Makes a directory under another name, which it keeps until it is whole.
+fn stage(
+    into: &Path,
+    make: impl FnOnce(&Path) -> Result<Revived, SurvivorError>,
+) -> Result<Revived, SurvivorError> {
+    if !copy::is_free(into) {
+        return Err(SurvivorError::Taken {
+            dir: into.to_path_buf(),
+        });
+    }
+    let mut name = into.file_name().unwrap_or_default().to_owned();
+    name.push(".part");
+    let staged = into.with_file_name(name);
+    copy::remove(&staged)?;
+    let revived = make(&staged).and_then(|revived| {
+        copy::rename(&staged, into)?;
+        Ok(revived)
+    });
+    if revived.is_err() {
+        // The first error says more; a later attempt removes it again.
+        let _left = copy::remove(&staged);
+    }
+    revived
+}
+
+fn last(found: &Recovered) -> (Term, LogIndex) {
+    let term = found
+        .terms
+        .last()
+        .map_or(found.base.term, |(_, term)| *term);
+    (term, found.last_index)
+}
+
+/// Who has a vote, as the log has it; `None` if it never said so.
+fn members(found: &Recovered) -> Option<BTreeSet<NodeId>> {
+    let newest = found.special.last().map(|entry| &entry.payload);
+    let mut encoded = newest.unwrap_or(&found.base.data).clone();
+    let membership = raft::wire::decode_membership(&mut encoded).ok()?;
+    Some(membership.voters)
+}
+
+fn open_engine(dir: &Path, group: GroupId) -> Result<FjallEngine, EngineError> {
+    let options = engine::Options {
+        group: u32::try_from(group.get()).expect("groups are numbered densely"),
+        ..engine::Options::default()
+    };
+    FjallEngine::open(dir, options)
+}
+
+/// How to open a log like the one in `like`.
+fn log_options(like: &Path, cluster: Option<u64>) -> Result<wal::Options, SurvivorError> {
+    let missing = || DumpError::Missing {
+        dir: like.to_path_buf(),
+    };
+    let found = wal::identity(like)?.ok_or_else(missing)?;
+    let mut options = wal::Options::new(wal::Identity {
+        cluster: cluster.unwrap_or(found.cluster),
+        ..found
+    });
+    if wal::format(like)?.as_deref() != Some(options.format.name()) {
+        options.format = wal::Format::Text(Arc::new(LogLines));
+    }
+    Ok(options)
+}
+
+/// Opens a copied log. Where it is damaged, it ends before that.
+fn open_damaged(dir: &Path) -> Result<(Option<Opened>, Option<CorruptError>), SurvivorError> {
+    let options = log_options(dir, None)?;
+    let mut first = None;
+    for _ in 0..CUTS_MAX {
+        match wal::open(dir, options.clone()) {
+            Ok(opened) => return Ok((Some(opened), first)),
+            Err(OpenError::Corrupt(damage)) => {
+                let is_cut = copy::cut(&damage.file, damage.offset)?;
+                first.get_or_insert(damage);
+                if !is_cut {
+                    break;
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok((None, first))
+}
+
+/// Applies what the log holds behind the engine's state; the damage at which that ended.
+fn apply(
+    engine: &FjallEngine,
+    log: &dyn LogReader,
+    (group, last): (GroupId, LogIndex),
+) -> Result<Option<CorruptError>, SurvivorError> {
+    while engine.applied() < last {
+        let from = engine.applied().next();
+        let entries = match log.entries(group, from, last, PIECE_BYTES) {
+            Ok(entries) => entries,
+            Err(wal::ReadError::Corrupt(damage)) => return Ok(Some(damage)),
+            Err(error) => {
+                return Err(SurvivorError::Entries {
+                    from,
+                    source: error,
+                });
+            }
+        };
+        for entry in entries {
+            let index = entry.index;
+            let entry = decode_entry(entry).ok_or(SurvivorError::Unknown { index })?;
+            let payload: &[u8] = match &entry.payload {
+                Payload::Data(data) => data,
+                Payload::Noop | Payload::Membership(_) => &[],
+            };
+            let applied = engine.apply(index, entry.term, payload, None);
+            applied.map_err(|source| SurvivorError::Apply { index, source })?;
+        }
+    }
+    Ok(None)
+}
+
+/// Makes a log that begins after `base`, in the format of another one.
+fn begin_log(dir: &Path, like: &Path, cluster: u64, base: &LogBase) -> Result<(), SurvivorError> {
+    let Opened { mut log, .. } = wal::open(dir, log_options(like, Some(cluster))?)?;
+    if base.index > LogIndex::ZERO {
+        write_base(&mut *log, HOME_GROUP, base)?;
+    }
+    Ok(())
+}

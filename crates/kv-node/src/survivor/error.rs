@@ -1,0 +1,104 @@
+//! Why no cluster can be made of a survivor.
+
+use std::io;
+use std::path::PathBuf;
+
+use kv_core::SlotSet;
+use stdx::LogIndex;
+use thiserror::Error;
+
+use crate::error::StartError;
+
+/// Why no cluster can be made of a survivor. Its directory is as it was.
+#[derive(Debug, Error)]
+pub enum SurvivorError {
+    /// There is nothing to begin with.
+    #[error("{} holds no node's data", dir.display())]
+    NoNode {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// Nothing may be overwritten.
+    #[error("{} is there and not empty", dir.display())]
+    Taken {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// A part of the data would be missing.
+    #[error("the keys of slots {slots} are in none of these directories")]
+    Missing {
+        /// Which slots.
+        slots: SlotSet,
+    },
+    /// There was nothing before, and not everything came.
+    #[error("a backup was being restored: restore it again, into a new cluster")]
+    Restoring,
+    /// The directory can't be used.
+    #[error(transparent)]
+    Start(Box<StartError>),
+    /// There is no log, or one that this release can't read.
+    #[error(transparent)]
+    Log(#[from] wal::DumpError),
+    /// Entries can't be read.
+    #[error("the log can't be read from entry {from} on")]
+    Entries {
+        /// The first of them.
+        from: LogIndex,
+        /// Why.
+        #[source]
+        source: wal::ReadError,
+    },
+    /// A newer release wrote an entry.
+    #[error("entry {index} is not understood: use the release that wrote it, or a newer one")]
+    Unknown {
+        /// Which.
+        index: LogIndex,
+    },
+    /// An entry can't be applied.
+    #[error("entry {index} can't be applied")]
+    Apply {
+        /// Which.
+        index: LogIndex,
+        /// Why.
+        #[source]
+        source: engine::EngineError,
+    },
+    /// The state on disk can't be read.
+    #[error("the storage engine in {} can't be used", dir.display())]
+    Engine {
+        /// The directory.
+        dir: PathBuf,
+        /// Why.
+        #[source]
+        source: engine::EngineError,
+    },
+    /// The operating system refused something.
+    #[error("could not {action} {}", path.display())]
+    Io {
+        /// What was tried.
+        action: &'static str,
+        /// On what.
+        path: PathBuf,
+        /// What the operating system said.
+        #[source]
+        source: io::Error,
+    },
+}
+
+impl From<StartError> for SurvivorError {
+    fn from(error: StartError) -> Self {
+        Self::Start(Box::new(error))
+    }
+}
+
+impl From<wal::OpenError> for SurvivorError {
+    fn from(error: wal::OpenError) -> Self {
+        Self::Log(error.into())
+    }
+}
+
+impl From<wal::WalError> for SurvivorError {
+    fn from(error: wal::WalError) -> Self {
+        StartError::from(error).into()
+    }
+}

@@ -1,0 +1,302 @@
+//! Several groups, each from the survivor that knows the most of it, made into one.
+//!
+//! Their logs may end at different moments. What was under way between them is ended as the groups themselves would: slots
+//! are where they were served last, and commands in several groups are done if that was decided.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bytes::BytesMut;
+use engine::{Engine as _, FjallEngine, ReadView, Union};
+use kv_core::shards::{Decision, Part, PartStep, Phase, Shift, ShiftStep, Underway};
+use kv_core::{Batch, Command, Reply, SlotSet, StateMachine, begin_payload};
+use stdx::{GroupId, LogIndex, NodeId, Term};
+use wal::CorruptError;
+
+use super::{
+    Found, Lost, Revived, Survivor, SurvivorError, apply, copy, open_damaged, open_engine,
+};
+use crate::disk::{DataDir, group_dir};
+use crate::ids::HOME_GROUP;
+use crate::snapshot::pending_installation;
+
+/// For how long answers of commands that are ended here are kept, in milliseconds.
+const KEPT_MS: u64 = 60_000;
+
+/// A group as it was left.
+struct Left {
+    group: GroupId,
+    /// Whose it was.
+    node: NodeId,
+    engine: FjallEngine,
+}
+
+pub(super) fn revive(
+    survivors: &[Survivor],
+    staged: &Path,
+    lost: Lost,
+) -> Result<Revived, SurvivorError> {
+    let mut all: BTreeSet<GroupId> = survivors.iter().flat_map(Survivor::groups).collect();
+    all.insert(HOME_GROUP);
+    // Those whose log is damaged come last.
+    let best_of = |group| {
+        let has = |it: &Survivor| group == HOME_GROUP || it.groups().any(|other| other == group);
+        let known = survivors.iter().enumerate().filter(|(_, it)| has(it));
+        let best = known.max_by_key(|(nth, it)| (it.last_of(group), *nth));
+        best.map(|(nth, _)| nth)
+    };
+    let home = best_of(HOME_GROUP).ok_or_else(|| SurvivorError::NoNode {
+        dir: staged.to_path_buf(),
+    })?;
+
+    let new = DataDir::open(staged)?;
+    let old = new.join("old");
+    let (mut groups, mut damage, mut committed) = (Vec::new(), None, LogIndex::ZERO);
+    for (nth, survivor) in survivors.iter().enumerate() {
+        let best = all.iter().filter(|group| best_of(**group) == Some(nth));
+        let best: Vec<_> = best.copied().collect();
+        if best.is_empty() {
+            continue;
+        }
+        let mut taken = take(survivor, &old.join(nth.to_string()), &best)?;
+        damage = damage.or(taken.damage);
+        committed = committed.max(taken.committed);
+        groups.append(&mut taken.groups);
+    }
+    groups.sort_by_key(|left| left.group);
+    let found = groups.iter().map(|left| Found {
+        group: left.group,
+        node: left.node,
+        revision: left.engine.applied(),
+    });
+    let found = found.collect();
+    settle(&groups)?;
+    let mut missing = SlotSet::all();
+    divide(&groups)
+        .iter()
+        .for_each(|slots| missing.remove(slots));
+    if !missing.is_empty() {
+        if lost == Lost::Refuse {
+            return Err(SurvivorError::Missing { slots: missing });
+        }
+        groups.push(nobody(&old.join("nobody"), missing.clone())?);
+    }
+    decide(&groups)?;
+
+    let dir = new.join("engine");
+    let engine = open(&dir, HOME_GROUP)?;
+    let (revision, term) = unite(&groups, &engine, &dir)?;
+    let view = engine.view();
+    let (keys, time) = (view.len(), view.time());
+    drop(view);
+    drop((engine, groups));
+    let log = old.join(home.to_string()).join("wal");
+    let cluster = survivors[home].begin(&new, &log, (revision, term))?;
+    copy::remove(&old)?;
+    Ok(Revived {
+        cluster,
+        revision,
+        committed,
+        keys,
+        date_ms: time.date_of(time.now_ms()),
+        damage,
+        groups: found,
+        lost: missing,
+    })
+}
+
+/// What is taken from one survivor.
+struct Taken {
+    groups: Vec<Left>,
+    damage: Option<CorruptError>,
+    /// What was certain to be committed of the first group.
+    committed: LogIndex,
+}
+
+/// Copies some groups of a survivor, and applies what the log holds of them.
+fn take(survivor: &Survivor, dir: &Path, groups: &[GroupId]) -> Result<Taken, SurvivorError> {
+    make_dir(dir)?;
+    let log = dir.join("wal");
+    copy::copy(&survivor.data.join("wal"), &log)?;
+    let (opened, mut damage) = open_damaged(&log)?;
+    let mut taken = Taken {
+        groups: Vec::new(),
+        damage: None,
+        committed: LogIndex::ZERO,
+    };
+    for &group in groups {
+        let from = group_dir(survivor.dir(), group);
+        let to = dir.join(group.get().to_string());
+        make_dir(&to)?;
+        for name in ["engine", "snapshots"] {
+            copy::copy(&from.join(name), &to.join(name))?;
+        }
+        let engine = open(&to.join("engine"), group)?;
+        // A crash may have left the engine behind the log's beginning.
+        pending_installation(&to.join("snapshots"), &engine)?;
+        if group == HOME_GROUP {
+            taken.committed = engine.applied();
+        }
+        if let Some(opened) = &opened
+            && let Some(found) = opened.groups.get(&group)
+        {
+            let reader = opened.log.reader();
+            let ended = apply(&engine, &*reader, (group, found.last_index))?;
+            damage = damage.or(ended);
+        }
+        let node = survivor.node();
+        taken.groups.push(Left {
+            group,
+            node,
+            engine,
+        });
+    }
+    taken.damage = damage.map(|damage| survivor.damage_in(&log, damage));
+    Ok(taken)
+}
+
+fn make_dir(dir: &Path) -> Result<(), SurvivorError> {
+    files::make_dir(dir).map_err(|source| SurvivorError::Io {
+        action: "make",
+        path: dir.to_path_buf(),
+        source,
+    })
+}
+
+fn open(dir: &Path, group: GroupId) -> Result<FjallEngine, SurvivorError> {
+    open_engine(dir, group).map_err(|source| SurvivorError::Engine {
+        dir: dir.to_path_buf(),
+        source,
+    })
+}
+
+/// Applies a command as if it were the next entry.
+fn run(engine: &FjallEngine, command: &Command<'_>) -> Result<Reply, SurvivorError> {
+    let mut batch = Batch::new();
+    batch.push(command);
+    let mut payload = BytesMut::new();
+    begin_payload(&mut payload, engine.view().now_ms());
+    payload.extend_from_slice(batch.bytes());
+    let (index, term) = (engine.applied().next(), engine.applied_term());
+    let mut replies = Vec::new();
+    let applied = engine.apply(index, term, &payload, Some(&mut replies));
+    applied.map_err(|source| SurvivorError::Apply { index, source })?;
+    Ok(replies.pop().unwrap_or(Reply::Nil))
+}
+
+/// For each group the slots of which it knows the latest.
+fn divide(groups: &[Left]) -> Vec<SlotSet> {
+    let views: Vec<_> = groups.iter().map(|left| left.engine.view()).collect();
+    let machines: Vec<_> = views.iter().map(ReadView::machine).collect();
+    StateMachine::divide(&machines)
+}
+
+/// Has every slot served by the group that knows the latest of it.
+fn settle(groups: &[Left]) -> Result<(), SurvivorError> {
+    for Left { group, engine, .. } in groups {
+        let view = engine.view();
+        if view.is_restoring() {
+            return Err(SurvivorError::Restoring);
+        }
+        let halt = view.machine().halt().map(<[u8]>::to_vec);
+        let is_new = *group != HOME_GROUP && view.slots().is_none();
+        drop(view);
+        if let Some(id) = &halt {
+            let step = PartStep::Resume;
+            run(engine, &Command::Part(Box::new(Part { id, step })))?;
+        }
+        if is_new {
+            shift(engine, 0, ShiftStep::Found)?;
+        }
+    }
+    for (left, slots) in groups.iter().zip(divide(groups)) {
+        let underway = left.engine.view().shifts();
+        for Underway { id, phase, .. } in underway
+            .iter()
+            .filter(|shift| !shift.slots.is_disjoint(&slots))
+        {
+            match phase {
+                Phase::Frozen => shift(&left.engine, *id, ShiftStep::Thaw)?,
+                Phase::Sealed => shift(&left.engine, *id, ShiftStep::Take)?,
+                Phase::Coming | Phase::Going => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A group that has some slots, and nothing in them.
+fn nobody(dir: &Path, slots: SlotSet) -> Result<Left, SurvivorError> {
+    let group = GroupId::new(u64::from(u32::MAX));
+    make_dir(dir)?;
+    let engine = open(&dir.join("engine"), group)?;
+    shift(&engine, 0, ShiftStep::Found)?;
+    for step in [
+        ShiftStep::Open { slots },
+        ShiftStep::Seal { versions: vec![] },
+        ShiftStep::Take,
+    ] {
+        shift(&engine, 1, step)?;
+    }
+    let node = NodeId::new(0);
+    Ok(Left {
+        group,
+        node,
+        engine,
+    })
+}
+
+fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), SurvivorError> {
+    let reply = run(engine, &Command::Shift(Box::new(Shift { id, step })))?;
+    assert_eq!(reply, Reply::Ok, "nobody else does anything here");
+    Ok(())
+}
+
+/// Ends commands in several groups that hold keys: they are done if that was decided.
+fn decide(groups: &[Left]) -> Result<(), SurvivorError> {
+    let divided = divide(groups);
+    for Left { engine, .. } in groups {
+        let parts = engine.view().parts_older_than(0);
+        for part in parts {
+            let id = &*part.id;
+            let mut owners = groups.iter().zip(&divided);
+            let decider = owners.find(|(_, slots)| slots.contains(part.decider));
+            let step = PartStep::Decide {
+                slot: part.decider,
+                decision: Decision::Forget,
+            };
+            let decided = match decider {
+                Some((left, _)) => run(&left.engine, &Command::Part(Box::new(Part { id, step })))?,
+                None => Reply::Nil,
+            };
+            let decision = match decided {
+                Reply::Integer(number) => u8::try_from(number).ok().and_then(Decision::from_u8),
+                _ => None,
+            };
+            let step = PartStep::Finish {
+                slot: part.slot,
+                decision: decision.unwrap_or(Decision::Forget),
+                keep_ms: KEPT_MS,
+            };
+            run(engine, &Command::Part(Box::new(Part { id, step })))?;
+        }
+    }
+    Ok(())
+}
+
+/// Fills an engine with everything; the last entry that it stands for.
+fn unite(
+    groups: &[Left],
+    engine: &FjallEngine,
+    dir: &Path,
+) -> Result<(LogIndex, Term), SurvivorError> {
+    let snapshots = groups.iter().map(|left| left.engine.snapshot());
+    let united = snapshots
+        .collect::<Result<Vec<_>, _>>()
+        .and_then(Union::open)
+        .and_then(|mut union| engine.install(&mut union));
+    united.map_err(|source| SurvivorError::Engine {
+        dir: dir.to_path_buf(),
+        source,
+    })
+}

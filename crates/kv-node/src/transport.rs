@@ -1,0 +1,49 @@
+//! The peer protocol and its connections.
+//!
+//! Each node dials every other one, so a pair of nodes has two connections. On the one that it
+//! dialled, a node sends its Raft messages and the writes it forwards; back come only the outcomes
+//! of those writes, so that a waiting client learns at once when the connection is gone.
+//!
+//! Frames are our own, on TCP, rather than a gRPC stream: measured on two shared cores, a stream of
+//! 4 KiB frames costs 2.2 us of CPU time per round trip this way and 4.9 us through tonic
+//! (one at a time: 24 us and 44 us; 64 KiB frames: 54 us and 97 us). The port is shared with gRPC:
+//! the first byte of a connection tells which it is.
+//!
+//! Nothing here is reliable, and nothing needs to be: Raft repeats what is lost. What is dropped is
+//! dropped oldest first, because newer messages supersede older ones.
+
+mod accept;
+mod authorize;
+mod book;
+mod dial;
+pub(crate) mod frame;
+mod fuzz;
+mod join;
+mod link;
+mod outbox;
+pub(crate) mod peers;
+pub(crate) mod received;
+mod stores;
+pub(crate) mod stream;
+pub(crate) mod submission;
+
+pub(crate) use accept::{GrpcQueues, serve};
+pub(crate) use book::Book;
+pub(crate) use frame::{FrameBuilder, FrameError, ITEM_BYTES_MAX};
+pub use fuzz::{fuzz_frames, fuzz_frames_samples};
+pub(crate) use join::{Joined, declare_home, join, promote, replace};
+pub(crate) use outbox::Outbox;
+pub(crate) use peers::{Asked, Owner, Parts, Transport, WeakTransport};
+
+pub(crate) use stores::Stores;
+
+use stdx::NodeId;
+
+/// The identity that a node presents to its peers.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Identity {
+    pub(crate) cluster: u64,
+    pub(crate) node: NodeId,
+    /// The number of its data directory, which no other one has.
+    pub(crate) store: u64,
+}

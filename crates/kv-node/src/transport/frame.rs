@@ -1,0 +1,579 @@
+//! The bytes on a connection between two nodes.
+//!
+//! ```text
+//! connection   preface "KONTIKI" version u8 | item ..
+//! item         length u32 | crc32c u32 | kind u8 | body          length and checksum: kind and body
+//! hello        cluster u64 | from u64 | to u64 | store u64 | book | clocks | levels | proofs
+//!                                                                the first item, both ways
+//! refusal      text                                              instead of a hello; then the end
+//! raft         group u64 | length u32 | message ..               as many as there were
+//! pulse        see raft::Pulse                                   instead of the heartbeats of groups that doze
+//! forward      id u64 | group u64 | batch                        see kv_core::Batch
+//! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
+//! book         book | clocks | levels | proofs                   whenever addresses change, and every second
+//! ask          cluster u64 | what u8 | node u64 | text | levels  instead of a hello; see join.rs
+//! answer       cluster u64 | code u8 | text length u32 | text | book | levels
+//! fetch        group u64 | length u32 | halt | hello             instead of a hello; see fetch.rs
+//! piece        bytes                                             what answers a fetch; empty the other way
+//! follow       what is asked | hello                             instead of a hello; see follow.rs
+//! clocks       nothing, or 1 u8 | time of day in ms u64 | count known u8 | count in ms u64 | leads u8
+//! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
+//! proofs       nothing, or 2 u8 | what accounts::Proofs tells
+//! ```
+//!
+//! A node ignores the rest of an item from the first section that it does not know.
+//!
+//! Integers are little-endian. The version in the preface no longer changes: a new kind of item or
+//! field belongs to a [`Feature`](crate::features::level::Feature), and is sent only once that is enabled.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use group_core::Outcome;
+use kv_core::ClockReport;
+use raft::{Message, Pulse};
+use stdx::{GroupId, NodeId};
+use thiserror::Error;
+use tokio::io::{AsyncRead, AsyncReadExt};
+
+use crate::error::ExecuteError;
+use crate::features::{Advertisement, Levels};
+
+/// What a connection begins with. The last byte is the version of all that follows.
+pub(crate) const PREFACE: [u8; 8] = *b"KONTIKI\x05";
+
+/// The largest item: the largest entry, and room for what surrounds it.
+pub(crate) const ITEM_BYTES_MAX: usize = 64 << 20;
+
+/// An item of Raft messages is closed when it has grown to this.
+pub(crate) const RAFT_ITEM_BYTES_TARGET: usize = 1 << 20;
+
+/// Bytes before an item's body.
+pub(crate) const HEADER_BYTES: usize = 9;
+
+/// Room asked for before a read.
+const READ_BYTES: usize = 64 << 10;
+
+/// Room that is worth a read.
+const READ_BYTES_MIN: usize = 4 << 10;
+
+/// What an item is.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[repr(u8)]
+pub(crate) enum Kind {
+    Hello = 1,
+    Refusal = 2,
+    Raft = 3,
+    Forward = 4,
+    Outcome = 5,
+    Book = 6,
+    Ask = 7,
+    Answer = 8,
+    Fetch = 9,
+    Piece = 10,
+    Follow = 11,
+    Pulse = 12,
+}
+
+impl Kind {
+    const fn from_u8(value: u8) -> Option<Self> {
+        Some(match value {
+            1 => Self::Hello,
+            2 => Self::Refusal,
+            3 => Self::Raft,
+            4 => Self::Forward,
+            5 => Self::Outcome,
+            6 => Self::Book,
+            7 => Self::Ask,
+            8 => Self::Answer,
+            9 => Self::Fetch,
+            10 => Self::Piece,
+            11 => Self::Follow,
+            12 => Self::Pulse,
+            _ => return None,
+        })
+    }
+}
+
+/// Why a connection can't go on.
+#[derive(Debug, Error)]
+pub(crate) enum FrameError {
+    #[error("the connection was closed")]
+    Closed,
+    #[error("{0}")]
+    Io(#[from] std::io::Error),
+    #[error("an item of {length} bytes exceeds the limit")]
+    TooLong { length: usize },
+    #[error("an item's checksum is wrong")]
+    Checksum,
+    #[error("{what} is not understood")]
+    Malformed { what: &'static str },
+    /// One of the two nodes doesn't want to talk to the other.
+    #[error("{0}")]
+    Refused(Box<str>),
+}
+
+const fn malformed(what: &'static str) -> FrameError {
+    FrameError::Malformed { what }
+}
+
+/// One item under construction.
+#[derive(Debug)]
+pub(crate) struct ItemBuilder {
+    buffer: BytesMut,
+}
+
+impl ItemBuilder {
+    pub(crate) fn new(kind: Kind) -> Self {
+        let mut buffer = BytesMut::with_capacity(256);
+        begin(&mut buffer, kind);
+        Self { buffer }
+    }
+
+    pub(crate) const fn body(&mut self) -> &mut BytesMut {
+        &mut self.buffer
+    }
+
+    pub(crate) fn finish(mut self) -> Bytes {
+        seal(&mut self.buffer);
+        self.buffer.freeze()
+    }
+}
+
+fn begin(buffer: &mut BytesMut, kind: Kind) {
+    buffer.put_bytes(0, HEADER_BYTES - 1);
+    buffer.put_u8(kind as u8);
+}
+
+pub(crate) fn seal(buffer: &mut BytesMut) {
+    let length = u32::try_from(buffer.len() - 8).expect("an item stays below ITEM_BYTES_MAX");
+    let checksum = crc32c::crc32c(&buffer[8..]);
+    buffer[..4].copy_from_slice(&length.to_le_bytes());
+    buffer[4..8].copy_from_slice(&checksum.to_le_bytes());
+}
+
+/// Collects the Raft messages for one node into as few items as possible.
+#[derive(Debug, Default)]
+pub(crate) struct FrameBuilder {
+    buffer: BytesMut,
+}
+
+impl FrameBuilder {
+    /// Adds a message; returns an item that has become large enough to go.
+    pub(crate) fn push(&mut self, group: GroupId, message: &Message) -> Option<Bytes> {
+        if self.buffer.is_empty() {
+            begin(&mut self.buffer, Kind::Raft);
+        }
+        self.buffer.put_u64_le(group.get());
+        let length_at = self.buffer.len();
+        self.buffer.put_u32_le(0);
+        raft::wire::encode(message, &mut self.buffer);
+        let length = u32::try_from(self.buffer.len() - length_at - 4)
+            .expect("the largest message stays below ITEM_BYTES_MAX");
+        self.buffer[length_at..length_at + 4].copy_from_slice(&length.to_le_bytes());
+        (self.buffer.len() >= RAFT_ITEM_BYTES_TARGET)
+            .then(|| self.finish())
+            .flatten()
+    }
+
+    /// The item, if anything was added since the last one.
+    pub(crate) fn finish(&mut self) -> Option<Bytes> {
+        if self.buffer.is_empty() {
+            return None;
+        }
+        seal(&mut self.buffer);
+        Some(self.buffer.split().freeze())
+    }
+}
+
+/// Takes the messages out of an item's body; their payloads stay slices of it.
+pub(crate) fn decode_raft(mut body: Bytes) -> Result<Vec<(GroupId, Message)>, FrameError> {
+    let mut messages = Vec::new();
+    while body.has_remaining() {
+        let group = take_u64(&mut body)?;
+        let mut message = take_chunk(&mut body)?;
+        let message = raft::wire::decode(&mut message).map_err(|_| malformed("a Raft message"))?;
+        messages.push((GroupId::new(group), message));
+    }
+    Ok(messages)
+}
+
+pub(crate) fn decode_pulse(body: Bytes) -> Result<Pulse, FrameError> {
+    Pulse::decode(body).map_err(|_| malformed("a pulse"))
+}
+
+/// Reads items from a connection.
+#[derive(Debug)]
+pub(crate) struct ItemReader<R> {
+    stream: R,
+    buffer: BytesMut,
+}
+
+impl<R: AsyncRead + Unpin> ItemReader<R> {
+    pub(crate) fn new(stream: R) -> Self {
+        Self {
+            stream,
+            buffer: BytesMut::with_capacity(READ_BYTES),
+        }
+    }
+
+    /// The next item; payloads share the memory that they were read into. May be cancelled.
+    pub(crate) async fn next(&mut self) -> Result<(Kind, Bytes), FrameError> {
+        loop {
+            if let Some(item) = self.take()? {
+                return Ok(item);
+            }
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Err(FrameError::Closed);
+            }
+        }
+    }
+
+    fn take(&mut self) -> Result<Option<(Kind, Bytes)>, FrameError> {
+        let Some((header, _)) = self.buffer.split_first_chunk::<HEADER_BYTES>() else {
+            self.make_room(0);
+            return Ok(None);
+        };
+        let [l0, l1, l2, l3, c0, c1, c2, c3, kind] = *header;
+        let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
+        if length > ITEM_BYTES_MAX || length == 0 {
+            return Err(FrameError::TooLong { length });
+        }
+        if self.buffer.len() < 8 + length {
+            self.make_room(8 + length - self.buffer.len());
+            return Ok(None);
+        }
+        let item = self.buffer.split_to(8 + length).freeze();
+        if crc32c::crc32c(&item[8..]) != u32::from_le_bytes([c0, c1, c2, c3]) {
+            return Err(FrameError::Checksum);
+        }
+        let kind = Kind::from_u8(kind).ok_or(malformed("an item's kind"))?;
+        Ok(Some((kind, item.slice(HEADER_BYTES..))))
+    }
+
+    /// Makes room to read, and for all that is `missing`, so that a large item is read into one piece.
+    ///
+    /// What is left of the memory is used up first: a payload keeps all alive that was read with it, and a node has
+    /// many small ones in memory.
+    fn make_room(&mut self, missing: usize) {
+        if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
+            self.buffer.reserve(missing.max(READ_BYTES));
+        }
+    }
+}
+
+pub(crate) fn take_u64(body: &mut Bytes) -> Result<u64, FrameError> {
+    body.try_get_u64_le().map_err(|_| malformed("a number"))
+}
+
+pub(crate) fn take_u8(body: &mut Bytes) -> Result<u8, FrameError> {
+    body.try_get_u8().map_err(|_| malformed("a byte"))
+}
+
+/// A length of 32 bits and as many bytes.
+pub(crate) fn take_chunk(body: &mut Bytes) -> Result<Bytes, FrameError> {
+    let length = body.try_get_u32_le().map_err(|_| malformed("a length"))? as usize;
+    if length > body.len() {
+        return Err(malformed("a length"));
+    }
+    Ok(body.split_to(length))
+}
+
+pub(crate) fn take_text(body: &mut Bytes) -> Result<String, FrameError> {
+    let bytes = take_chunk(body)?;
+    String::from_utf8(bytes.into()).map_err(|_| malformed("a text"))
+}
+
+pub(crate) fn put_chunk(body: &mut BytesMut, bytes: &[u8]) {
+    let length = u32::try_from(bytes.len()).expect("texts between nodes are short");
+    body.put_u32_le(length);
+    body.put_slice(bytes);
+}
+
+pub(crate) fn put_text(body: &mut BytesMut, text: &str) {
+    put_chunk(body, text.as_bytes());
+}
+
+/// Tags of the optional sections.
+const CLOCKS: u8 = 1;
+const PROOFS: u8 = 2;
+const LEVELS: u8 = 3;
+
+pub(crate) fn put_clocks(body: &mut BytesMut, report: Option<ClockReport>) {
+    let Some(report) = report else { return };
+    body.put_u8(CLOCKS);
+    body.put_u64_le(report.date_ms);
+    body.put_u8(report.count_ms.is_some().into());
+    body.put_u64_le(report.count_ms.unwrap_or(0));
+    body.put_u8(report.leads.into());
+}
+
+/// `None` if there is nothing, or in a way that only later versions know.
+pub(crate) fn take_clocks(body: &mut Bytes) -> Result<Option<ClockReport>, FrameError> {
+    if body.first() != Some(&CLOCKS) {
+        return Ok(None);
+    }
+    body.advance(1);
+    let date_ms = take_u64(body)?;
+    let is_known = take_u8(body)? != 0;
+    let count_ms = take_u64(body)?;
+    Ok(Some(ClockReport {
+        date_ms,
+        count_ms: is_known.then_some(count_ms),
+        leads: take_u8(body)? != 0,
+    }))
+}
+
+/// A node that is held at the oldest level sends the same bytes as a release of that level.
+pub(crate) fn put_levels(body: &mut BytesMut, advertised: Advertisement) {
+    if advertised == Advertisement::OLDEST {
+        return;
+    }
+    let Advertisement { supported, levels } = advertised;
+    let numbers = [supported, levels.enabled, levels.pledged];
+    let mut section = numbers.map(u32::to_le_bytes).concat();
+    section.push(levels.is_founding.into());
+    body.put_u8(LEVELS);
+    put_chunk(body, &section);
+}
+
+pub(crate) fn take_levels(body: &mut Bytes) -> Result<Advertisement, FrameError> {
+    if body.first() != Some(&LEVELS) {
+        return Ok(Advertisement::OLDEST);
+    }
+    body.advance(1);
+    let mut section = take_chunk(body)?;
+    let mut level = || section.try_get_u32_le().map_err(|_| malformed("a level"));
+    let (supported, enabled, pledged) = (level()?, level()?, level()?);
+    if ![Levels::OLDEST.enabled, enabled, pledged, supported].is_sorted() {
+        return Err(malformed("a level"));
+    }
+    let levels = Levels {
+        enabled,
+        pledged,
+        is_founding: take_u8(&mut section)? != 0,
+    };
+    Ok(Advertisement { supported, levels })
+}
+
+pub(crate) fn put_proofs(body: &mut BytesMut, proofs: &[u8]) {
+    if !proofs.is_empty() {
+        body.put_u8(PROOFS);
+        body.put_slice(proofs);
+    }
+}
+
+/// What else a node tells.
+pub(crate) fn take_proofs(body: &mut Bytes) -> Bytes {
+    let told = core::mem::take(body);
+    if told.first() == Some(&PROOFS) {
+        told.slice(1..)
+    } else {
+        Bytes::new()
+    }
+}
+
+/// Codes of outcomes on the wire. Zero is success; retired numbers are never used again.
+const OUTCOMES: [(u8, ExecuteError); 6] = [
+    (1, ExecuteError::NoLeader { leader: None }),
+    (2, ExecuteError::Overloaded),
+    (
+        3,
+        ExecuteError::TooLarge {
+            bytes: 0,
+            bytes_max: 0,
+        },
+    ),
+    (4, ExecuteError::ShuttingDown),
+    (5, ExecuteError::DiskFull),
+    (6, ExecuteError::Unknown),
+];
+
+pub(crate) fn encode_outcome(id: u64, outcome: &Outcome) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Outcome);
+    let body = item.body();
+    body.put_u64_le(id);
+    match outcome {
+        Ok(replies) => {
+            body.put_u8(0);
+            body.put_u64_le(0);
+            body.put_u64_le(0);
+            kv_core::encode_replies(replies, body);
+        }
+        Err(error) => {
+            let code = OUTCOMES
+                .iter()
+                .find(|(_, known)| core::mem::discriminant(known) == core::mem::discriminant(error))
+                .map_or(6, |(code, _)| *code);
+            let (a, b) = match *error {
+                ExecuteError::NoLeader { leader } => (leader.map_or(0, NodeId::get), 0),
+                ExecuteError::TooLarge { bytes, bytes_max } => (bytes as u64, bytes_max as u64),
+                _ => (0, 0),
+            };
+            body.put_u8(code);
+            body.put_u64_le(a);
+            body.put_u64_le(b);
+        }
+    }
+    item.finish()
+}
+
+pub(crate) fn decode_outcome(mut body: Bytes) -> Result<(u64, Outcome), FrameError> {
+    let id = take_u64(&mut body)?;
+    let code = take_u8(&mut body)?;
+    let a = take_u64(&mut body)?;
+    let b = take_u64(&mut body)?;
+    if code == 0 {
+        let replies = kv_core::decode_replies(body).map_err(|_| malformed("a reply"))?;
+        return Ok((id, Ok(replies)));
+    }
+    let (_, error) = OUTCOMES
+        .iter()
+        .find(|(known, _)| *known == code)
+        .ok_or(malformed("the code of an outcome"))?;
+    let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
+    let error = match error {
+        ExecuteError::NoLeader { .. } => ExecuteError::NoLeader {
+            leader: (a != 0).then(|| NodeId::new(a)),
+        },
+        ExecuteError::TooLarge { .. } => ExecuteError::TooLarge {
+            bytes: size(a),
+            bytes_max: size(b),
+        },
+        other => *other,
+    };
+    Ok((id, Err(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::Reply;
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+
+    async fn read_all(bytes: &[u8]) -> Result<Vec<(Kind, Bytes)>, FrameError> {
+        let mut reader = ItemReader::new(bytes);
+        let mut items = Vec::new();
+        loop {
+            match reader.next().await {
+                Ok(item) => items.push(item),
+                Err(FrameError::Closed) => return Ok(items),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn sample() -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for text in ["one", "", "a longer one"] {
+            let mut item = ItemBuilder::new(Kind::Book);
+            item.body().put_slice(text.as_bytes());
+            bytes.extend_from_slice(&item.finish());
+        }
+        bytes
+    }
+
+    #[tokio::test]
+    async fn items_arrive_as_they_were_sent() {
+        let items = read_all(&sample()).await.unwrap();
+        let bodies: Vec<&[u8]> = items.iter().map(|(_, body)| body.as_ref()).collect();
+        assert_eq!(bodies, [b"one".as_slice(), b"", b"a longer one"]);
+    }
+
+    #[tokio::test]
+    async fn small_items_share_the_memory_that_they_were_read_into() {
+        let (mut sender, receiver) = tokio::io::duplex(1 << 10);
+        let mut reader = ItemReader::new(receiver);
+        let mut kept = Vec::new();
+        for _ in 0..2_000 {
+            let mut item = ItemBuilder::new(Kind::Book);
+            item.body().put_slice(&[1; 100]);
+            sender.write_all(&item.finish()).await.unwrap();
+            kept.push(reader.next().await.unwrap().1);
+        }
+        let follow = |pair: &&[Bytes]| {
+            pair[0].as_ptr_range().end.addr() + HEADER_BYTES == pair[1].as_ptr().addr()
+        };
+        let pieces = kept.len() - kept.windows(2).filter(follow).count();
+        let bytes = kept.len() * (HEADER_BYTES + 100);
+        assert!(pieces <= 2 * bytes.div_ceil(READ_BYTES), "{pieces} pieces");
+    }
+
+    #[tokio::test]
+    async fn every_flipped_bit_is_noticed() {
+        let bytes = sample();
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            // A length that has grown leaves the item incomplete; everything else is an error.
+            let intact = read_all(&flipped).await.map_or(0, |items| items.len());
+            assert!(intact < 3, "bit {bit} went unnoticed");
+        }
+    }
+
+    #[test]
+    fn clocks_survive_the_wire_and_may_be_missing() {
+        let report = ClockReport {
+            date_ms: 7,
+            count_ms: None,
+            leads: false,
+        };
+        let leader = ClockReport {
+            count_ms: Some(9),
+            leads: true,
+            ..report
+        };
+        for report in [None, Some(report), Some(leader)] {
+            let mut body = BytesMut::new();
+            put_clocks(&mut body, report);
+            assert_eq!(take_clocks(&mut body.freeze()).unwrap(), report);
+        }
+        let mut later = Bytes::from_static(b"\x02what comes later");
+        assert_eq!(take_clocks(&mut later).unwrap(), None);
+        assert!(take_clocks(&mut Bytes::from_static(b"\x01\x01")).is_err());
+    }
+
+    #[test]
+    fn levels_survive_the_wire_and_may_be_missing() {
+        let newer = |levels| Advertisement {
+            supported: 3,
+            levels,
+        };
+        for advertised in [
+            Advertisement::OLDEST,
+            newer(Levels::founding(3)),
+            newer(Levels::at(2)),
+        ] {
+            let mut body = BytesMut::new();
+            put_levels(&mut body, advertised);
+            put_proofs(&mut body, b"proofs");
+            let mut body = body.freeze();
+            assert_eq!(take_levels(&mut body).unwrap(), advertised);
+            assert_eq!(take_proofs(&mut body), "proofs");
+        }
+        let mut body = BytesMut::new();
+        put_levels(&mut body, newer(Levels::at(4)));
+        assert!(take_levels(&mut body.freeze()).is_err());
+    }
+
+    #[test]
+    fn outcomes_survive_the_wire() {
+        let outcomes = [
+            Ok(vec![Reply::Ok, Reply::Integer(-7)]),
+            Err(ExecuteError::NoLeader {
+                leader: Some(NodeId::new(3)),
+            }),
+            Err(ExecuteError::NoLeader { leader: None }),
+            Err(ExecuteError::TooLarge {
+                bytes: 9,
+                bytes_max: 8,
+            }),
+            Err(ExecuteError::DiskFull),
+            Err(ExecuteError::Unknown),
+        ];
+        for outcome in outcomes {
+            let item = encode_outcome(5, &outcome);
+            let (id, decoded) = decode_outcome(item.slice(HEADER_BYTES..)).unwrap();
+            assert_eq!((id, decoded), (5, outcome));
+        }
+    }
+}

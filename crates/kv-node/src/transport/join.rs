@@ -1,0 +1,205 @@
+//! Asking a running cluster to be taken in.
+//!
+//! A node that isn't a member has no cluster id yet, so it can't say hello. It asks instead: one
+//! question on a connection of its own, one answer, with the cluster's id and its address book.
+
+use core::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use listen::Tls;
+use raft::Zone;
+use stdx::NodeId;
+use tokio::io::AsyncWriteExt;
+use tokio::time::timeout;
+
+use crate::error::AdminError;
+use crate::features::{Advertisement, Levels};
+use crate::transport::Book;
+use crate::transport::dial::dial_either;
+use crate::transport::frame::{
+    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_levels, put_text, take_levels,
+    take_text, take_u8, take_u64,
+};
+use crate::transport::peers::{Asked, Transport};
+
+/// How long one member may take to answer: a change of members needs a round of replication.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+const JOIN: u8 = 1;
+const PROMOTE: u8 = 2;
+const HOME: u8 = 3;
+const REPLACE: u8 = 4;
+
+const DONE: u8 = 0;
+const NOT_LEADER: u8 = 1;
+const REFUSED: u8 = 2;
+
+/// What a member answered.
+#[derive(Debug)]
+pub(crate) enum Joined {
+    /// It is done. `level` is the cluster's feature level.
+    Done {
+        cluster: u64,
+        book: Book,
+        level: u32,
+    },
+    /// Ask there, if an address is given.
+    NotLeader { address: Option<String> },
+    /// It won't be done like this.
+    Refused { reason: String },
+}
+
+/// Asks one member to take this node in as a learner.
+pub(crate) async fn join(
+    tls: Option<&Tls>,
+    member: &str,
+    node: NodeId,
+    own: &str,
+    supported: u32,
+) -> Result<Joined, FrameError> {
+    let levels = Levels::OLDEST;
+    let advertised = Some(Advertisement { supported, levels });
+    ask(tls, member, 0, JOIN, node, own, advertised).await
+}
+
+/// Asks one member to give this node a vote.
+pub(crate) async fn promote(
+    tls: Option<&Tls>,
+    member: &str,
+    cluster: u64,
+    node: NodeId,
+) -> Result<Joined, FrameError> {
+    ask(tls, member, cluster, PROMOTE, node, "", None).await
+}
+
+/// Asks one member to forget what this node promised: to take it out, and in again as a learner.
+pub(crate) async fn replace(
+    tls: Option<&Tls>,
+    member: &str,
+    cluster: u64,
+    node: NodeId,
+    own: &str,
+) -> Result<Joined, FrameError> {
+    ask(tls, member, cluster, REPLACE, node, own, None).await
+}
+
+/// Tells one member in which zone this node is.
+pub(crate) async fn declare_home(
+    tls: Option<&Tls>,
+    member: &str,
+    cluster: u64,
+    node: NodeId,
+    zone: &Zone,
+) -> Result<Joined, FrameError> {
+    ask(tls, member, cluster, HOME, node, zone.name(), None).await
+}
+
+async fn ask(
+    tls: Option<&Tls>,
+    member: &str,
+    cluster: u64,
+    what: u8,
+    node: NodeId,
+    text: &str,
+    advertised: Option<Advertisement>,
+) -> Result<Joined, FrameError> {
+    let mut item = ItemBuilder::new(Kind::Ask);
+    let body = item.body();
+    body.put_u64_le(cluster);
+    body.put_u8(what);
+    body.put_u64_le(node.get());
+    put_text(body, text);
+    put_levels(body, advertised.unwrap_or(Advertisement::OLDEST));
+    let mut question = Vec::from(PREFACE);
+    question.extend_from_slice(&item.finish());
+    let exchange = async {
+        let stream = dial_either(tls, member).await?;
+        let (reader, mut writer) = stream.into_split();
+        writer.write_all(&question).await?;
+        writer.flush().await?;
+        ItemReader::new(reader).next().await
+    };
+    let answered = timeout(ANSWER_TIMEOUT, exchange).await;
+    let (kind, body) =
+        answered.map_err(|_| FrameError::Io(std::io::ErrorKind::TimedOut.into()))??;
+    if kind == Kind::Refusal {
+        let reason = String::from_utf8_lossy(&body).into_owned();
+        return Ok(Joined::Refused { reason });
+    }
+    if kind != Kind::Answer {
+        return Err(FrameError::Malformed { what: "an answer" });
+    }
+    decode_answer(body)
+}
+
+pub(crate) fn decode_answer(mut body: Bytes) -> Result<Joined, FrameError> {
+    let cluster = take_u64(&mut body)?;
+    let code = take_u8(&mut body)?;
+    let text = take_text(&mut body)?;
+    Ok(match code {
+        DONE => Joined::Done {
+            cluster,
+            book: Book::decode(&mut body)?,
+            level: take_levels(&mut body)?.levels.enabled,
+        },
+        NOT_LEADER => Joined::NotLeader {
+            address: (!text.is_empty()).then_some(text),
+        },
+        _ => Joined::Refused { reason: text },
+    })
+}
+
+/// Does what another node asks for, and says how it went.
+pub(crate) async fn answer_ask(
+    transport: &Transport,
+    mut body: Bytes,
+) -> Result<Bytes, FrameError> {
+    let cluster = take_u64(&mut body)?;
+    let what = take_u8(&mut body)?;
+    let node = NodeId::new(take_u64(&mut body)?);
+    let text = take_text(&mut body)?.into_boxed_str();
+    let own_cluster = transport.identity().cluster;
+    let features = transport.owner().features();
+    let outcome = match what {
+        JOIN => match features.admit(node, take_levels(&mut body)?.supported) {
+            Ok(()) => {
+                let address = text;
+                transport.owner().asked(Asked::Join { node, address }).await
+            }
+            Err(reason) => Err(AdminError::Refused {
+                reason: reason.into(),
+            }),
+        },
+        PROMOTE if cluster == own_cluster => transport.owner().asked(Asked::Promote { node }).await,
+        REPLACE if cluster == own_cluster => {
+            let address = text;
+            let asked = Asked::Replace { node, address };
+            transport.owner().asked(asked).await
+        }
+        HOME if cluster == own_cluster => {
+            let malformed = |_| FrameError::Malformed { what: "a zone" };
+            let zone = text.parse().map_err(malformed)?;
+            transport.owner().asked(Asked::Home { node, zone }).await
+        }
+        PROMOTE | HOME | REPLACE => Err(AdminError::Refused {
+            reason: "this is another cluster".into(),
+        }),
+        _ => return Err(FrameError::Malformed { what: "a question" }),
+    };
+    let (code, text) = match outcome {
+        Ok(()) => (DONE, String::new()),
+        Err(AdminError::NotLeader { address, .. }) => (
+            NOT_LEADER,
+            address.map_or_else(String::new, |address| address.to_string()),
+        ),
+        Err(error) => (REFUSED, error.to_string()),
+    };
+    let mut item = ItemBuilder::new(Kind::Answer);
+    let body = item.body();
+    body.put_u64_le(own_cluster);
+    body.put_u8(code);
+    put_text(body, &text);
+    transport.book().encode(body);
+    put_levels(body, features.advertisement());
+    Ok(item.finish())
+}

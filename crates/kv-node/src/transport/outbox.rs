@@ -1,0 +1,281 @@
+//! What waits to be written to one connection.
+//!
+//! A task writes it. To wake that task takes longer than a short write, and a commit waits for two of them: so where nothing else is
+//! on its way, the Raft thread gives short messages to the socket itself. That never blocks.
+
+use core::mem;
+use std::collections::VecDeque;
+use std::io::Write as _;
+use std::net::TcpStream;
+
+use bytes::{Buf as _, Bytes};
+use group_core::Outcome;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::transport::frame::encode_outcome;
+
+/// Longer messages are left to the task: to copy them would hold up the Raft thread.
+const SHORT_BYTES_MAX: usize = 32 << 10;
+
+/// An item and what may happen to it.
+#[derive(Debug)]
+struct Waiting {
+    bytes: Bytes,
+    class: Class,
+}
+
+/// How much an item matters.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Class {
+    /// Dropped for a newer one when there is no room: Raft sends it again.
+    Replaceable,
+    /// A forwarded write with its number: refused when there is no room.
+    Forward(u64),
+    /// Everything else, which is small or bounded by the other side.
+    Kept,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    items: VecDeque<Waiting>,
+    bytes: usize,
+    open: bool,
+    /// The connection's socket, which doesn't block, unless what goes there has to be encrypted.
+    socket: Option<TcpStream>,
+    /// The task has written all that it took.
+    is_written: bool,
+    /// Items dropped since the last look, for the metrics.
+    dropped: u64,
+}
+
+impl Queue {
+    /// How much of a message the socket took, if it was worth an attempt.
+    fn write_at_once(&self, bytes: &[u8]) -> Option<usize> {
+        let is_next = self.is_written && self.items.is_empty();
+        let socket = self.socket.as_ref();
+        let mut socket = socket.filter(|_| is_next && bytes.len() <= SHORT_BYTES_MAX)?;
+        // If it is full or broken, the task finds that out, too.
+        socket.write(bytes).ok()
+    }
+}
+
+/// A bounded queue to one connection. Closed until a connection is there.
+#[derive(Debug)]
+pub(crate) struct Outbox {
+    queue: Mutex<Queue>,
+    wake: Notify,
+    bytes_max: usize,
+}
+
+impl Outbox {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            queue: Mutex::default(),
+            wake: Notify::new(),
+            bytes_max,
+        }
+    }
+
+    /// A connection is there: take items from now on.
+    pub(crate) fn open(&self, socket: Option<TcpStream>) {
+        let mut queue = self.queue.lock();
+        (queue.open, queue.socket) = (true, socket);
+    }
+
+    /// The connection is gone. Returns the forwards that were certainly not sent.
+    pub(crate) fn close(&self) -> Vec<u64> {
+        let queue = mem::take(&mut *self.queue.lock());
+        self.wake.notify_one();
+        let forwards = queue.items.iter().filter_map(|item| match item.class {
+            Class::Forward(id) => Some(id),
+            Class::Replaceable | Class::Kept => None,
+        });
+        forwards.collect()
+    }
+
+    /// Raft messages: the oldest make room for them.
+    pub(crate) fn push_raft(&self, mut bytes: Bytes) {
+        let mut queue = self.queue.lock();
+        if !queue.open {
+            return;
+        }
+        if let Some(count) = queue.write_at_once(&bytes) {
+            bytes.advance(count);
+            if !bytes.is_empty() {
+                // The other side has its beginning.
+                self.push(queue, bytes, Class::Kept);
+            }
+            return;
+        }
+        while queue.bytes + bytes.len() > self.bytes_max {
+            let oldest = queue
+                .items
+                .iter()
+                .position(|item| item.class == Class::Replaceable);
+            let Some(dropped) = oldest.and_then(|position| queue.items.remove(position)) else {
+                break;
+            };
+            queue.bytes -= dropped.bytes.len();
+            queue.dropped += 1;
+        }
+        self.push(queue, bytes, Class::Replaceable);
+    }
+
+    /// A forwarded write. False if it was not taken.
+    #[must_use]
+    pub(crate) fn push_forward(&self, id: u64, bytes: Bytes) -> bool {
+        let queue = self.queue.lock();
+        let full = !queue.items.is_empty() && queue.bytes + bytes.len() > self.bytes_max;
+        if !queue.open || full {
+            return false;
+        }
+        self.push(queue, bytes, Class::Forward(id));
+        true
+    }
+
+    /// Something small that must arrive if the connection lasts.
+    pub(crate) fn push_kept(&self, bytes: Bytes) {
+        let queue = self.queue.lock();
+        if queue.open {
+            self.push(queue, bytes, Class::Kept);
+        }
+    }
+
+    /// The outcome of a forwarded write. Bounded by what the other side has under way.
+    pub(crate) fn push_outcome(&self, id: u64, outcome: &Outcome) {
+        self.push_kept(encode_outcome(id, outcome));
+    }
+
+    fn push(&self, mut queue: parking_lot::MutexGuard<'_, Queue>, bytes: Bytes, class: Class) {
+        let first = queue.items.is_empty();
+        queue.bytes += bytes.len();
+        queue.items.push_back(Waiting { bytes, class });
+        drop(queue);
+        if first {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Waits for items and takes them all, when those before are written; false when the outbox was closed.
+    pub(crate) async fn take(&self, into: &mut VecDeque<Bytes>) -> bool {
+        loop {
+            {
+                let mut queue = self.queue.lock();
+                if !queue.open {
+                    return false;
+                }
+                queue.is_written = queue.items.is_empty();
+                if !queue.is_written {
+                    queue.bytes = 0;
+                    into.extend(queue.items.drain(..).map(|item| item.bytes));
+                    return true;
+                }
+            }
+            self.wake.notified().await;
+        }
+    }
+
+    /// Bytes that wait, and items dropped since the last call.
+    pub(crate) fn measure(&self) -> (usize, u64) {
+        let mut queue = self.queue.lock();
+        (queue.bytes, mem::take(&mut queue.dropped))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use tokio::io::AsyncReadExt as _;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn old_raft_messages_make_room_for_new_ones_and_forwards_stay() {
+        let outbox = Outbox::new(10);
+        outbox.push_raft(Bytes::from_static(b"lost: no connection"));
+        outbox.open(None);
+        outbox.push_raft(Bytes::from_static(b"old.."));
+        assert!(outbox.push_forward(1, Bytes::from_static(b"fwd")));
+        outbox.push_raft(Bytes::from_static(b"newer.."));
+        assert!(!outbox.push_forward(2, Bytes::from_static(b"x")));
+        let mut items = VecDeque::new();
+        assert!(outbox.take(&mut items).await);
+        assert_eq!(
+            items,
+            [Bytes::from_static(b"fwd"), Bytes::from_static(b"newer..")]
+        );
+        assert_eq!(outbox.measure(), (0, 1));
+    }
+
+    #[tokio::test]
+    async fn closing_names_the_forwards_that_were_not_sent() {
+        let outbox = Outbox::new(100);
+        outbox.open(None);
+        assert!(outbox.push_forward(1, Bytes::from_static(b"sent")));
+        let mut items = VecDeque::new();
+        assert!(outbox.take(&mut items).await);
+        assert!(outbox.push_forward(2, Bytes::from_static(b"not sent")));
+        assert_eq!(outbox.close(), [2]);
+        assert!(!outbox.take(&mut items).await);
+    }
+
+    #[tokio::test]
+    async fn a_short_message_goes_at_once_but_overtakes_nothing() {
+        let (near, mut far) = pair().await;
+        let outbox = Outbox::new(100);
+        outbox.open(Some(near));
+        let (mut items, mut got) = (VecDeque::new(), [0; 6]);
+        for waiting in [&b"task"[..], b"behind"] {
+            // The task hasn't come back for more.
+            outbox.push_raft(Bytes::from_static(waiting));
+            assert!(outbox.take(&mut items).await);
+            assert_eq!(items.pop_front().unwrap(), waiting);
+        }
+        assert!(
+            timeout(Duration::ZERO, outbox.take(&mut items))
+                .await
+                .is_err()
+        );
+        outbox.push_raft(Bytes::from_static(b"direct"));
+        far.read_exact(&mut got).await.unwrap();
+        assert_eq!(&got, b"direct");
+        outbox.push_kept(Bytes::from_static(b"first"));
+        outbox.push_raft(Bytes::from_static(b"second"));
+        assert!(outbox.take(&mut items).await);
+        assert_eq!(items, [&b"first"[..], b"second"]);
+    }
+
+    #[tokio::test]
+    async fn the_rest_of_a_message_that_a_full_socket_began_is_never_dropped() {
+        let (near, mut far) = pair().await;
+        let outbox = Outbox::new(SHORT_BYTES_MAX);
+        outbox.open(Some(near));
+        let mut items = VecDeque::new();
+        assert!(
+            timeout(Duration::ZERO, outbox.take(&mut items))
+                .await
+                .is_err()
+        );
+        let message = Bytes::from(vec![7; SHORT_BYTES_MAX - 1]);
+        while outbox.measure().0 == 0 {
+            outbox.push_raft(message.clone());
+        }
+        outbox.push_raft(message.clone());
+        assert!(outbox.take(&mut items).await);
+        outbox.close();
+        let mut got = Vec::new();
+        far.read_to_end(&mut got).await.unwrap();
+        let waiting: usize = items.iter().map(Bytes::len).sum();
+        assert_eq!((got.len() + waiting) % message.len(), 0);
+    }
+
+    async fn pair() -> (TcpStream, tokio::net::TcpStream) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        near.set_nonblocking(true).unwrap();
+        (near, listener.accept().await.unwrap().0)
+    }
+}

@@ -1,0 +1,505 @@
+//! All other nodes, as this node knows them.
+
+use core::future::Future;
+use core::pin::Pin;
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use bytes::{BufMut, Bytes};
+use group_core::Outcome;
+use kv_core::{Batch, ClockReport};
+use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
+use parking_lot::{Mutex, RwLock};
+use raft::{Pulse, Zone};
+use stdx::{GroupId, Instant, NodeId};
+use tokio::runtime;
+use tokio::sync::watch;
+
+use crate::accounts::Proofs;
+use crate::clock;
+use crate::error::{AdminError, ExecuteError};
+use crate::features::Features;
+use crate::transport::authorize::authorize_book;
+use crate::transport::frame::{
+    FrameError, ItemBuilder, ItemReader, Kind, put_clocks, put_levels, put_proofs, take_clocks,
+    take_levels, take_proofs, take_u64,
+};
+use crate::transport::link::{Link, WantedLink};
+use crate::transport::received::Received;
+use crate::transport::stores::{StoreError, Stores};
+use crate::transport::submission::Submission;
+use crate::transport::{Book, Identity};
+
+/// A peer counts as down after this much silence. It sends its clocks every second.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// What another node, not necessarily a member yet, may ask for.
+#[derive(Clone, Debug)]
+pub(crate) enum Asked {
+    /// To become a learner.
+    Join { node: NodeId, address: Box<str> },
+    /// To be given a vote.
+    Promote { node: NodeId },
+    /// To become a learner instead of what it was: it can't read what it promised.
+    Replace { node: NodeId, address: Box<str> },
+    /// To be known to be in a zone.
+    Home { node: NodeId, zone: Zone },
+}
+
+/// The node behind a transport.
+pub(crate) trait Owner: Send + Sync {
+    /// Raft messages arrived. False if they were dropped.
+    fn receive(&self, received: Received) -> bool;
+    /// A forwarded write arrived.
+    fn submit(&self, submission: Submission);
+    /// This node's feature levels.
+    fn features(&self) -> &Features;
+    /// What this node's clocks show.
+    fn clocks(&self) -> Option<ClockReport>;
+    /// What another node's clocks show, if it told.
+    fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>);
+    /// A node can't be reached (any more).
+    fn unreachable(&self, peer: NodeId);
+    /// Whether the node is on its way out, perhaps with all others.
+    fn is_ending(&self) -> bool;
+    /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
+    fn serve_stream<'a>(
+        &'a self,
+        first: (Kind, Bytes),
+        reader: &'a mut ItemReader<ReadHalf>,
+        writer: WriteHalf,
+    ) -> Boxed<'a, Result<(), FrameError>>;
+    /// Another node asks for something.
+    fn asked(
+        &self,
+        asked: Asked,
+    ) -> Pin<Box<dyn Future<Output = Result<(), AdminError>> + Send + '_>>;
+}
+
+struct Inner {
+    identity: Identity,
+    tls: Option<Tls>,
+    queue_bytes_max: usize,
+    book_file: PathBuf,
+    book: Mutex<Book>,
+    stores: Mutex<Stores>,
+    /// When each connected peer was last heard.
+    heard: Mutex<BTreeMap<NodeId, Instant>>,
+    links: RwLock<BTreeMap<NodeId, WantedLink>>,
+    /// Set when all tasks are to end.
+    closed: watch::Sender<bool>,
+    owner: Arc<dyn Owner>,
+    runtime: runtime::Handle,
+}
+
+impl core::fmt::Debug for Inner {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Transport")
+            .field("identity", &self.identity)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The connections to all other nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Transport {
+    inner: Arc<Inner>,
+}
+
+/// A [`Transport`] that may be gone.
+#[derive(Debug)]
+pub(crate) struct WeakTransport {
+    inner: Weak<Inner>,
+}
+
+impl WeakTransport {
+    pub(crate) fn upgrade(&self) -> Option<Transport> {
+        Some(Transport {
+            inner: self.inner.upgrade()?,
+        })
+    }
+}
+
+/// What a transport is made of.
+pub(crate) struct Parts {
+    pub(crate) identity: Identity,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) queue_bytes_max: usize,
+    pub(crate) book_file: PathBuf,
+    pub(crate) book: Book,
+    pub(crate) stores: Stores,
+    pub(crate) owner: Arc<dyn Owner>,
+}
+
+impl Transport {
+    /// Makes the transport; connections are made when there is something to send.
+    pub(crate) fn new(parts: Parts, runtime: runtime::Handle) -> Self {
+        let Parts {
+            identity,
+            tls,
+            queue_bytes_max,
+            book_file,
+            book,
+            stores,
+            owner,
+        } = parts;
+        authorize_book(tls.as_ref(), &book, identity.node);
+        Self {
+            inner: Arc::new(Inner {
+                identity,
+                tls,
+                queue_bytes_max,
+                book_file,
+                book: Mutex::new(book),
+                stores: Mutex::new(stores),
+                heard: Mutex::default(),
+                links: RwLock::default(),
+                closed: watch::Sender::new(false),
+                owner,
+                runtime,
+            }),
+        }
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.inner.identity
+    }
+
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        self.inner.tls.as_ref()
+    }
+
+    pub(crate) fn owner(&self) -> &dyn Owner {
+        &*self.inner.owner
+    }
+
+    pub(crate) fn queue_bytes_max(&self) -> usize {
+        self.inner.queue_bytes_max
+    }
+
+    /// Runs a task until it is done or the transport is closed.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let mut closed = self.inner.closed.subscribe();
+        let task = async move {
+            tokio::select! {
+                () = task => {}
+                _ = closed.wait_for(|closed| *closed) => {}
+            }
+        };
+        drop(self.inner.runtime.spawn(task));
+    }
+
+    /// A reference that doesn't keep the transport alive.
+    pub(crate) fn downgrade(&self) -> WeakTransport {
+        WeakTransport {
+            inner: Arc::downgrade(&self.inner),
+        }
+    }
+
+    pub(crate) fn address(&self, node: NodeId) -> Option<Arc<str>> {
+        self.inner.book.lock().address(node)
+    }
+
+    /// Sends Raft messages, or drops them.
+    pub(crate) fn send(&self, to: NodeId, item: Bytes) {
+        if let Some(link) = self.link(to) {
+            link.outbox.push_raft(item);
+        }
+    }
+
+    /// Sends this node's pulse to all others, or drops it.
+    pub(crate) fn tell_pulse(&self, pulse: &Pulse) {
+        let mut item = ItemBuilder::new(Kind::Pulse);
+        item.body().put_slice(pulse.bytes());
+        let item = item.finish();
+        for wanted in self.inner.links.read().values() {
+            wanted.link.outbox.push_raft(item.clone());
+        }
+    }
+
+    /// Has another node execute commands.
+    pub(crate) async fn forward(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        batch: &Batch,
+        given_up: impl Future<Output = ()>,
+    ) -> Outcome {
+        match self.link(to) {
+            Some(link) => link.forward(group, batch, given_up).await,
+            None => Err(ExecuteError::NoLeader { leader: Some(to) }),
+        }
+    }
+
+    fn link(&self, to: NodeId) -> Option<Arc<Link>> {
+        if let Some(wanted) = self.inner.links.read().get(&to) {
+            return Some(Arc::clone(&wanted.link));
+        }
+        if to == self.inner.identity.node || to == NodeId::ZERO {
+            return None;
+        }
+        let mut links = self.inner.links.write();
+        let wanted = links.entry(to).or_insert_with(|| Link::start(self, to));
+        Some(Arc::clone(&wanted.link))
+    }
+
+    /// Connects to these nodes from now on, and to no others.
+    pub(crate) fn set_members(&self, members: &BTreeSet<NodeId>) {
+        self.forget_others(members);
+        let met = members.iter().filter(|node| self.knows_store(**node));
+        let met: BTreeSet<_> = met.collect();
+        // Who became a member says again which directory it has, on a new connection.
+        self.inner
+            .links
+            .write()
+            .retain(|node, _| met.contains(node));
+        for member in members {
+            // The link is kept in the map; making it starts the connection.
+            drop(self.link(*member));
+        }
+    }
+
+    /// Forgets the data directories of all but these nodes, so that they may return with new ones.
+    pub(crate) fn forget_others(&self, members: &BTreeSet<NodeId>) {
+        let changed = self.inner.stores.lock().set_members(members);
+        if changed {
+            // Not here: the Raft thread doesn't wait for a disk.
+            let transport = self.clone();
+            self.spawn(async move { transport.save_stores() });
+        }
+    }
+
+    /// This node and the peers that it hears from.
+    pub(crate) fn live_nodes(&self) -> BTreeSet<NodeId> {
+        let (heard, now) = (self.inner.heard.lock(), clock::now());
+        let live = heard
+            .iter()
+            .filter(|(_, at)| now.since(**at) <= SILENCE_MAX);
+        live.map(|(node, _)| *node)
+            .chain([self.inner.identity.node])
+            .collect()
+    }
+
+    /// The connection to a peer has failed.
+    pub(super) fn lost(&self, peer: NodeId) {
+        self.inner.heard.lock().remove(&peer);
+        self.owner().unreachable(peer);
+    }
+
+    /// Whether a member is refused because it came back without its data.
+    pub(crate) fn has_lost_data(&self, node: NodeId) -> bool {
+        self.inner.stores.lock().is_replaced(node)
+    }
+
+    /// The ids of this node's data directory and of those of the members that it has met.
+    pub(crate) fn stores(&self) -> Vec<u64> {
+        let mut stores = self.inner.stores.lock().all();
+        stores.push(self.inner.identity.store);
+        stores
+    }
+
+    fn save_stores(&self) {
+        let saved = self.inner.stores.lock().save();
+        if let Err(error) = saved {
+            tracing::warn!("could not write down who has which data directory: {error}");
+        }
+    }
+
+    /// Whether a member was met with a data directory, which it must keep.
+    pub(crate) fn knows_store(&self, node: NodeId) -> bool {
+        self.store_of(node).is_some()
+    }
+
+    /// The number of that directory.
+    pub(crate) fn store_of(&self, node: NodeId) -> Option<u64> {
+        self.inner.stores.lock().of(node)
+    }
+
+    /// Ends all connections.
+    pub(crate) fn close(&self) {
+        self.inner.closed.send_replace(true);
+        self.inner.links.write().clear();
+    }
+
+    /// States where a node is, and tells the others if that is news.
+    pub(crate) fn learn(&self, node: NodeId, address: &str) {
+        let changed = self.inner.book.lock().set(node, address, clock::wall_ms());
+        if changed {
+            self.book_changed();
+        }
+    }
+
+    fn merge_book(&self, other: &Book) {
+        let changed = {
+            let mut book = self.inner.book.lock();
+            let own = book.address(self.inner.identity.node);
+            let changed = book.merge(other);
+            // Only this node knows where it is.
+            if let Some(own) = own {
+                book.set(self.inner.identity.node, &own, clock::wall_ms());
+            }
+            changed
+        };
+        if changed {
+            self.book_changed();
+        }
+    }
+
+    pub(crate) fn book(&self) -> Book {
+        self.inner.book.lock().clone()
+    }
+
+    fn book_changed(&self) {
+        let book = self.book();
+        authorize_book(self.tls(), &book, self.inner.identity.node);
+        if let Err(error) = book.save(&self.inner.book_file) {
+            let file = self.inner.book_file.display();
+            tracing::warn!("could not write {file}: {error}; addresses may be old after a restart");
+        }
+        let item = self.book_item(&book, self.owner().clocks(), &[]);
+        for wanted in self.inner.links.read().values() {
+            wanted.link.outbox.push_kept(item.clone());
+        }
+    }
+
+    /// Tells all nodes what this one's clocks show, and which passwords it has checked; late is worse than never.
+    pub(crate) fn tell_clocks(&self) {
+        let (book, clocks) = (self.book(), self.owner().clocks());
+        let item = self.book_item(&book, clocks, &[]);
+        let news = Proofs::shared().news();
+        let with_news = (!news.is_empty()).then(|| self.book_item(&book, clocks, &news));
+        for (node, wanted) in self.inner.links.read().iter() {
+            let news = with_news.as_ref().filter(|_| self.is_private(*node));
+            wanted.link.outbox.push_raft(news.unwrap_or(&item).clone());
+        }
+    }
+
+    /// Whether nobody on the network reads what is said to a node.
+    fn is_private(&self, node: NodeId) -> bool {
+        let is_encrypted = self.tls().is_some_and(|tls| tls.demand() == Demand::Always);
+        let is_here = |address: Arc<str>| {
+            let parsed = address.parse::<SocketAddr>();
+            parsed.is_ok_and(|it| it.ip().is_loopback()) || host_of(&address) == "localhost"
+        };
+        is_encrypted || self.address(node).is_some_and(is_here)
+    }
+
+    /// Learns from a node's book, and from what follows it.
+    pub(crate) fn take_book(&self, from: NodeId, body: &mut Bytes) -> Result<(), FrameError> {
+        let (book, clocks) = (Book::decode(body)?, take_clocks(body)?);
+        let heard = self.owner().features().heard(from, take_levels(body)?);
+        heard.map_err(|reason| FrameError::Refused(reason.into()))?;
+        self.inner.heard.lock().insert(from, clock::now());
+        self.merge_book(&book);
+        self.owner().heard_clocks(from, clocks);
+        Proofs::shared().learn(&take_proofs(body));
+        Ok(())
+    }
+
+    /// The first item on a connection to `to`.
+    pub(crate) fn hello(&self, to: NodeId) -> Bytes {
+        let mut item = ItemBuilder::new(Kind::Hello);
+        let body = item.body();
+        body.put_u64_le(self.inner.identity.cluster);
+        body.put_u64_le(self.inner.identity.node.get());
+        body.put_u64_le(to.get());
+        body.put_u64_le(self.inner.identity.store);
+        self.book().encode(body);
+        put_clocks(body, self.owner().clocks());
+        put_levels(body, self.owner().features().advertisement());
+        if self.is_private(to) {
+            put_proofs(body, &Proofs::shared().all());
+        }
+        item.finish()
+    }
+
+    /// Checks the first item of a connection. Returns who is there.
+    pub(crate) fn check_hello(
+        &self,
+        kind: Kind,
+        mut body: Bytes,
+        expected: Option<NodeId>,
+    ) -> Result<NodeId, FrameError> {
+        match kind {
+            Kind::Hello => {}
+            Kind::Refusal => {
+                return Err(FrameError::Refused(String::from_utf8_lossy(&body).into()));
+            }
+            _ => {
+                return Err(FrameError::Malformed {
+                    what: "the first item",
+                });
+            }
+        }
+        let cluster = take_u64(&mut body)?;
+        let from = NodeId::new(take_u64(&mut body)?);
+        let to = NodeId::new(take_u64(&mut body)?);
+        let store = take_u64(&mut body)?;
+        let Identity {
+            cluster: own_cluster,
+            node: own,
+            store: _,
+        } = self.inner.identity;
+        let refusal = if cluster != own_cluster {
+            Some(format!(
+                "wrong cluster: {from} belongs to cluster {cluster:016x}, {own} to {own_cluster:016x}"
+            ))
+        } else if to != own {
+            Some(format!(
+                "wrong node: {from} wants to talk to {to}, but this is {own}"
+            ))
+        } else if expected.is_some_and(|expected| expected != from) || from == own {
+            Some(format!(
+                "wrong node: expected {}, but {from} answered",
+                expected.unwrap_or(own)
+            ))
+        } else {
+            self.meet(from, store)
+        };
+        if let Some(refusal) = refusal {
+            return Err(FrameError::Refused(refusal.into()));
+        }
+        self.take_book(from, &mut body)?;
+        Ok(from)
+    }
+
+    /// Why a node with this data directory isn't talked to.
+    fn meet(&self, from: NodeId, store: u64) -> Option<String> {
+        let met = self.inner.stores.lock().meet(from, store);
+        match met {
+            Ok(()) => None,
+            Err(StoreError::Replaced) => Some(format!(
+                "{from} has lost its data: it had another directory when it was met by {}; run \
+                 `kontiki member replace {}`",
+                self.inner.identity.node,
+                from.get()
+            )),
+            Err(StoreError::Unsaved(error)) => Some(format!(
+                "{} can't write down which data directory {from} has: {error}",
+                self.inner.identity.node
+            )),
+        }
+    }
+
+    /// Bytes that wait to be sent, and items dropped, per node.
+    pub(crate) fn measure(&self) -> Vec<(NodeId, usize, u64)> {
+        let links = self.inner.links.read();
+        let measured = links.iter().map(|(node, wanted)| {
+            let (bytes, dropped) = wanted.link.outbox.measure();
+            (*node, bytes, dropped)
+        });
+        measured.collect()
+    }
+
+    fn book_item(&self, book: &Book, clocks: Option<ClockReport>, proofs: &[u8]) -> Bytes {
+        let mut item = ItemBuilder::new(Kind::Book);
+        book.encode(item.body());
+        put_clocks(item.body(), clocks);
+        put_levels(item.body(), self.owner().features().advertisement());
+        put_proofs(item.body(), proofs);
+        item.finish()
+    }
+}

@@ -1,0 +1,14 @@
+//! A frame of Raft messages from a peer.
+
+use raft::{Message, Pulse};
+use stdx::{GroupId, NodeId};
+
+/// One frame from one node: Raft messages, or its pulse.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) from: NodeId,
+    pub(crate) messages: Vec<(GroupId, Message)>,
+    pub(crate) pulse: Option<Pulse>,
+    /// What they count against the bound.
+    pub(crate) bytes: usize,
+}

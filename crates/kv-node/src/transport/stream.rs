@@ -1,0 +1,54 @@
+//! Dedicated connections for long transfers, so that no Raft message waits behind one.
+
+use bytes::{Buf, BufMut, Bytes};
+use kv_core::{Piece, Revision};
+use listen::{ReadHalf, WriteHalf};
+use stdx::{LogIndex, NodeId};
+use tokio::io::AsyncWriteExt;
+
+use crate::transport::dial::dial_either;
+use crate::transport::frame::{
+    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, put_chunk, take_chunk, take_u64,
+};
+use crate::transport::link::prepare;
+use crate::transport::peers::Transport;
+
+/// Opens a connection of its own to another node, with a first item that isn't only a hello.
+pub(crate) async fn open(
+    transport: &Transport,
+    node: NodeId,
+    first: Bytes,
+) -> Result<(ItemReader<ReadHalf>, WriteHalf), FrameError> {
+    let unknown = || FrameError::Refused("its address is not known yet".into());
+    let address = transport.address(node).ok_or_else(unknown)?;
+    let stream = dial_either(transport.tls(), &address).await?;
+    prepare(stream.socket())?;
+    let (reader, mut writer) = stream.into_split();
+    writer.write_all(&PREFACE).await?;
+    writer.write_all(&first).await?;
+    writer.flush().await?;
+    Ok((ItemReader::new(reader), writer))
+}
+
+pub(crate) fn put_piece(piece: &Piece) -> Bytes {
+    let mut item = ItemBuilder::new(Kind::Piece);
+    let body = item.body();
+    body.put_u64_le(piece.through.get());
+    for revision in &piece.revisions {
+        body.put_u64_le(revision.index.get());
+        put_chunk(body, &revision.changes);
+    }
+    item.finish()
+}
+
+pub(crate) fn take_piece(mut body: Bytes) -> Result<Piece, FrameError> {
+    let through = LogIndex::new(take_u64(&mut body)?);
+    let mut revisions = Vec::new();
+    while body.has_remaining() {
+        revisions.push(Revision {
+            index: LogIndex::new(take_u64(&mut body)?),
+            changes: take_chunk(&mut body)?,
+        });
+    }
+    Ok(Piece { revisions, through })
+}

@@ -1,0 +1,101 @@
+//! Why a call failed, for programs: `google.rpc.ErrorInfo` in the status's details.
+//!
+//! Codes are coarse. Layers that try again by themselves take `ABORTED` for "nothing happened", and here
+//! it may have; the reason tells them. The messages are Google's, as far as they are needed.
+
+use prost::Message;
+use tonic::{Code, Status};
+
+/// The metadata key under which an error names the leader's gRPC listener.
+pub const LEADER_KEY: &str = "kontiki-leader";
+
+/// The metadata key and value by which the server vouches that a failed write was not executed.
+pub const OUTCOME_KEY: &str = "kontiki-outcome";
+
+/// See [`OUTCOME_KEY`].
+pub const OUTCOME_REJECTED: &str = "rejected";
+
+/// The domain of the reasons.
+const DOMAIN: &str = "kontiki";
+const ERROR_INFO: &str = "type.googleapis.com/google.rpc.ErrorInfo";
+
+/// The write may have been executed, or may be still.
+pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+
+/// The lock isn't held under the token that the request names.
+pub const FENCED: &str = "FENCED";
+
+#[derive(Clone, PartialEq, Message)]
+struct RichStatus {
+    #[prost(int32, tag = "1")]
+    code: i32,
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(message, repeated, tag = "3")]
+    details: Vec<Any>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Any {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ErrorInfo {
+    #[prost(string, tag = "1")]
+    reason: String,
+    #[prost(string, tag = "2")]
+    domain: String,
+}
+
+/// A status that gives its reason.
+#[must_use]
+pub fn failed(code: Code, message: impl Into<String>, reason: &str) -> Status {
+    let message = message.into();
+    let info = ErrorInfo {
+        reason: reason.to_owned(),
+        domain: DOMAIN.to_owned(),
+    };
+    let rich = RichStatus {
+        code: code.into(),
+        message: message.clone(),
+        details: vec![Any {
+            type_url: ERROR_INFO.to_owned(),
+            value: info.encode_to_vec(),
+        }],
+    };
+    Status::with_details(code, message, rich.encode_to_vec().into())
+}
+
+/// The reason that a status gives; empty if there is none.
+#[must_use]
+pub fn of_status(status: &Status) -> String {
+    let rich = RichStatus::decode(status.details()).unwrap_or_default();
+    let infos = rich.details.iter().filter(|any| any.type_url == ERROR_INFO);
+    let mut infos = infos.filter_map(|any| ErrorInfo::decode(&*any.value).ok());
+    let info = infos.find(|info| info.domain == DOMAIN);
+    info.map(|info| info.reason).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_details_are_what_other_languages_read() {
+        let status = failed(Code::Aborted, "lost", OUTCOME_UNKNOWN);
+        assert_eq!((status.code(), status.message()), (Code::Aborted, "lost"));
+        assert_eq!(of_status(&status), OUTCOME_UNKNOWN);
+        assert_eq!(of_status(&Status::aborted("lost")), "");
+        // As Google's own classes for Python encode it.
+        let expected = b"\x08\x0a\x12\x04lost\x1aF\x0a(type.googleapis.com/google.rpc.ErrorInfo\
+            \x12\x1a\x0a\x0fOUTCOME_UNKNOWN\x12\x07kontiki";
+        assert_eq!(
+            status.details().escape_ascii().to_string(),
+            expected.escape_ascii().to_string()
+        );
+    }
+}

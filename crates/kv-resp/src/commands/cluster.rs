@@ -1,0 +1,304 @@
+//! `CLUSTER`: this node looks like a cluster of one, which has every slot, or clients hear which node leads which.
+//!
+//! Whatever is sent to any node is executed, wherever its keys are: who knows of clusters only saves a way.
+
+use kv_core::{SLOT_COUNT, hash_slot};
+use kv_node::node::HOME_GROUP;
+use kv_node::shards::topology::{Place, Topology};
+use resp::{Encoder, Request};
+use stdx::NodeId;
+
+use super::keys::{count_keys_in_slot, keys_in_slot};
+use super::migrations::slot_migrations;
+use super::object::write_help;
+use crate::error::CommandError;
+use crate::session::{Flow, Session};
+use crate::table::{Control, Flags, Spec};
+
+type Done = Result<Flow, CommandError>;
+
+/// The node's name, forty hexadecimal digits that survive restarts.
+fn name(session: &Session<'_>) -> String {
+    name_of(session, session.door.handle.monitor().node_id())
+}
+
+pub(super) fn name_of(session: &Session<'_>, node: NodeId) -> String {
+    let cluster = session.door.handle.monitor().cluster_id();
+    format!("{cluster:024x}{:016x}", node.get())
+}
+
+/// What clients see of the cluster: unless they are to hear of the leaders, one node, the one that is asked, which has
+/// everything.
+fn seen(session: &Session<'_>) -> Topology {
+    let handle = &session.door.handle;
+    let own = handle.monitor().node_id();
+    let shown = handle
+        .monitor()
+        .topology()
+        .filter(|_| session.door.shows_leaders);
+    let mut topology = shown.unwrap_or_else(|| Topology {
+        number: handle.monitor().status().term.get(),
+        places: Vec::new(),
+        groups: [(HOME_GROUP, vec![own])].into(),
+        runs: vec![(0, SLOT_COUNT - 1, HOME_GROUP)],
+    });
+    // Whoever asks knows how to reach this node.
+    topology.places.retain(|place| place.node != own);
+    topology.places.push(Place {
+        node: own,
+        host: session.client.host(),
+        port: session.client.local.port(),
+    });
+    let leaders: Vec<NodeId> = topology
+        .groups
+        .values()
+        .filter_map(|nodes| nodes.first().copied())
+        .collect();
+    for nodes in topology.groups.values_mut() {
+        let leader = nodes.first().copied();
+        // Clients take a node for a master or for a replica, never for both.
+        nodes.retain(|node| Some(*node) == leader || !leaders.contains(node));
+        if nodes.is_empty() {
+            // Any node takes everything.
+            nodes.push(own);
+        }
+    }
+    topology
+}
+
+fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let status = session.door.handle.monitor().status();
+    let health = session.door.handle.monitor().health();
+    let (short, unavailable) = (
+        health.groups_under_replicated(),
+        health.groups_unavailable(),
+    );
+    let slots_fail = health.slots_unavailable();
+    let slots_ok = usize::from(SLOT_COUNT) - slots_fail;
+    let state = if status.leader.is_some() && slots_fail == 0 {
+        "ok"
+    } else {
+        "fail"
+    };
+    let seen = seen(session);
+    let (term, nodes, size) = (seen.number, seen.places.len(), seen.groups.len());
+    let text = format!(
+        "cluster_enabled:0\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOT_COUNT}\r\n\
+         cluster_slots_ok:{slots_ok}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:{slots_fail}\r\n\
+         cluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{term}\r\n\
+         cluster_my_epoch:{term}\r\ncluster_stats_messages_sent:0\r\n\
+         cluster_stats_messages_received:0\r\ncluster_groups_under_replicated:{short}\r\n\
+         cluster_groups_unavailable:{unavailable}\r\n"
+    );
+    out.verbatim(*b"txt", text.as_bytes());
+    Ok(Flow::Continue)
+}
+
+fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let own = session.door.handle.monitor().node_id();
+    let seen = seen(session);
+    let mut text = String::new();
+    for place in &seen.places {
+        let (host, port) = (&place.host, place.port);
+        let myself = if place.node == own { "myself," } else { "" };
+        text += &format!(
+            "{} {host}:{port}@{port} {myself}master - 0 0 {} connected",
+            name_of(session, place.node),
+            seen.number
+        );
+        for (first, last) in seen
+            .led_by(place.node)
+            .flat_map(|group| seen.runs_of(group))
+        {
+            text += &match first == last {
+                true => format!(" {first}"),
+                false => format!(" {first}-{last}"),
+            };
+        }
+        text.push('\n');
+    }
+    out.verbatim(*b"txt", text.as_bytes());
+    Ok(Flow::Continue)
+}
+
+fn slots(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let seen = seen(session);
+    out.array(seen.runs.len());
+    for (first, last, group) in &seen.runs {
+        let nodes = seen.groups.get(group).into_iter().flatten();
+        let places: Vec<_> = nodes.filter_map(|node| seen.place(*node)).collect();
+        out.array(2 + places.len());
+        out.integer(i64::from(*first));
+        out.integer(i64::from(*last));
+        for place in places {
+            out.array(4);
+            out.bulk(place.host.as_bytes());
+            out.integer(place.port.into());
+            out.bulk(name_of(session, place.node).as_bytes());
+            out.array(0);
+        }
+    }
+    Ok(Flow::Continue)
+}
+
+fn shards(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let status = session.door.handle.monitor().status();
+    let offset = i64::try_from(status.applied.get()).unwrap_or(i64::MAX);
+    let seen = seen(session);
+    out.array(seen.groups.len());
+    for (group, nodes) in &seen.groups {
+        out.map(2);
+        out.bulk(b"slots");
+        let runs: Vec<_> = seen.runs_of(*group).collect();
+        out.array(2 * runs.len());
+        for (first, last) in runs {
+            out.integer(first.into());
+            out.integer(last.into());
+        }
+        out.bulk(b"nodes");
+        let places: Vec<_> = nodes.iter().filter_map(|node| seen.place(*node)).collect();
+        out.array(places.len());
+        for (nth, place) in places.into_iter().enumerate() {
+            out.map(7);
+            out.bulk(b"id");
+            out.bulk(name_of(session, place.node).as_bytes());
+            out.bulk(b"port");
+            out.integer(place.port.into());
+            for (key, value) in [
+                ("ip", place.host.as_str()),
+                ("endpoint", place.host.as_str()),
+                ("role", if nth == 0 { "master" } else { "replica" }),
+                ("health", "online"),
+            ] {
+                out.bulk(key.as_bytes());
+                out.bulk(value.as_bytes());
+            }
+            out.bulk(b"replication-offset");
+            out.integer(offset);
+        }
+    }
+    Ok(Flow::Continue)
+}
+
+fn myid(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.bulk(name(session).as_bytes());
+    Ok(Flow::Continue)
+}
+
+fn keyslot(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.integer(hash_slot(&request[2]).into());
+    Ok(Flow::Continue)
+}
+
+fn nobody(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    out.array(0);
+    Ok(Flow::Continue)
+}
+
+fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let lines = [
+        "COUNTKEYSINSLOT <slot>",
+        "    Return the number of keys in <slot>.",
+        "GETKEYSINSLOT <slot> <count>",
+        "    Return key names stored by current node in a slot.",
+        "INFO",
+        "    Return information about the cluster.",
+        "KEYSLOT <key>",
+        "    Return the hash slot for <key>.",
+        "MIGRATESLOTS SLOTSRANGE <first> <last> [<first> <last> ..] NODE <node-id> [..]",
+        "    Give slots to the group that a node leads.",
+        "MIGRATION IMPORT <first> <last> [..] | STATUS [ID <id>|ALL] | CANCEL <ID <id>|ALL>",
+        "    The same to a group that this node leads.",
+        "MYID",
+        "    Return the node id.",
+        "NODES",
+        "    Return the nodes, and the slots of the groups that each leads.",
+        "REPLICAS <node-id>",
+        "    Return an empty list.",
+        "SHARDS",
+        "    Return the groups.",
+        "SLOTS",
+        "    Return the ranges of slots, and who leads their groups.",
+    ];
+    write_help(out, "CLUSTER", &lines);
+    Ok(Flow::Continue)
+}
+
+/// The leader's id, for tools: the other doors tell its address.
+fn leader(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    match session
+        .door
+        .handle
+        .monitor()
+        .status()
+        .leader
+        .map(NodeId::get)
+    {
+        Some(leader) => out.integer(i64::try_from(leader).unwrap_or(i64::MAX)),
+        None => out.null(),
+    }
+    Ok(Flow::Continue)
+}
+
+const CLUSTER: &[Spec] = &[
+    Spec::local("cluster|info", 2, info).docs("cluster", "3.0.0", "The state of the cluster."),
+    Spec::local("cluster|nodes", 2, nodes).docs("cluster", "3.0.0", "This node."),
+    Spec::local("cluster|slots", 2, slots).docs("cluster", "3.0.0", "Who leads which slots."),
+    Spec::local("cluster|shards", 2, shards).docs("cluster", "7.0.0", "Who leads which slots."),
+    Spec::local("cluster|myid", 2, myid).docs("cluster", "3.0.0", "This node's name."),
+    Spec::local("cluster|keyslot", 3, keyslot).docs("cluster", "3.0.0", "The slot of a key."),
+    Spec::read("cluster|countkeysinslot", 3, count_keys_in_slot).docs(
+        "cluster",
+        "3.0.0",
+        "The number of keys in a slot.",
+    ),
+    Spec::read("cluster|getkeysinslot", 4, keys_in_slot).docs(
+        "cluster",
+        "3.0.0",
+        "Some keys of a slot.",
+    ),
+    Spec::local("cluster|replicas", 3, nobody).docs(
+        "cluster",
+        "5.0.0",
+        "None: every node serves everything.",
+    ),
+    Spec::local("cluster|slaves", 3, nobody).docs(
+        "cluster",
+        "3.0.0",
+        "None: every node serves everything.",
+    ),
+    Spec::local("cluster|leader", 2, leader).docs(
+        "cluster",
+        "7.2.0",
+        "The number of the leader; not in Redis.",
+    ),
+    Spec::control("cluster|migrateslots", -7, Control::Slots)
+        .flags(Flags::ADMIN)
+        .docs(
+            "cluster",
+            "9.0.0",
+            "Gives slots to the group that a node leads.",
+        ),
+    Spec::control("cluster|cancelslotmigrations", 2, Control::Slots)
+        .flags(Flags::ADMIN)
+        .docs("cluster", "9.0.0", "Leaves all slots where they are."),
+    Spec::local("cluster|getslotmigrations", 2, slot_migrations).docs(
+        "cluster",
+        "9.0.0",
+        "The slots that are on their way.",
+    ),
+    Spec::control("cluster|migration", -3, Control::Slots)
+        .flags(Flags::ADMIN)
+        .docs(
+            "cluster",
+            "8.4.0",
+            "IMPORT: slots come to a group that this node leads; STATUS; CANCEL.",
+        ),
+    Spec::local("cluster|help", 2, help).docs("cluster", "5.0.0", "The subcommands."),
+];
+
+pub(super) const SPECS: &[Spec] = &[Spec::container("cluster", CLUSTER).flags(Flags::NONE).docs(
+    "cluster",
+    "3.0.0",
+    "To cluster clients this looks like a cluster of one node.",
+)];

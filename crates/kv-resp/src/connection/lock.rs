@@ -1,0 +1,115 @@
+//! `KONTIKI.LOCK name owner ttl [wait]`: takes a lock, and may wait for it.
+
+use core::pin::pin;
+use core::time::Duration;
+use std::io;
+
+use accounts::commands::Access;
+use kv_node::accounts::{Bounds, Caller, Permissions};
+use resp::Encoder;
+
+use super::Connection;
+use crate::commands::lock::span;
+use crate::error::CommandError;
+use crate::limits;
+
+/// Arguments with the longest form of the command.
+const ARGUMENTS_MAX: usize = 5;
+
+/// What is asked for.
+struct Wanted {
+    name: Vec<u8>,
+    owner: Vec<u8>,
+    ttl: Duration,
+    wait: Duration,
+}
+
+impl Connection {
+    /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has gone meanwhile: its place
+    /// in the queue ends soon.
+    pub(super) async fn take_lock(&mut self) -> io::Result<bool> {
+        let wanted = match self.wanted_lock() {
+            Ok(wanted) => wanted,
+            Err(error) => {
+                self.refuse(error);
+                return Ok(true);
+            }
+        };
+        self.flush().await?;
+        let handle = self.door.handle.clone();
+        let Wanted {
+            name,
+            owner,
+            ttl,
+            wait,
+        } = &wanted;
+        let caller = self.pass.caller();
+        let check = || check_permission(handle.admission().permissions(), caller.clone(), name);
+        let mut taken = pin!(handle.database().acquire_lock_while(
+            (name, owner),
+            *ttl,
+            *wait,
+            check
+        ));
+        let taken = loop {
+            let may_read = self.input.len() < limits::READ_AHEAD_BYTES_MAX;
+            tokio::select! {
+                taken = &mut taken => break taken,
+                // What comes meanwhile waits for its turn; the end is noticed.
+                read = self.fill(), if may_read => {
+                    if read? == 0 {
+                        if check().is_err() {
+                            // Disconnected for a revocation: the claim is being withdrawn.
+                            break taken.await;
+                        }
+                        return Ok(false);
+                    }
+                }
+            }
+        };
+        match taken.and_then(|taken| taken.map_err(CommandError::of_lock)) {
+            Ok(token) => {
+                let mut out = Encoder::new(&mut self.output, self.protocol);
+                match token {
+                    Some(token) => out.integer(i64::try_from(token).unwrap_or(i64::MAX)),
+                    None => out.null(),
+                }
+            }
+            Err(error) => self.refuse(error),
+        }
+        Ok(true)
+    }
+
+    fn wanted_lock(&mut self) -> Result<Wanted, CommandError> {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Err(CommandError::SYNTAX);
+        };
+        self.done += request.consumed();
+        if request.len() > ARGUMENTS_MAX {
+            return Err(CommandError::SYNTAX);
+        }
+        Ok(Wanted {
+            name: request[1].to_vec(),
+            owner: request[2].to_vec(),
+            ttl: span(&request[3])?,
+            wait: request.get(4).map_or(Ok(Duration::ZERO), span)?,
+        })
+    }
+}
+
+/// Whether a caller may still take a lock, with the users as they are now.
+fn check_permission(
+    permissions: &Permissions,
+    mut caller: Caller,
+    name: &[u8],
+) -> Result<(), CommandError> {
+    if !permissions.is_present(&caller) {
+        permissions.refresh(&mut caller);
+    }
+    let Some(known) = caller.who() else {
+        return Err(CommandError::fixed("NOAUTH Authentication required."));
+    };
+    let catalogue = &permissions.catalogue;
+    let allowed = Bounds { catalogue, known }.allow("kontiki.lock", &[name], Access::BOTH);
+    allowed.map_err(|forbidden| CommandError::new(format!("NOPERM {forbidden}")))
+}

@@ -1,0 +1,179 @@
+//! Commands on terms: `KONTIKI.ONCE token command ..` may be sent again when its outcome is unknown,
+//! `KONTIKI.FENCE lock token command ..` runs only while the lock is held. Both may stand before one command.
+
+use kv_core::{Batch, Fence, RequestName};
+use kv_node::accounts::scope_tokens;
+use kv_node::api::ANSWER_KEPT;
+use kv_node::node::locks::check_name;
+use resp::Request;
+
+use super::pass::Pass;
+use super::{Connection, Next, Pending, Rejected, admit};
+use crate::commands::lock;
+use crate::error::CommandError;
+use crate::limits;
+use crate::session::Door;
+use crate::table::{Command, Control, Handler};
+
+/// On which terms a command runs.
+#[derive(Clone, Copy, Debug, Default)]
+struct Terms<'a> {
+    token: Option<&'a [u8]>,
+    fence: Option<Fence<'a>>,
+}
+
+/// The same of a transaction that is still open.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeptTerms {
+    token: Option<Vec<u8>>,
+    fence: Option<(Vec<u8>, u64)>,
+}
+
+impl<'a> Terms<'a> {
+    /// Takes the terms off a request; the command behind them.
+    fn take(
+        door: &Door,
+        pass: &Pass,
+        request: &mut Request<'a>,
+        first: Command,
+    ) -> Result<(Self, Command), CommandError> {
+        let (mut terms, mut command) = (Self::default(), first);
+        loop {
+            let arguments = match command.spec.handler {
+                Handler::Control(Control::Once) if terms.token.is_none() => {
+                    let token = request.get(1).unwrap_or_default();
+                    if token.is_empty() || token.len() > kv_core::limits::REQUEST_NAME_BYTES_MAX {
+                        return Err(CommandError::fixed("ERR a token has 1 to 256 bytes"));
+                    }
+                    terms.token = Some(token);
+                    2
+                }
+                Handler::Control(Control::Fence) if terms.fence.is_none() => {
+                    let name = request.get(1).unwrap_or_default();
+                    check_name(name).map_err(CommandError::of_lock)?;
+                    let token = lock::token(request.get(2).unwrap_or_default())?;
+                    terms.fence = Some(Fence { name, token });
+                    3
+                }
+                _ => return Ok((terms, command)),
+            };
+            *request = request.skip(arguments);
+            command = match admit(door, pass, request) {
+                Ok(command) => command,
+                Err(Rejected::Error(error)) => return Err(error),
+                Err(Rejected::Denied(denial)) => return Err(denial.error),
+                Err(Rejected::Hangup) => return Err(CommandError::fixed("ERR unknown command")),
+            };
+        }
+    }
+
+    /// Adds the only command of `request` to a batch. The name is outside: a repeated request gets its
+    /// answer whatever became of the lock.
+    fn push(self, request: &Batch, batch: &mut Batch) {
+        let mut fenced = Batch::new();
+        match self.fence {
+            Some(fence) => fenced.push_fenced(fence, request),
+            None => fenced.append(request),
+        }
+        match self.token {
+            Some(token) => batch.push_once(name(token), &fenced),
+            None => batch.append(&fenced),
+        }
+    }
+
+    fn keep(self) -> KeptTerms {
+        KeptTerms {
+            token: self.token.map(<[u8]>::to_vec),
+            fence: self.fence.map(|fence| (fence.name.to_vec(), fence.token)),
+        }
+    }
+}
+
+impl KeptTerms {
+    /// Whether a lock must be held, also to read.
+    pub(super) const fn has_fence(&self) -> bool {
+        self.fence.is_some()
+    }
+
+    /// Adds the transaction to a batch.
+    pub(super) fn push(&self, transaction: &Batch, batch: &mut Batch) {
+        let fence = self.fence.as_ref();
+        let terms = Terms {
+            token: self.token.as_deref(),
+            fence: fence.map(|(name, token)| Fence {
+                name,
+                token: *token,
+            }),
+        };
+        terms.push(transaction, batch);
+    }
+}
+
+/// How a token names a request.
+fn name(token: &[u8]) -> RequestName<'_> {
+    RequestName {
+        bytes: token,
+        sequence: 0,
+        previous: None,
+        keep_ms: u64::try_from(ANSWER_KEPT.as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+impl Connection {
+    /// Runs the `KONTIKI.ONCE` or `KONTIKI.FENCE` that the input begins with.
+    pub(super) fn run_on_terms(&mut self, first: Command) -> Option<Next> {
+        let Ok(Some(mut request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Some(Next::Read);
+        };
+        let bytes = request.consumed();
+        let in_transaction = self.transaction.is_some();
+        let refused = |text| Err(CommandError::fixed(text));
+        let mut batch = Batch::new();
+        let result = match Terms::take(&self.door, &self.pass, &mut request, first) {
+            Err(error) => Err(error),
+            Ok((terms, command)) => match command.spec.handler {
+                Handler::Control(Control::Exec) if in_transaction => {
+                    self.terms = terms.keep();
+                    self.done += bytes;
+                    self.count(command);
+                    return Some(Next::Transaction);
+                }
+                _ if in_transaction => refused(
+                    "ERR inside MULTI only EXEC can have a token: KONTIKI.ONCE token EXEC, \
+                     KONTIKI.FENCE lock token EXEC",
+                ),
+                Handler::Write(_) if bytes > limits::WRITE_REQUEST_BYTES_MAX => {
+                    Err(CommandError::COMMAND_TOO_LARGE)
+                }
+                Handler::Write(write) => {
+                    let mut one = Batch::new();
+                    write(&request, &mut one).map(|shape| {
+                        terms.push(&one, &mut batch);
+                        (command, shape)
+                    })
+                }
+                _ => refused("ERR only commands that write need a token"),
+            },
+        };
+        if !batch.is_empty()
+            && !self.pending.is_empty()
+            && (self.pending.len() >= limits::BATCH_COMMANDS_MAX
+                || self.batch.bytes().len() + batch.bytes().len() > limits::BATCH_BYTES_AIM)
+        {
+            return Some(Next::Execute);
+        }
+        self.done += bytes;
+        match result {
+            Ok((command, shape)) => {
+                let batch = scope_tokens(&self.door.handle, self.pass.user(), batch);
+                self.batch.append(&batch);
+                self.reads_behind = 0;
+                self.growth.note(command.spec, bytes);
+                self.count(command);
+                self.pending.push(Pending::Reply(command, shape));
+            }
+            Err(error) => self.refuse(error),
+        }
+        None
+    }
+}

@@ -1,0 +1,420 @@
+//! What lets a client do things: who it is, and what that user may.
+
+use core::sync::atomic::Ordering;
+use std::sync::Arc;
+
+use accounts::commands::{Access, Categories};
+use accounts::rules::{Asked, Denied};
+use kv_node::accounts::{Caller, Known, Scope, UserError, users};
+use resp::{Encoder, Request};
+
+use super::{Connection, Next, Rejected, check};
+use crate::arguments::{is, text};
+use crate::commands::{hello, hello_words};
+use crate::denials::Reason;
+use crate::error::CommandError;
+use crate::session::{Door, Session};
+use crate::table::{Command, Flags, Handler, Spec};
+
+/// A client's rights, as far as they were looked at.
+pub(super) struct Pass {
+    caller: Caller,
+    /// Nothing has to be looked at.
+    is_free: bool,
+    /// This node knows the users well enough to run what has arrived.
+    is_proven: bool,
+    /// It doesn't, and can't find out: it may be cut off, and the client's rights gone.
+    is_blind: bool,
+}
+
+/// Why a command may not run, with what `ACL LOG` shows.
+pub(super) struct Denial {
+    pub(super) error: CommandError,
+    reason: Option<(Reason, Vec<u8>)>,
+}
+
+impl Pass {
+    pub(super) fn new(caller: Caller) -> Self {
+        Self {
+            is_free: caller.is_unrestricted(),
+            caller,
+            is_proven: false,
+            is_blind: false,
+        }
+    }
+
+    /// The authenticated user.
+    pub(super) fn user(&self) -> Option<&Known> {
+        self.caller.who().map(|known| &**known)
+    }
+
+    /// A copy of the caller, to check its permissions again during a long wait.
+    pub(super) fn caller(&self) -> Caller {
+        self.caller.clone()
+    }
+
+    /// Something new has arrived.
+    pub(super) const fn arrived(&mut self) {
+        self.is_proven = false;
+    }
+
+    /// Why a node that can't find out doesn't serve the client.
+    fn blindness(door: &Door) -> CommandError {
+        let reason = if door.handle.admission().permissions().are_unheard_of() {
+            "CLUSTERDOWN this node has not been up to date since it started, so it can't know its users: try another one"
+        } else {
+            "CLUSTERDOWN this node can't make sure that your rights are still the same: try another one"
+        };
+        CommandError::fixed(reason)
+    }
+
+    fn allows(&self, door: &Door, command: Command, request: &Request<'_>) -> Result<(), Denial> {
+        let spec = command.spec;
+        if spec.flags.has(Flags::NO_AUTH) {
+            return Ok(());
+        }
+        let refuse = |error| Denial {
+            error: CommandError::fixed(error),
+            reason: None,
+        };
+        let Some(known) = self.caller.who() else {
+            return Err(refuse("NOAUTH Authentication required."));
+        };
+        if self.is_blind && !runs_without_proof(door, spec) {
+            return Err(Denial {
+                error: Self::blindness(door),
+                reason: None,
+            });
+        }
+        if known.is_unrestricted() {
+            return Ok(());
+        }
+        allows(door, known, command, request).map_err(|denied| {
+            let (text, reason, object) = explain(known, command, request, denied);
+            Denial {
+                error: CommandError::new(format!("NOPERM {text}")),
+                reason: Some((reason, object)),
+            }
+        })
+    }
+}
+
+/// Whether a command is served although this node cannot confirm that the user still exists.
+fn runs_without_proof(door: &Door, spec: &Spec) -> bool {
+    let is_in = |name| spec.categories().meet(Categories::of_names([name]));
+    // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
+    let is_harmless = is_in("connection") && !is_in("admin");
+    matches!(spec.handler, Handler::Local(_))
+        && (is_harmless || door.handle.admission().permissions().are_unheard_of())
+}
+
+/// Whether a user may run a command.
+pub(crate) fn allows(
+    door: &Door,
+    known: &Known,
+    command: Command,
+    request: &Request<'_>,
+) -> Result<(), Denied> {
+    let catalogue = &door.handle.admission().permissions().catalogue;
+    let index = usize::from(command.index);
+    let spec = command.spec;
+    // Its options decide whether something of the old value is told.
+    let telling = ["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"];
+    let tells_old = |word: &[u8]| telling.iter().any(|it| is(word, it));
+    let tells_old = spec.name == "set" && request.iter().skip(3).any(tells_old);
+    let positions = spec.keys.positions(request.len()).enumerate();
+    let keys: Vec<_> = positions
+        .filter_map(|(nth, at)| {
+            let access = if tells_old {
+                Access::BOTH
+            } else {
+                catalogue.access(index, nth)
+            };
+            Some((at, request.get(at)?, access))
+        })
+        .collect();
+    // Behind the subcommand, if it is one.
+    let first = 1 + usize::from(spec.name.contains('|'));
+    known.user.check(&Asked {
+        command: index,
+        first_argument: request.get(first),
+        keys: &keys,
+    })
+}
+
+/// In Redis's words, which don't tell the key.
+pub(crate) fn explain(
+    known: &Known,
+    command: Command,
+    request: &Request<'_>,
+    denied: Denied,
+) -> (String, Reason, Vec<u8>) {
+    match denied {
+        Denied::Command => (
+            format!(
+                "User {} has no permissions to run the '{}' command",
+                text(&known.name),
+                command.spec.name
+            ),
+            Reason::Command,
+            command.spec.name.as_bytes().to_vec(),
+        ),
+        Denied::Key(at) => (
+            "No permissions to access a key".to_owned(),
+            Reason::Key,
+            request.get(at).unwrap_or_default().to_vec(),
+        ),
+    }
+}
+
+/// The command that a request names, if it can run and the client may run it.
+#[inline]
+pub(super) fn admit(door: &Door, pass: &Pass, request: &Request<'_>) -> Result<Command, Rejected> {
+    let command = check(door, request)?;
+    if !pass.is_free {
+        let allowed = pass.allows(door, command, request);
+        allowed.map_err(|denial| Rejected::Denied(Box::new(denial)))?;
+    }
+    Ok(command)
+}
+
+impl Connection {
+    /// Looks whether the client's rights are still the same, and whether this node can know.
+    #[inline]
+    pub(super) fn look_at_rights(&mut self) -> Option<Next> {
+        let permissions = self.door.handle.admission().permissions();
+        if permissions.is_present(&self.pass.caller)
+            && (self.pass.is_proven || !permissions.are_in_use())
+        {
+            return None;
+        }
+        self.renew_rights()
+    }
+
+    #[cold]
+    fn renew_rights(&mut self) -> Option<Next> {
+        // What was accepted a moment ago runs first.
+        if !self.pending.is_empty() {
+            return None;
+        }
+        let permissions = self.door.handle.admission().permissions();
+        let is_fresh = self.door.handle.admission().users_are_fresh_now();
+        if !permissions.is_present(&self.pass.caller) {
+            let was_known = self.pass.caller.who().is_some();
+            let is_known = permissions.refresh(&mut self.pass.caller);
+            self.let_in(None);
+            if was_known && !is_known {
+                Encoder::new(&mut self.output, self.protocol)
+                    .error("NOAUTH Authentication required.");
+                return Some(Next::Close);
+            }
+        }
+        if is_fresh {
+            (self.pass.is_proven, self.pass.is_blind) = (true, false);
+            self.pass.is_free = self.pass.caller.is_unrestricted();
+            return None;
+        }
+        Some(Next::Prove)
+    }
+
+    /// Makes sure that this node knows the users as they are.
+    pub(super) async fn prove_rights(&mut self) {
+        self.pass.is_blind = !self.door.handle.admission().users_are_fresh().await;
+        self.pass.is_proven = true;
+        self.pass.is_free = self.pass.caller.is_unrestricted() && !self.pass.is_blind;
+    }
+
+    /// Takes the client for somebody from now on, or for whom it was with other rights.
+    fn let_in(&mut self, caller: Option<Caller>) {
+        if let Some(caller) = caller {
+            // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
+            self.pass = Pass {
+                is_blind: self.pass.is_blind,
+                ..Pass::new(caller)
+            };
+        }
+        self.pass.is_free = self.pass.caller.is_unrestricted() && !self.pass.is_blind;
+        *self.client.caller.lock() = self.pass.caller.clone();
+    }
+
+    /// Forgets who the client is.
+    pub(super) fn forget_caller(&mut self) {
+        let place = self.pass.caller.place();
+        let anonymous = self.door.handle.admission().permissions().anonymous(place);
+        self.let_in(Some(anonymous));
+    }
+
+    /// Answers a request that may not run.
+    pub(super) fn deny(&mut self, denial: Denial) {
+        if let Some((reason, object)) = denial.reason {
+            let in_transaction = self.transaction.is_some();
+            let user = self.pass.caller.who().map_or(&[][..], |known| &known.name);
+            self.door
+                .note_denial(&self.client, reason, object, user, in_transaction);
+        }
+        self.refuse(denial.error);
+    }
+
+    /// Runs the `AUTH` or `HELLO` that the input begins with.
+    pub(super) async fn sign_in(&mut self, command: Command) {
+        let words = self.take_secret_request(command);
+        let result = if self.transaction.is_some() {
+            Err(CommandError::fixed(
+                "ERR Command not allowed inside a transaction",
+            ))
+        } else if command.spec.name == "hello" {
+            self.run_hello(&words).await
+        } else {
+            self.run_auth(&words).await
+        };
+        if let Err(error) = result {
+            self.refuse(error);
+        }
+    }
+
+    /// Passwords are compared with what the node knows, so that must be current.
+    fn check_sight(&self) -> Result<(), CommandError> {
+        if self.pass.is_blind {
+            return Err(Pass::blindness(&self.door));
+        }
+        Ok(())
+    }
+
+    async fn run_auth(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
+        self.check_sight()?;
+        let users = self.door.handle.admission().permissions().users();
+        let (name, password) = match words {
+            [_, password] => {
+                let anybody = users.get(kv_node::accounts::DEFAULT_USER);
+                if anybody.is_some_and(|known| known.user.needs_no_password) {
+                    return Err(CommandError::fixed(
+                        "ERR AUTH <password> called without any password configured for the default user. \
+                         Are you sure your configuration is correct?",
+                    ));
+                }
+                (kv_node::accounts::DEFAULT_USER, password)
+            }
+            [_, name, password] => (&name[..], password),
+            _ => return Err(CommandError::SYNTAX),
+        };
+        self.authenticate(name, password).await?;
+        Encoder::new(&mut self.output, self.protocol).ok();
+        Ok(())
+    }
+
+    async fn run_hello(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
+        let hello_words = hello_words(words, self.protocol)?;
+        if let Some((name, password)) = hello_words.credentials {
+            self.check_sight()?;
+            self.authenticate(name, password).await?;
+        }
+        if self.pass.caller.who().is_none() {
+            return Err(CommandError::fixed(
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+                 <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
+                 protocol version at the same time",
+            ));
+        }
+        let mut encoder = Encoder::new(&mut self.output, self.protocol);
+        let mut session = Session {
+            door: &self.door,
+            client: &self.client,
+            protocol: &mut self.protocol,
+        };
+        hello(&mut session, &hello_words, &mut encoder);
+        Ok(())
+    }
+
+    async fn authenticate(&mut self, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
+        let door = Arc::clone(&self.door);
+        let source = self.client.peer.ip().to_string();
+        let place = self.pass.caller.place();
+        let permissions = door.handle.admission().permissions();
+        let signed_in = permissions.sign_in(place, &source, name, password).await;
+        match signed_in {
+            Ok(Some(caller)) => {
+                self.let_in(Some(caller));
+                Ok(())
+            }
+            Ok(None) => {
+                door.note_denial(&self.client, Reason::Auth, b"AUTH".to_vec(), name, false);
+                Err(CommandError::fixed(
+                    "WRONGPASS invalid username-password pair or user is disabled.",
+                ))
+            }
+            Err(busy) => Err(CommandError::new(format!("TRYAGAIN {busy}"))),
+        }
+    }
+
+    /// Runs the `ACL SETUSER` or `ACL DELUSER` that the input begins with.
+    pub(super) async fn change_users(&mut self, command: Command) {
+        let words = self.take_secret_request(command);
+        let result = if self.transaction.is_some() {
+            Err(CommandError::fixed(
+                "ERR Command not allowed inside a transaction",
+            ))
+        } else {
+            // Whoever changes its own password goes on.
+            self.client.is_changing.store(true, Ordering::Release);
+            let changed = self.run_change(command, words).await;
+            self.client.is_changing.store(false, Ordering::Release);
+            changed
+        };
+        if let Err(error) = result {
+            self.refuse(error);
+        }
+    }
+
+    async fn run_change(
+        &mut self,
+        command: Command,
+        mut words: Vec<Vec<u8>>,
+    ) -> Result<(), CommandError> {
+        let door = Arc::clone(&self.door);
+        if command.spec.name == "acl|deluser" {
+            let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
+            let removed = users::remove(&door.handle, &names)
+                .await
+                .map_err(|error| of_user(&error))?;
+            Encoder::new(&mut self.output, self.protocol).count(removed);
+            return Ok(());
+        }
+        let rules = words.split_off(3);
+        let changed = users::set(&door.handle, &words[2], rules, Scope::Either).await;
+        let changed = changed.map_err(|error| of_user(&error))?;
+        let is_own = self
+            .pass
+            .caller
+            .who()
+            .is_some_and(|own| own.name == changed.name);
+        if is_own {
+            self.pass.caller.knows(&changed);
+            self.let_in(None);
+        }
+        Encoder::new(&mut self.output, self.protocol).ok();
+        Ok(())
+    }
+
+    /// Takes a request that may have passwords in it out of the input, and wipes it there.
+    fn take_secret_request(&mut self, command: Command) -> Vec<Vec<u8>> {
+        let before = self.done;
+        let mut words = Vec::new();
+        if let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) {
+            words.extend(request.iter().map(<[u8]>::to_vec));
+            self.done += request.consumed();
+        }
+        self.input[before..self.done].fill(0);
+        self.count(command);
+        words
+    }
+}
+
+/// In Redis's words, where it has some.
+fn of_user(error: &UserError) -> CommandError {
+    match error {
+        UserError::Execute(error) => CommandError::of_execute(*error),
+        UserError::Read(error) => CommandError::of_read(*error),
+        UserError::Busy(_) | UserError::Contended => CommandError::new(format!("TRYAGAIN {error}")),
+        _ => CommandError::new(format!("ERR {error}")),
+    }
+}

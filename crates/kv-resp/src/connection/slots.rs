@@ -1,0 +1,144 @@
+//! Moving slots with the words that people script it with: Valkey's `CLUSTER MIGRATESLOTS` and `CANCELSLOTMIGRATIONS`,
+//! Redis's `CLUSTER MIGRATION`.
+//!
+//! Both mean nodes; here groups have slots. So a node stands for a group that it leads.
+
+use kv_core::SlotSet;
+use kv_node::node::Handle;
+use kv_node::shards::{Configuration, ShardError};
+use resp::Encoder;
+use stdx::{GroupId, NodeId};
+
+use super::Connection;
+use crate::arguments::is;
+use crate::commands::migrations::migration_status;
+use crate::error::CommandError;
+use crate::session::Session;
+use crate::table::Command;
+
+/// What is to happen.
+enum Wish {
+    Move(Vec<(SlotSet, GroupId)>),
+    Stay,
+}
+
+impl Connection {
+    /// Runs the command about slots that the input begins with.
+    pub(super) async fn change_slots(&mut self, command: Command) {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return;
+        };
+        let name = command.spec.name;
+        if name == "cluster|migration" && is(&request[2], "STATUS") {
+            let session = Session {
+                door: &self.door,
+                client: &self.client,
+                protocol: &mut self.protocol,
+            };
+            let protocol = *session.protocol;
+            let mut out = Encoder::new(&mut self.output, protocol);
+            migration_status(&session, &request, &mut out);
+            self.done += request.consumed();
+            return;
+        }
+        let words: Vec<Vec<u8>> = request.iter().map(<[u8]>::to_vec).collect();
+        self.done += request.consumed();
+        let result = match wish(&self.door.handle, name, &words) {
+            Ok(wish) => change(&self.door.handle, wish).await,
+            Err(error) => Err(error),
+        };
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        match result {
+            // Redis names the task, to be asked for by that name.
+            Ok(number) if name == "cluster|migration" && is(&words[2], "IMPORT") => {
+                out.bulk(task(number).as_bytes());
+            }
+            Ok(_) => out.ok(),
+            Err(error) => self.refuse(error),
+        }
+    }
+}
+
+/// The name of the change that made a configuration.
+pub(crate) fn task(number: u64) -> String {
+    format!("{number:040x}")
+}
+
+fn wish(handle: &Handle, name: &str, words: &[Vec<u8>]) -> Result<Wish, CommandError> {
+    if name == "cluster|cancelslotmigrations" {
+        return Ok(Wish::Stay);
+    }
+    if name == "cluster|migration" {
+        return match &words[2] {
+            word if is(word, "CANCEL") => Ok(Wish::Stay),
+            word if is(word, "IMPORT") => {
+                let group = group_of(handle, handle.monitor().node_id())?;
+                Ok(Wish::Move(vec![(slots(&words[3..])?, group)]))
+            }
+            _ => Err(CommandError::SYNTAX),
+        };
+    }
+    let mut rest = &words[2..];
+    let mut moves = Vec::new();
+    while !rest.is_empty() {
+        let node = rest.iter().position(|word| is(word, "NODE"));
+        let node = node.filter(|_| is(&rest[0], "SLOTSRANGE"));
+        let (Some(at), Some(id)) = (node, node.and_then(|at| rest.get(at + 1))) else {
+            return Err(CommandError::SYNTAX);
+        };
+        let node = core::str::from_utf8(id).ok().filter(|id| id.len() == 40);
+        let node = node.and_then(|id| u64::from_str_radix(&id[24..], 16).ok());
+        let node = node.ok_or(CommandError::fixed("ERR Invalid node id"))?;
+        let group = group_of(handle, NodeId::new(node))?;
+        moves.push((slots(&rest[1..at])?, group));
+        rest = &rest[at + 2..];
+    }
+    Ok(Wish::Move(moves))
+}
+
+fn slots(words: &[Vec<u8>]) -> Result<SlotSet, CommandError> {
+    let (pairs, []) = words.as_chunks::<2>() else {
+        return Err(CommandError::SYNTAX);
+    };
+    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let ranges = pairs.iter();
+    let ranges = ranges.map(|[first, last]| format!("{}-{}", text(first), text(last)));
+    let ranges: Vec<_> = ranges.collect();
+    let slots = ranges.join(",").parse::<SlotSet>();
+    slots.map_err(|error| CommandError::new(format!("ERR {error}")))
+}
+
+/// A group that a node leads.
+fn group_of(handle: &Handle, node: NodeId) -> Result<GroupId, CommandError> {
+    let topology = handle.monitor().topology();
+    let led = topology.and_then(|topology| topology.led_by(node).next());
+    led.ok_or_else(|| {
+        CommandError::new(format!(
+            "ERR node {} leads no group with slots: `kontiki shard query` shows who does",
+            node.get()
+        ))
+    })
+}
+
+async fn change(handle: &Handle, wish: Wish) -> Result<u64, CommandError> {
+    let change = |present: &Configuration| match &wish {
+        Wish::Stay => Ok(present.stay().unwrap_or_else(|| present.clone())),
+        Wish::Move(moves) => {
+            let mut next = present.clone();
+            for (slots, group) in moves {
+                next = next.assign(slots, *group)?;
+            }
+            // One change, however many groups get something.
+            next.number = present.number + 1;
+            Ok(next)
+        }
+    };
+    let changed = handle.admin().change_shards(change).await;
+    changed
+        .map(|next| next.number)
+        .map_err(|error| match error {
+            ShardError::Read(error) => CommandError::of_read(error),
+            ShardError::Execute(error) => CommandError::of_execute(error),
+            error => CommandError::new(format!("ERR {error}")),
+        })
+}

@@ -1,0 +1,172 @@
+//! Bytes to and from the client.
+
+use core::future::{Future as _, poll_fn};
+use core::pin::{Pin, pin};
+use core::sync::atomic::Ordering;
+use core::task::{Poll, ready};
+use std::io;
+use std::time::Instant;
+
+use bytes::{Buf as _, BytesMut};
+use kv_node::accounts::UNAUTHENTICATED_REQUEST_BYTES_MAX;
+use listen::TooMuch;
+use resp::Encoder;
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+
+use super::Connection;
+use crate::limits;
+
+impl Connection {
+    /// Sends the output.
+    pub(super) async fn flush(&mut self) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        let refused = self.hold(self.input.len() - self.done + self.output.len());
+        if let Err(error) = &refused {
+            // The last that it hears, instead of what it would have had to read.
+            self.output.clear();
+            Encoder::new(&mut self.output, self.protocol).error(&format!("ERR {error}"));
+        }
+        let bytes = self.output.len();
+        while !self.output.is_empty() {
+            let Self {
+                stream,
+                output,
+                client,
+                ..
+            } = &mut *self;
+            let sent = poll_fn(|context| {
+                let written = Pin::new(&mut *stream).poll_write(context, output);
+                if written.is_pending() && client.poll_stopped(context.waker()).is_ready() {
+                    return Poll::Ready(Ok(0));
+                }
+                written
+            })
+            .await?;
+            if sent == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            self.output.advance(sent);
+        }
+        if self.stream.is_encrypted() {
+            self.flush_encrypted().await?;
+        }
+        self.door
+            .stats
+            .thread(self.thread)
+            .bytes_out
+            .add(bytes as u64);
+        if self.output.capacity() > limits::OUTPUT_BYTES_KEPT {
+            self.output = BytesMut::new();
+        } else {
+            self.output.clear();
+        }
+        refused.map_err(io::Error::other)
+    }
+
+    /// Notes how much of the client's is here.
+    fn hold(&mut self, bytes: usize) -> Result<(), TooMuch> {
+        self.held.as_mut().map_or(Ok(()), |held| held.set(bytes))
+    }
+
+    /// What was encrypted may wait for the socket still.
+    async fn flush_encrypted(&mut self) -> io::Result<()> {
+        let Self { stream, client, .. } = &mut *self;
+        poll_fn(|context| {
+            let flushed = Pin::new(&mut *stream).poll_flush(context);
+            if flushed.is_pending() && client.poll_stopped(context.waker()).is_ready() {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            flushed
+        })
+        .await
+    }
+
+    /// Waits for input; 0 at its end.
+    pub(super) async fn fill(&mut self) -> io::Result<usize> {
+        self.input.advance(self.done);
+        self.done = 0;
+        // What was answered is gone.
+        let _less = self.hold(self.input.len());
+        if self.client.is_stopped() {
+            return Ok(0);
+        }
+        if self.input.is_empty() {
+            // An idle connection needs no buffer, and one is quickly made.
+            self.input = BytesMut::new();
+            self.decoder.shrink();
+            self.pending.shrink_to(limits::READS_PER_VIEW_MAX);
+            let Self { stream, client, .. } = &mut *self;
+            let stopped = poll_fn(|context| {
+                if client.poll_stopped(context.waker()).is_ready() {
+                    return Poll::Ready(Ok(true));
+                }
+                Poll::Ready(ready!(stream.poll_read_ready(context)).map(|()| false))
+            })
+            .await?;
+            if stopped {
+                return Ok(0);
+            }
+        }
+        let Some(ahead) = self.read_size() else {
+            let error = "NOAUTH Authentication required before a request this large.";
+            return self.hang_up(error).await;
+        };
+        self.input.reserve(ahead);
+        let room = self.input.capacity() - self.input.len();
+        let Self {
+            stream,
+            input,
+            client,
+            ..
+        } = &mut *self;
+        let mut read = pin!(stream.read_buf(input));
+        let bytes = poll_fn(|context| {
+            let bytes = read.as_mut().poll(context);
+            if bytes.is_pending() && client.poll_stopped(context.waker()).is_ready() {
+                return Poll::Ready(Ok(0));
+            }
+            bytes
+        })
+        .await?;
+        self.read_bytes = if bytes == room {
+            (self.read_bytes * 2).min(limits::READ_BYTES_MAX)
+        } else {
+            bytes.clamp(limits::READ_BYTES, self.read_bytes)
+        };
+        self.arrived = Instant::now();
+        self.pass.arrived();
+        let heard = self.arrived.duration_since(self.client.since).as_millis();
+        self.client
+            .heard_ms
+            .store(u64::try_from(heard).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.door
+            .stats
+            .thread(self.thread)
+            .bytes_in
+            .add(bytes as u64);
+        if let Err(error) = self.hold(self.input.len()) {
+            return self.hang_up(&format!("ERR {error}")).await;
+        }
+        Ok(bytes)
+    }
+
+    /// Bytes that the next read asks for; `None` if the pending request needs authentication first.
+    fn read_size(&self) -> Option<usize> {
+        let missing = self.decoder.bytes_missing(&self.input);
+        if self.pass.user().is_some() {
+            return Some(missing.clamp(self.read_bytes, limits::READ_AHEAD_BYTES_MAX));
+        }
+        let is_small = self.input.len() + missing <= UNAUTHENTICATED_REQUEST_BYTES_MAX;
+        is_small.then_some(limits::UNAUTHENTICATED_READ_BYTES)
+    }
+
+    /// Discards the input, sends a last error, and reports the end of input.
+    async fn hang_up(&mut self, error: &str) -> io::Result<usize> {
+        self.input = BytesMut::new();
+        Encoder::new(&mut self.output, self.protocol).error(error);
+        self.flush().await?;
+        Ok(0)
+    }
+}

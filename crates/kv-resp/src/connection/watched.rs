@@ -1,0 +1,115 @@
+//! `WATCH`: the versions of keys, to be compared when the transaction runs.
+
+use engine::ReadView;
+use kv_core::{Batch, Command, Compare, Reply};
+
+use super::Connection;
+use crate::error::CommandError;
+use crate::limits;
+
+/// Keys that a transaction depends on, each with the version that it had; 0 if it didn't exist.
+#[derive(Debug, Default)]
+pub(super) struct Watched {
+    keys: Vec<(Vec<u8>, u64)>,
+    bytes: usize,
+}
+
+impl Watched {
+    /// What must hold for the transaction to run.
+    pub(super) fn compares(&self) -> Vec<Compare<'_>> {
+        let keys = self.keys.iter();
+        keys.map(|(key, version)| Compare::version(key, *version))
+            .collect()
+    }
+
+    /// Whether no key has changed, as seen in a view.
+    pub(super) fn holds(&self, view: &ReadView<'_>) -> Result<bool, CommandError> {
+        for (key, version) in &self.keys {
+            if version_of(view, key)? != *version {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Watches one more key. The version of one that is watched already stays.
+    fn add(
+        &mut self,
+        key: &[u8],
+        version: impl FnOnce() -> Result<u64, CommandError>,
+    ) -> Result<(), CommandError> {
+        if self.keys.iter().any(|(watched, _)| watched == key) {
+            return Ok(());
+        }
+        if self.keys.len() == limits::WATCHED_KEYS_MAX
+            || self.bytes + key.len() > limits::WATCHED_BYTES_MAX
+        {
+            return Err(CommandError::fixed(
+                "ERR more than 1,024 keys or 1 MiB of their names are watched",
+            ));
+        }
+        self.bytes += key.len();
+        self.keys.push((key.to_vec(), version()?));
+        Ok(())
+    }
+}
+
+fn version_of(view: &ReadView<'_>, key: &[u8]) -> Result<u64, CommandError> {
+    Ok(view.meta(key)?.map_or(0, |meta| meta.version))
+}
+
+impl Connection {
+    /// Runs the `WATCH` that the input begins with.
+    pub(super) async fn watch(&mut self) {
+        // Should the view be older than the last write after all, the transaction fails for nothing: it
+        // compares in the log, and no version comes twice.
+        let result = if self.door.handle.database().is_sharded() {
+            self.ask_for_versions().await
+        } else {
+            match self.door.handle.database().read_barrier().await {
+                Ok(()) => self.note_versions(),
+                Err(error) => Err(CommandError::of_read(error)),
+            }
+        };
+        match result {
+            Ok(()) => self.output.extend_from_slice(b"+OK\r\n"),
+            Err(error) => self.refuse(error),
+        }
+    }
+
+    fn note_versions(&mut self) -> Result<(), CommandError> {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Ok(());
+        };
+        self.done += request.consumed();
+        let view = self.door.handle.database().view();
+        for key in request.iter().skip(1) {
+            self.watched.add(key, || version_of(&view, key))?;
+        }
+        Ok(())
+    }
+
+    /// The same where the keys are in several groups.
+    async fn ask_for_versions(&mut self) -> Result<(), CommandError> {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Ok(());
+        };
+        let keys: Vec<Vec<u8>> = request.iter().skip(1).map(<[u8]>::to_vec).collect();
+        self.done += request.consumed();
+        let mut looks = Batch::new();
+        for key in &keys {
+            let with_value = false;
+            looks.push(&Command::Look { key, with_value });
+        }
+        let replies = self.door.handle.database().execute(looks).await;
+        let replies = replies.map_err(CommandError::of_execute)?;
+        for (key, reply) in keys.iter().zip(replies) {
+            self.watched.add(key, || match reply {
+                Reply::Seen(seen) => Ok(seen.record.map_or(0, |(meta, _)| meta.version)),
+                Reply::Error(error) => Err(CommandError::of_reply(error, "watch")),
+                _ => Err(CommandError::fixed("ERR internal error: no reply")),
+            })?;
+        }
+        Ok(())
+    }
+}
