@@ -21,6 +21,20 @@ pub(crate) fn cargo() -> String {
     env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned())
 }
 
+/// A command without the variables that `cargo run` sets for this tool. The build script of `ring`
+/// reruns when they change, so inheriting them would rebuild half the workspace after every plain
+/// `cargo` command.
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in env::vars_os() {
+        let name = name.to_string_lossy();
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&*name);
+        }
+    }
+    command
+}
+
 /// Says whether `program --version` (or what `args` say) can be run.
 pub(crate) fn have(program: &str, args: &[&str]) -> bool {
     Command::new(program)
@@ -54,7 +68,7 @@ pub(crate) fn status<S: AsRef<OsStr>>(
 ) -> Result<ExitStatus> {
     eprintln!("$ {}", shown(program, args, env));
     let started = Instant::now();
-    let status = Command::new(program)
+    let status = command(program)
         .args(args)
         .envs(env.iter().copied())
         .current_dir(root())

@@ -56,7 +56,7 @@ struct Profile {
 /// Returns the tests of these packages, or of the workspace if there are none.
 pub(super) fn tests(packages: &[String]) -> Result<Vec<Test>> {
     // Without a target selection cargo also builds the examples, which some tests run.
-    let mut build = Command::new(sh::cargo());
+    let mut build = sh::command(sh::cargo());
     build.args([
         "test",
         "--no-run",
