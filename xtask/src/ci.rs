@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::{runner, sh, suite, tidy};
+use crate::{api, runner, sh, suite, tidy};
 
 /// One job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -35,6 +35,11 @@ pub(crate) fn run(jobs: &[Job]) -> Result<()> {
 fn smoke() -> Result<()> {
     sh::run_cargo(&["fmt", "--all", "--", "--check"], &[])?;
     tidy::run()?;
+    if api::has_history() {
+        api::run()?;
+    } else {
+        eprintln!("api: NOT CHECKED, because this clone lacks the released commits");
+    }
     let clippy = [
         "clippy",
         "--quiet",

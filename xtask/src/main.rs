@@ -14,9 +14,11 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+mod api;
 mod bench;
 mod chaos;
 mod ci;
+mod modules;
 mod mutants;
 mod reference;
 mod runner;
@@ -44,6 +46,8 @@ enum Command {
     },
     /// Check what no compiler checks: manifests, layers, sizes, words, links.
     Tidy,
+    /// Check that the public Rust items of the released commits are intact.
+    Api,
     /// Make small changes to a core, one at a time, and list those that its tests miss.
     Mutants(mutants::MutantsArgs),
     /// Break everything around a cluster of real processes, and check every answer.
@@ -73,6 +77,7 @@ fn main() -> ExitCode {
         Command::Test(args) => runner::run(&args),
         Command::Ci { jobs } => ci::run(&jobs),
         Command::Tidy => tidy::run(),
+        Command::Api => api::run(),
         Command::Mutants(args) => mutants::run(&args),
         Command::Chaos(args) => chaos::run(&args),
         Command::Sim(args) => suite::sim(&args),

@@ -4,6 +4,7 @@
 //! instead`. Each check has a small test of its own; that the repository passes all of them
 //! is a test too, so `cargo xtask test` covers it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -12,6 +13,7 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::sh;
 
+mod cycles;
 mod files;
 mod layers;
 mod manifests;
@@ -71,7 +73,7 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    fn read(root: &Path) -> Result<Self> {
+    pub(crate) fn read(root: &Path) -> Result<Self> {
         let mut files = Vec::new();
         let mut directories = vec![root.to_path_buf()];
         while let Some(directory) = directories.pop() {
@@ -91,6 +93,12 @@ impl Tree {
         }
         files.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(Self { files })
+    }
+
+    /// The text of every Rust file, by its path.
+    pub(crate) fn rust_sources(&self) -> BTreeMap<&str, &str> {
+        let files = sources::rust(self);
+        files.map(|file| (&*file.path, file.text())).collect()
     }
 
     fn get(&self, path: &str) -> Option<&Source> {
@@ -169,6 +177,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     files::check_sizes,
     files::check_executables,
     files::check_places,
+    cycles::check,
     layers::check,
     manifests::check,
     manifests::check_core_lints,

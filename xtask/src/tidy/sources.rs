@@ -9,7 +9,19 @@ const TEST_LINES_MAX: usize = 1000;
 /// Files that may be longer, each with its reason.
 const LONG: &[(&str, &str)] = &[];
 /// Shells whose every file must say what it is, as the cores must.
-const DOCUMENTED: &[&str] = &["cli", "engine", "kv", "listen", "wal"];
+const DOCUMENTED: &[&str] = &[
+    "cli",
+    "engine",
+    "kv",
+    "kv-client",
+    "kv-grpc",
+    "kv-http",
+    "kv-line",
+    "kv-node",
+    "kv-resp",
+    "listen",
+    "wal",
+];
 
 /// Words that never land, and what to do about them. In pieces, so that this file passes.
 fn banned() -> [(String, &'static str); 6] {
@@ -226,26 +238,6 @@ mod tests {
         ] {
             let lines = run(check_listeners, path, text);
             assert_eq!(lines.len(), found, "{path}: {lines:?}");
-        }
-    }
-
-    #[test]
-    fn the_node_knows_no_door() {
-        for (file, used, found) in [
-            ("node/group", "grpc", 1),
-            ("grpc", "node", 0),
-            ("http", "grpc", 0),
-            ("new", "node", 1),
-        ] {
-            let (path, text) = (
-                format!("crates/kv/src/{file}.rs"),
-                format!("use crate::{used}::Any;"),
-            );
-            assert_eq!(
-                run(crate::tidy::modules::check, &path, &text).len(),
-                found,
-                "{file}"
-            );
         }
     }
 

@@ -746,7 +746,17 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "xtask",
-        uses: &["anyhow", "clap", "rustix", "serde", "serde_json", "toml"],
+        uses: &[
+            "anyhow",
+            "clap",
+            "proc-macro2",
+            "quote",
+            "rustix",
+            "serde",
+            "serde_json",
+            "syn",
+            "toml",
+        ],
         tests_use: &["tempfile"],
     },
 ];
