@@ -23,7 +23,7 @@ pub use users::{Scope, UserError};
 /// The largest request accepted from an unauthenticated client. Credentials need a fraction of it.
 pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// So many hexadecimal digits that nobody can guess.
+/// A cryptographically random string of hexadecimal digits.
 #[must_use]
 pub fn random_hex(digits: usize) -> String {
     let mut text = String::new();

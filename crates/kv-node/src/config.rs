@@ -1,4 +1,4 @@
-//! How a node is configured: one plain struct, checked once.
+//! A node's configuration: one plain struct, validated once.
 
 use core::ops::Deref;
 use core::sync::atomic::AtomicI64;
@@ -23,20 +23,21 @@ pub use raft::Zone;
 pub struct Config {
     /// This node's id: unique in its cluster, never zero. Default 1.
     pub node_id: NodeId,
-    /// Where everything durable lives. Made if it isn't there. Default `./kontiki-data`.
+    /// The data directory; created if absent. Default `./kontiki-data`.
     pub data_dir: PathBuf,
-    /// Where the gRPC door and the other nodes connect, `host:port`; port 0 takes a free one.
-    /// Default `127.0.0.1:7379`.
+    /// The address for gRPC clients and peers, `host:port`; port 0 picks a free one. Default
+    /// `127.0.0.1:7379`.
     pub listen: String,
-    /// Who may reach `listen`; an address that is too open is refused. Default this machine only.
+    /// The clients that may reach `listen`; a more exposed address is refused. Default: loopback
+    /// only.
     pub reach: Reach,
-    /// Encryption, at every door and between nodes. Default none.
+    /// TLS for all frontends and between nodes. Default: none.
     pub tls: Option<Tls>,
-    /// What one client may take up, all doors together. Default: there is no limit for one alone.
+    /// The quota of one client address across all frontends. Default: unlimited.
     pub client_allowance: Allowance,
     /// The address at which the other nodes reach `listen`. Default: see [`Config::advertised`].
     pub advertise: Option<String>,
-    /// What cluster the node belongs to. Default: one of its own.
+    /// The cluster that the node belongs to. Default: a single-node cluster.
     pub cluster: Cluster,
     /// The zone that this node is in: whatever may fail as a whole. The node tells the cluster, which
     /// remembers it, also when the node is started without one later. Default none.
@@ -44,17 +45,17 @@ pub struct Config {
     /// A node that joins stays without a vote: a replica that serves reads, for a zone that no write
     /// should wait for. Default false: it asks for a vote as soon as it has caught up.
     pub learner: bool,
-    /// How long a voter in a more preferred zone must have been there, and caught up, before it gets
-    /// the leadership. Default 10 s: a zone that comes and goes should not take it along.
+    /// The time for which a voter in a more preferred zone must be up and caught up before
+    /// leadership moves to it. Default 10 s, so that a flapping zone does not move the leader.
     pub preference_patience: Duration,
     /// The newest [`Feature`] level that this node supports. Holding one member at the previous
     /// level keeps an upgrade reversible. Default [`Feature::LEVEL_MAX`].
     pub feature_level_max: u32,
-    /// How the log is kept on disk. A directory keeps the format it was made with, which
-    /// [`LogFormat::of`] tells; another one is refused. Default binary.
+    /// The log's format on disk. A directory keeps the format it was created with (see
+    /// [`LogFormat::of`]); a different one is refused. Default: binary.
     pub log_format: LogFormat,
-    /// Where to tell in plain sentences what the node does, below `data_dir` unless absolute. Default
-    /// none.
+    /// A file for a plain-text trace of the node's actions, relative to `data_dir` unless absolute.
+    /// Default: none.
     pub trace_file: Option<PathBuf>,
     /// Size of one file of the binary log. Default 16 MiB: some files are there even when the log is
     /// empty, and each costs three syncs.
@@ -74,14 +75,14 @@ pub struct Config {
     /// cut, at the latest: little data is checkpointed sooner. It bounds what a restart replays.
     /// Default 256 MiB.
     pub checkpoint_log: ByteSize,
-    /// How the consensus core behaves.
+    /// The configuration of the consensus core.
     pub raft: raft::Config,
-    /// Commands packed into one log entry stop growing here; a larger single submission still goes
-    /// through, alone. Default 1 MiB.
+    /// The target size of a batched log entry. A larger submission gets an entry of its own.
+    /// Default 1 MiB.
     pub entry_target: ByteSize,
-    /// How long commands may wait for the entry before theirs, so that entries under load become
-    /// fewer and larger. Where entries take up to four times as long, they may wait twice what one
-    /// takes. Default 1 ms; zero makes an entry of whatever is there.
+    /// The time for which commands may wait for the previous entry, so that load produces fewer and
+    /// larger entries. If entries take up to four times as long, commands may wait for twice an
+    /// entry's latency. Default 1 ms; zero disables the delay.
     pub entry_delay: Duration,
     /// Submitted commands that wait for the Raft thread, in bytes; more are refused as
     /// overloaded. Default 64 MiB.
@@ -96,15 +97,15 @@ pub struct Config {
     pub peer_queue_max: ByteSize,
     /// After so long an unfinished write is answered with "unknown". Default 5 s.
     pub execute_timeout: Duration,
-    /// How long writes and reads wait for a leader to be known before they are refused. Default
-    /// 2 s: long enough for an ordinary election.
+    /// The time for which requests wait for a leader before they are refused. Default 2 s, which
+    /// covers an ordinary election.
     pub leader_wait: Duration,
-    /// How long a linearizable read may wait for its confirmation. Default 5 s.
+    /// The timeout for confirming a linearizable read. Default 5 s.
     pub read_timeout: Duration,
-    /// How often the node tells what it is asked for, where slots follow the load. The same on every node: after three times as long
-    /// it counts as gone. Default 10 s.
+    /// The interval of load reports, when slots are balanced by load. Must be equal on all nodes: a
+    /// report expires after three intervals. Default 10 s.
     pub load_period: Duration,
-    /// How long a shutdown may take, hand-over and checkpoint included. Default 10 s.
+    /// The timeout for a shutdown, including leadership transfer and checkpoint. Default 10 s.
     pub shutdown_timeout: Duration,
     /// Free space on the disk below which writes are refused, so that there is room to run and to
     /// clean up. Default 128 MiB; zero turns the check off.
@@ -112,7 +113,7 @@ pub struct Config {
     /// A single call to write or sync the log that takes longer means that the disk is dead: the node
     /// can't go on. Until then others lead, and it may come back. Default 60 s.
     pub disk_hang_timeout: Duration,
-    /// What happens when the node can't go on (failed disk, a bug). Default: abort the process.
+    /// The action on a fatal error, such as a failed disk or a bug. Default: abort the process.
     pub on_fatal: OnFatal,
     /// The clock that knows how wrong it may be, asked only under a lease policy that measures with
     /// the true time. Default: the system's.
@@ -125,31 +126,31 @@ pub struct Config {
     pub log_disk: Option<Arc<dyn wal::disk::Disk>>,
 }
 
-/// What cluster a node belongs to.
+/// The cluster that a node belongs to.
 #[derive(Clone, Debug, Default)]
 pub enum Cluster {
     /// A cluster of this node alone, with an id drawn at random at the first start. It can grow.
     #[default]
     Single,
-    /// As `Single`, for this process alone: no port is opened, so nobody can join or connect. The
-    /// same directory may be opened as `Single` another time.
+    /// As `Single`, but in-process only: no port is opened. The same directory can later be opened
+    /// as `Single`.
     Embedded,
     /// A cluster whose first members all start with the same name and list.
     Static {
         /// The name, which the cluster's id is computed from. Clusters with different names refuse
         /// to talk to each other, so give each one of its own.
         name: String,
-        /// The first members, this node included: id and `host:port` of the gRPC door.
+        /// The founding members, including this node: id and gRPC address (`host:port`).
         peers: BTreeMap<NodeId, String>,
     },
     /// A cluster that runs already: this node asks to become a member.
     Join {
-        /// Addresses of some members' gRPC doors; one that answers is enough.
+        /// The gRPC addresses of some members; one must answer.
         members: Vec<String>,
     },
 }
 
-/// How the log is kept on disk.
+/// The log's format on disk.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LogFormat {
     /// Checksummed binary records in segments: fast.
@@ -160,7 +161,7 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// How the log in a node's data directory is kept; `None` if there is none yet.
+    /// The format of the log in a data directory; `None` if it has no log yet.
     ///
     /// # Errors
     ///
@@ -175,11 +176,12 @@ impl LogFormat {
     }
 }
 
-/// What happens when a node can't go on.
+/// The action on a fatal error.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum OnFatal {
-    /// Log one line and abort the process: half a node must never look alive. If the node can't read its data
-    /// and others can repair it, the program begins anew instead, with the same arguments.
+    /// Log one line and abort the process, so that a broken node never looks alive. If the node's
+    /// data is unreadable and peers can repair it, the program restarts itself with the same
+    /// arguments instead.
     #[default]
     Abort,
     /// Log one line, stop all of the node's threads and report through
@@ -241,7 +243,7 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Says which field is wrong and what it must be.
+    /// The invalid field and its allowed values.
     pub fn validate(self) -> Result<Valid<Self>, ConfigError> {
         if self.node_id == NodeId::ZERO {
             return Err(ConfigError::NodeId);
@@ -377,7 +379,7 @@ impl<T> Deref for Valid<T> {
     }
 }
 
-/// What is wrong with a configuration.
+/// An invalid configuration.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum ConfigError {
     /// Zero is no node.

@@ -43,7 +43,7 @@ pub(crate) struct Identity {
     pub(crate) joining: bool,
     /// A random number by which others know this directory; zero in one that has none yet.
     pub(crate) store: u64,
-    /// For how long this node may have promised a leader to elect nobody else.
+    /// The longest time for which this node may have promised a leader not to vote for another.
     pub(crate) promise: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! What can go wrong when a node is asked for something.
+//! The errors of a node's API.
 
 use std::io;
 use std::path::PathBuf;

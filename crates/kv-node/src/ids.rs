@@ -10,7 +10,7 @@ use crate::clock;
 /// The group that every node belongs to. It has the members, users and locks, and data; once it had all of it.
 pub const HOME_GROUP: GroupId = GroupId::new(1);
 
-/// A number that nobody else draws. Seeded by the operating system.
+/// A random number, seeded by the operating system. Not for secrets.
 pub(crate) fn random() -> u64 {
     let mut hasher = RandomState::new().build_hasher();
     hasher.write_u64(clock::now().as_nanos());

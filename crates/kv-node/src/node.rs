@@ -93,7 +93,7 @@ impl Node {
         self.handle.clone()
     }
 
-    /// Where gRPC clients and other nodes connect; nowhere to an embedded node.
+    /// The address for gRPC clients and peers; `None` for an embedded node.
     #[must_use]
     pub const fn listen_address(&self) -> Option<SocketAddr> {
         self.listen_address

@@ -91,7 +91,7 @@ struct State {
     closed: bool,
 }
 
-/// The way to the snapshot thread. Bounded: Raft has one piece per follower under way.
+/// The snapshot thread's queue. Bounded: Raft has one chunk in flight per follower.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     state: Mutex<State>,
@@ -159,7 +159,7 @@ impl SnapshotThread {
         Ok(())
     }
 
-    /// The files of a group; `None` if it isn't here any more, or not yet: then nobody waits for an answer.
+    /// A group's files; `None` if the group is not on this node, in which case no reply is awaited.
     fn files(&mut self, group: GroupId) -> Option<&mut Files> {
         Some(match self.files.entry(group) {
             Entry::Occupied(files) => files.into_mut(),

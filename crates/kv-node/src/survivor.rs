@@ -1,8 +1,8 @@
-//! What one node has on disk, made into a cluster of its own: for when the majority is lost for good.
+//! Disaster recovery: turns one node's data into a new cluster when the majority is lost for good.
 //!
-//! The old directory is read and never changed. All of it happens in a copy beside the new name, which
-//! it gets when it is whole. The copy is of a new cluster, so that nobody who is left of the old one
-//! ever talks to it.
+//! The old directory is never changed. The work happens in a temporary copy, which is renamed when
+//! it is complete. The copy gets a new cluster id, so that remaining nodes of the old cluster never
+//! talk to it.
 
 mod copy;
 mod error;
@@ -32,7 +32,7 @@ pub use error::SurvivorError;
 
 /// Bytes of entries that are applied at once.
 const PIECE_BYTES: usize = 4 << 20;
-/// Damaged places that are cut off before a log is given up: each may hide another one.
+/// The limit on truncations at corrupt records; each may hide another one.
 const CUTS_MAX: u32 = 100;
 
 /// A node's data directory, locked.
@@ -54,24 +54,24 @@ pub struct Revived {
     pub cluster: u64,
     /// The last entry that it holds.
     pub revision: LogIndex,
-    /// What the survivor knew to be committed. What follows it may have been refused or forgotten.
+    /// The survivor's commit index. Later entries may never have been committed.
     pub committed: LogIndex,
     /// The number of keys.
     pub keys: u64,
     /// When the last entry was written, in milliseconds since 1970.
     pub date_ms: u64,
-    /// Where the old log could not be read: what stood behind that is missing.
+    /// The corruption in the old log, if any; the entries after it are missing.
     pub damage: Option<CorruptError>,
     /// The groups that it was made of, if there were several.
     pub groups: Vec<Found>,
-    /// Slots whose keys nobody had.
+    /// The slots that no survivor had.
     pub lost: SlotSet,
 }
 
-/// What was found of a group.
+/// The recovered state of one group.
 #[derive(Clone, Copy, Debug)]
 pub struct Found {
-    /// Which one.
+    /// The group.
     pub group: GroupId,
     /// The node that knew the most of it.
     pub node: NodeId,
@@ -80,7 +80,7 @@ pub struct Found {
 }
 
 impl Survivor {
-    /// Looks at the directory of a node that doesn't run.
+    /// Inspects the data directory of a stopped node.
     ///
     /// # Errors
     ///
@@ -115,13 +115,13 @@ impl Survivor {
         })
     }
 
-    /// Where it is.
+    /// Its data directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.data.path()
     }
 
-    /// Which node it is.
+    /// Its node id.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         self.identity.node
@@ -133,7 +133,7 @@ impl Survivor {
         self.identity.cluster
     }
 
-    /// Who had a vote in the cluster, as far as this node knew.
+    /// The cluster's voters, as far as this node knew.
     #[must_use]
     pub const fn members(&self) -> &BTreeSet<NodeId> {
         &self.members
@@ -165,7 +165,7 @@ impl Survivor {
         !self.others.is_empty()
     }
 
-    /// What is wrong with its log.
+    /// The corruption in its log, if any.
     #[must_use]
     pub const fn damage(&self) -> Option<&CorruptError> {
         self.damage.as_ref()
@@ -203,8 +203,8 @@ impl Survivor {
         stage(into, |staged| self.revive_in(staged))
     }
 
-    /// Makes a cluster of one group out of one that had several. Of each, the survivor is taken that knows the most of it.
-    /// `lost`: what to do if nobody has some of the keys.
+    /// Merges the survivors of a sharded cluster into a cluster of one group, taking each group
+    /// from its most advanced survivor. `lost` says what to do about slots that no survivor has.
     ///
     /// # Errors
     ///
@@ -313,7 +313,7 @@ impl Survivor {
     }
 }
 
-/// What to do if nobody has some of the keys.
+/// The action when no survivor has some slots.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Lost {
     /// Say so, and make nothing.

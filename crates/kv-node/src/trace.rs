@@ -1,9 +1,9 @@
-//! The trace: a file that tells in plain sentences what a node does, for whoever learns how Raft
-//! works or compares with the system that this one descends from.
+//! The trace: a file that describes a node's actions in plain sentences, for learning Raft or
+//! comparing with the original course system.
 //!
-//! Whoever has something to tell leaves a [`Record`], which costs a lock that is never held for
-//! long; a thread of its own makes lines of them and writes. When it can't keep up, records are
-//! dropped, and the file says how many. A file that can't be written ends the trace, not the node.
+//! Callers queue a [`Record`] under a short lock; a separate thread formats and writes the lines.
+//! If it falls behind, records are dropped and the file says how many. A write error ends the
+//! trace, not the node.
 
 mod narrator;
 
@@ -25,7 +25,7 @@ pub(crate) use narrator::Record;
 const RECORDS_MAX: usize = 1 << 16;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Text that is gathered for one write.
+/// Text is buffered up to this size for one write.
 const WRITE_BYTES: usize = 64 << 10;
 
 /// A file that has become so long gets `.old` behind its name, and a new one is begun.
@@ -93,7 +93,7 @@ impl Drop for Trace {
         self.queue.state.lock().closed = true;
         self.queue.notifier.notify_one();
         if let Some(thread) = self.thread.take() {
-            // A panic there has been printed, and harms nobody.
+            // A panic in that thread has been printed, and does not affect the node.
             drop(thread.join());
         }
     }

@@ -46,7 +46,7 @@ impl Door {
     }
 }
 
-/// A door's clients since the node started.
+/// A frontend's connection counts since the node started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Visits {
     /// Clients that are connected.
@@ -55,7 +55,7 @@ pub struct Visits {
     pub dropped: u64,
 }
 
-/// The clients of each door, as [`Door::ALL`] has them.
+/// The counts of each frontend, in the order of [`Door::ALL`].
 pub type Doors = [Visits; Door::ALL.len()];
 
 /// A client that is connected.
@@ -73,7 +73,7 @@ pub struct Entry {
     pub since: Instant,
 }
 
-/// Everybody who is connected. Clones share it.
+/// The registry of open connections. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Connections(Arc<Mutex<Book>>);
 
@@ -84,7 +84,7 @@ struct Book {
     present: BTreeMap<u64, Entry>,
 }
 
-/// That somebody is there, until this is dropped.
+/// Keeps a connection registered until it is dropped.
 #[derive(Debug)]
 pub struct Registration {
     /// The id of its [`Entry`].

@@ -10,7 +10,7 @@ use thiserror::Error;
 use crate::accounts::{Busy, Caller, Place};
 use crate::api::Admission;
 
-/// What a connection shows of its client.
+/// The facts that a connection gives about its client.
 #[derive(Clone, Copy, Debug)]
 pub struct Applicant<'a> {
     /// Whether its network is trusted.

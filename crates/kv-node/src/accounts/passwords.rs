@@ -39,12 +39,12 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 #[error("too many password attempts: try again in a moment")]
 pub struct Busy;
 
-/// Somebody who says to be somebody.
+/// A password login attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct Attempt<'a> {
-    /// Where it comes from.
+    /// The client's address, by which attempts are throttled.
     pub source: &'a str,
-    /// Who it is said to be, with whatever else tells accounts apart.
+    /// The account name, including any qualifier that makes it unique.
     pub name: &'a [u8],
     /// Of the password.
     pub digest: Digest,
@@ -91,7 +91,7 @@ pub fn sha256(bytes: &[u8]) -> Digest {
 }
 
 impl Passwords {
-    /// Those of this process. The first call starts the threads.
+    /// The process-wide instance. The first call starts the hashing threads.
     #[must_use]
     pub fn shared() -> &'static Self {
         &SHARED
@@ -120,7 +120,7 @@ impl Passwords {
         passwords
     }
 
-    /// Random bytes that nobody can guess.
+    /// Cryptographically random bytes.
     ///
     /// # Panics
     ///
@@ -250,8 +250,8 @@ impl Passwords {
     }
 
     fn work(&self) {
-        // On Linux this is about the thread alone: whoever is in is served first. Where it isn't allowed, it does
-        // without.
+        // On Linux this lowers the priority of this thread only, so authenticated clients are
+        // served first. Failure is harmless.
         if let Err(error) = rustix::process::setpriority_process(None, 10) {
             tracing::debug!("passwords are checked at the usual priority: {error}");
         }
@@ -263,12 +263,12 @@ impl Passwords {
                     self.proofs.add(&digest, &hashed);
                     drop(answer.send(hashed));
                 }
-                // Whoever asked has left.
+                // The client has disconnected.
                 Job::Check(check) if check.answer.is_closed() => {}
                 Job::Check(check) => {
                     let Check { digest, hashes, .. } = &check;
                     let found = self.search(digest, hashes, &mut memory);
-                    // Whoever asked may have left.
+                    // The client may have disconnected.
                     let _left = check.answer.send(found);
                 }
             }
@@ -277,7 +277,7 @@ impl Passwords {
 
     /// Hashes a password, which takes long, unless it is known.
     fn search(&self, digest: &Digest, hashes: &[Arc<str>], memory: &mut Memory) -> Option<usize> {
-        // Somebody else may have sent the same while this one waited.
+        // Another client may have sent the same password while this one waited.
         if let Some(known) = self.proofs.find(digest, hashes) {
             return Some(known);
         }

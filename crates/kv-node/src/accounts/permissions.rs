@@ -23,10 +23,10 @@ use crate::accounts::proofs::Proofs;
 /// What the names of users' records begin with.
 pub(crate) const PREFIX: &[u8] = b"user/";
 
-/// Whoever comes without a name.
+/// The user that an unauthenticated client acts as.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// How old a node's knowledge of users may be when it serves somebody.
+/// The maximum staleness of a node's view of the users while it serves clients.
 pub const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A user as this node knows it.
@@ -48,7 +48,7 @@ pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<Known>>,
 }
 
-/// The users' rights, for all doors of a node.
+/// The users and their permissions, shared by all frontends of a node.
 #[derive(Debug)]
 pub struct Permissions {
     /// The commands that rules can name.
@@ -64,17 +64,17 @@ pub struct Permissions {
     is_settled: AtomicBool,
 }
 
-/// Where somebody comes from, as far as it matters.
+/// Whether a client's network is trusted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Place {
-    /// From this machine, or a network in which everybody is trusted.
+    /// This machine, or a network that is configured as trusted.
     Near,
     /// From another machine: only with a proof.
     Far,
 }
 
 impl Place {
-    /// The place of somebody who connected to a door that these may reach, at this address of ours.
+    /// Classifies a client by its address, the address it connected to, and the listener's reach.
     #[must_use]
     pub fn of(peer: SocketAddr, local: Option<SocketAddr>, reach: Reach) -> Self {
         if reach == Reach::Anybody || is_here(peer, local) {
@@ -85,7 +85,7 @@ impl Place {
     }
 }
 
-/// Somebody who uses a door.
+/// A client's authentication state.
 #[derive(Clone, Debug)]
 pub struct Caller {
     place: Place,
@@ -100,7 +100,7 @@ pub struct Caller {
 #[derive(Clone, Debug)]
 struct Early(Option<Identity>);
 
-/// Why somebody is taken for a user. Once it doesn't hold any more, the user's rights are gone.
+/// The credential that authenticated a client. The client loses its permissions when it is revoked.
 #[derive(Clone, Debug)]
 enum Proof {
     /// None was asked for.
@@ -128,7 +128,7 @@ impl Known {
         self.is_unrestricted
     }
 
-    /// Whether somebody can sign in as this user.
+    /// Whether a password login as this user can succeed.
     pub(crate) fn can_sign_in(&self) -> bool {
         self.user.is_on && (self.user.needs_no_password || !self.hashes.is_empty())
     }
@@ -192,7 +192,7 @@ impl Users {
         self.by_name.values()
     }
 
-    /// Whether somebody is left who may change users.
+    /// Whether a user remains who can sign in and change users.
     pub(crate) fn has_administrator(&self, catalogue: &Catalogue) -> bool {
         let administers = catalogue.find(b"acl|setuser").flatten();
         self.iter().any(|known| {
@@ -210,7 +210,7 @@ impl Users {
 }
 
 impl Permissions {
-    /// The rights as of these records.
+    /// Builds the view from these system records.
     pub(crate) fn new(catalogue: Catalogue, records: &SystemRecords) -> Self {
         let none = Users::read(&catalogue, &SystemRecords::default(), None);
         let permissions = Self {
@@ -246,7 +246,7 @@ impl Permissions {
                 .iter()
                 .zip(before.iter())
                 .all(|(a, b)| Arc::ptr_eq(a, b));
-        // The one who needs no record is made anew each time.
+        // The implicit default user has no record, so it is rebuilt every time.
         let is_unused = users.by_name.len() == 1 && users.iter().all(|known| known.version == 0);
         let is_news = !(is_same || is_unused && self.latest.load(Ordering::Relaxed) == 0);
         if is_news {
@@ -255,11 +255,12 @@ impl Permissions {
             let count = self.latest.fetch_add(1, Ordering::Release) + 1;
             self.count.send_replace(count);
         }
-        // Last, so that whoever sees it sees the users, too.
+        // Stored last, so that a reader that sees the revision also sees the users.
         self.revision.store(records.revision(), Ordering::Release);
     }
 
-    /// Whether there ever were users, or may have been: rights must be looked at.
+    /// Whether permissions must be checked: users have existed, or this node cannot rule that out
+    /// yet.
     #[inline]
     pub fn are_in_use(&self) -> bool {
         self.latest.load(Ordering::Acquire) != 0 || !self.is_settled.load(Ordering::Acquire)
@@ -282,12 +283,12 @@ impl Permissions {
         Arc::clone(&self.users.read())
     }
 
-    /// Tells when the users are others.
+    /// Subscribes to changes of the users.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.count.subscribe()
     }
 
-    /// Somebody who has said nothing yet.
+    /// A client that has presented no credentials.
     pub fn anonymous(&self, place: Place) -> Caller {
         let mut caller = Caller {
             place,
@@ -301,7 +302,7 @@ impl Permissions {
         caller
     }
 
-    /// Somebody who has just come: the user that its certificate names, or else a stranger.
+    /// A new client: the user that its certificate names, or else an anonymous one.
     pub fn newcomer(&self, place: Place, identity: Option<&Identity>) -> Caller {
         let count = self.latest.load(Ordering::Acquire);
         if let Some(Identity::Client(name)) = identity
@@ -332,14 +333,14 @@ impl Permissions {
         !self.is_settled.load(Ordering::Acquire)
     }
 
-    /// Whether a caller's rights are of the present view.
+    /// Whether a caller's permissions come from the current view.
     #[inline]
     pub fn is_present(&self, caller: &Caller) -> bool {
         caller.count == self.latest.load(Ordering::Acquire)
             && (caller.early.is_none() || self.is_early())
     }
 
-    /// Brings a caller's rights up to date; whether it keeps any that it had.
+    /// Updates a caller's permissions. Returns false if it is no longer authenticated.
     pub fn refresh(&self, caller: &mut Caller) -> bool {
         if let Some(Early(identity)) = &caller.early {
             // It had none yet.
@@ -355,7 +356,7 @@ impl Permissions {
         caller.who.is_some()
     }
 
-    /// Lets somebody in who says a name and a password. `None`: one of them is wrong, or the user is off.
+    /// Authenticates a user name and password. `None` if either is wrong or the user is disabled.
     ///
     /// # Errors
     ///
@@ -404,7 +405,7 @@ impl Permissions {
     }
 }
 
-/// Passwords that no user has any more are of no use to anybody.
+/// Drops cached proofs of passwords that no user has any more.
 fn forget_passwords(before: &Users, users: &Users) {
     for known in before.iter() {
         let now = users.get(&known.name);

@@ -84,7 +84,7 @@ impl Proofs {
         }
     }
 
-    /// Nobody has this hash any more.
+    /// Drops the proof of a hash that no user has any more.
     pub(super) fn forget(&self, hash: &str) {
         self.0.lock().remove(id_of(hash));
     }
@@ -195,7 +195,7 @@ mod tests {
         assert_eq!(there.news(), Vec::new());
         there.forget(&hashes[1]);
         assert_eq!(there.find(&right, &hashes), None);
-        // What is cut off is left out.
+        // A truncated proof is ignored.
         there.learn(&told[1..]);
         assert_eq!(there.find(&right, &hashes), None);
     }

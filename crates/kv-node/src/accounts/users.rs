@@ -19,14 +19,14 @@ const GUARD: &[u8] = b"users";
 /// Attempts at a change that others get in the way of.
 const ATTEMPTS: usize = 32;
 
-/// Whom a change is about.
+/// Which users a change may apply to.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Scope {
-    /// Somebody new, or not.
+    /// A new or an existing user.
     Either,
-    /// Somebody new only.
+    /// Only a new user.
     New,
-    /// Somebody who is there only.
+    /// Only an existing user.
     Present,
 }
 
@@ -198,7 +198,7 @@ async fn write(
     Ok(true)
 }
 
-/// Refuses a change after which nobody could undo it.
+/// Refuses a change that would leave no administrator.
 fn check_administrator(
     handle: &Handle,
     records: &SystemRecords,

@@ -52,15 +52,13 @@ impl Admin {
         self.home.change(MembershipChange::Lease(policy)).await
     }
 
-    /// Ends the node in order: leadership goes to another node first, writes under way are
-    /// finished or refused, everything is written down. Returns when it is over, at the latest
-    /// after the configured time.
+    /// Shuts the node down gracefully: transfers leadership, finishes or refuses writes in flight,
+    /// and writes a checkpoint. Returns at the latest after the shutdown timeout.
     pub async fn shutdown(&self) {
         self.end(ShutdownMode::TransferLeadership).await;
     }
 
-    /// As [`Self::shutdown`], when all nodes of the cluster end at the same time: leadership
-    /// stays where it is, since waiting for somebody to take it over would be in vain.
+    /// As [`Self::shutdown`], without the leadership transfer. For stopping all nodes at once.
     pub async fn shutdown_together(&self) {
         self.end(ShutdownMode::Together).await;
     }
@@ -72,8 +70,8 @@ impl Admin {
         drop(stopped.wait_for(|stopped| *stopped).await);
     }
 
-    /// Says in which zones leaders should be, and how many a commit must span; what is `None`
-    /// stays as it is.
+    /// Sets the preferred zones for leaders and the number of zones that a commit must span. `None`
+    /// leaves a setting unchanged.
     ///
     /// # Errors
     ///

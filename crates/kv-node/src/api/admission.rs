@@ -1,4 +1,4 @@
-//! What every frontend needs to accept a client: TLS, quotas, users and the connection registry.
+//! Client admission, common to all frontends: TLS, quotas, users and the connection registry.
 
 use std::net::SocketAddr;
 
@@ -18,7 +18,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// How a listener of this node admits clients.
+    /// The admission settings for one of this node's listeners.
     #[must_use]
     pub fn entrance(&self, speech: Speech, refusal: &'static str) -> Entrance {
         Entrance {
@@ -30,7 +30,7 @@ impl Admission {
         }
     }
 
-    /// Which addresses may connect without TLS or authentication.
+    /// The addresses that may connect without TLS or authentication.
     #[must_use]
     pub fn reach(&self) -> Reach {
         self.home.node().config.reach

@@ -21,7 +21,7 @@ use crate::shards::follow::{FollowError, Following, Places, begin_here};
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
 
-/// How long the reply to an idempotent write is kept for retries.
+/// The time for which the reply to an idempotent write is kept for retries.
 pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
 
 /// The data API of a node. It routes each request to the groups that own its keys.
@@ -99,7 +99,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// What `read` returns, or when the storage can't be read.
+    /// The error of `read`, or a storage error.
     pub fn read_now<T>(
         &self,
         scope: Scope<'_>,
@@ -127,7 +127,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// What `read` returns.
+    /// The error of `read`.
     pub fn read_within<T, E>(
         &self,
         bound: Duration,

@@ -1,4 +1,4 @@
-//! What a node knows about itself and its cluster.
+//! The status of a node and its cluster.
 
 use core::sync::atomic::Ordering;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// What this node knows and does.
+    /// A snapshot of this node's status.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
         let shared = &*self.home.replica;
@@ -115,7 +115,7 @@ impl Monitor {
         stats
     }
 
-    /// What a full disk means for this node, for people.
+    /// Describes the consequences of a full disk, for `kontiki status`.
     fn disk_trouble(&self, role: Role) -> Option<Box<str>> {
         let full_disk = &self.home.node().full_disk;
         if !full_disk.is_full() {

@@ -13,9 +13,9 @@
 //! | the same over ten seconds | 0.2 % | 0.1 % at most with ntpd, less with chrony as a rule |
 //! | a sleep lasted longer than asked | 1 s | a few ms; tens of ms with many more threads than processors |
 //!
-//! A false alarm costs a round trip without a lease, and an undetected leap may cost a stale read.
-//! The third sign comes at most every ten seconds, so that a clock that is wrong for long
-//! doesn't keep the cluster from electing anybody.
+//! A false alarm costs a round trip without a lease, and an undetected jump may cost a stale read.
+//! The third check fires at most every ten seconds, so that a clock that stays wrong does not
+//! prevent elections.
 //!
 //! [`clock::now`]: crate::clock::now
 
@@ -29,7 +29,7 @@ use stdx::Instant;
 pub(crate) struct Reading {
     /// What leases are measured with: since the machine started, sleep included.
     pub(crate) now: Instant,
-    /// The oscillator: as nobody corrects it, sleep not included.
+    /// The raw oscillator: uncorrected, and excluding suspend.
     pub(crate) raw: u64,
     /// The time of day.
     pub(crate) wall: u64,

@@ -17,9 +17,9 @@ pub trait BoundedClock: Debug + Send + Sync {
 
 /// The system's clock, with the error that the kernel knows of.
 ///
-/// Whoever synchronises it (chrony, ntpd, ptp4l with phc2sys) tells the kernel how wrong it may
-/// be. The kernel lets that error grow by 0.05 % of the time since, and after some hours without an
-/// update says that the clock isn't synchronised.
+/// The time daemon (chrony, ntpd, or ptp4l with phc2sys) reports the clock's maximum error to the
+/// kernel. The kernel grows that error by 0.05 % of the elapsed time, and marks the clock
+/// unsynchronised after some hours without an update.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct KernelClock;
 
@@ -27,8 +27,8 @@ impl BoundedClock for KernelClock {
     fn read(&self) -> Option<TrueTime> {
         // SAFETY: all fields are numbers, for which zero is a value.
         let mut state: libc::timex = unsafe { core::mem::zeroed() };
-        // SAFETY: the pointer is to a structure of ours that nobody else uses. With no mode set
-        // the call changes nothing but that.
+        // SAFETY: the pointer is to a local structure with no other reference. With no mode set,
+        // the call only writes to it.
         let told = unsafe { libc::adjtimex(&raw mut state) };
         bounds(told, &state)
     }
@@ -37,7 +37,7 @@ impl BoundedClock for KernelClock {
 /// What the kernel's answer says about the true time.
 fn bounds(told: libc::c_int, state: &libc::timex) -> Option<TrueTime> {
     // Anything else is an error, an unsynchronised clock, or a day with a leap second, on which
-    // not everybody's clock shows the same.
+    // clocks may disagree.
     if told != libc::TIME_OK || state.status & libc::STA_UNSYNC != 0 {
         return None;
     }

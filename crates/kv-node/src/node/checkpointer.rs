@@ -237,7 +237,8 @@ impl CheckpointThread {
         if is_first { most / TURNS * turn } else { most }
     }
 
-    /// Somebody read what isn't what was written. Ends the node if a new start will get it from the others.
+    /// Handles corruption that a read has found: stops the node if a restart can resync it from its
+    /// peers.
     fn deal_with_damage(&self) -> Result<(), String> {
         if repair::is_possible(&self.shared) {
             self.shared.damaged.store(true, Ordering::Release);

@@ -1,7 +1,8 @@
 //! Is this node's disk fit to run on?
 //!
-//! Whether it is fit to lead with is for the cores: `raft` notices a write that is under way for too long, `group-core` a
-//! disk that is full or much slower than the others'. Here is noticed one that doesn't answer at all any more.
+//! The cores decide whether the disk is fit for a leader: `raft` detects a stalled write,
+//! `group-core` a disk that is full or much slower than its peers'. This module detects a disk that
+//! no longer responds at all.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -45,7 +46,7 @@ pub(crate) struct Hang {
 }
 
 impl Hang {
-    /// Looks at the call under way. True if it hangs.
+    /// Checks the call in progress. Returns true if it hangs.
     pub(crate) fn look(&mut self, now: Instant, call: Option<Instant>, limit: Duration) -> bool {
         let Some(since) = call.filter(|since| now.since(*since) >= limit) else {
             self.suspect = None;

@@ -1,10 +1,10 @@
-//! How clients and other nodes get in, the same way at every door.
+//! The queue that passes gRPC connections from the shared port to the gRPC frontend.
 
 use listen::Stream;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-/// Connections of gRPC clients that are more than a socket: encrypted or limited. On their way from the port to the door.
+/// Accepted gRPC connections that are encrypted or metered, and so are more than a plain socket.
 #[derive(Debug)]
 pub(crate) struct OtherGrpc {
     pub(crate) sender: mpsc::Sender<Stream>,

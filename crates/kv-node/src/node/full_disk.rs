@@ -1,5 +1,5 @@
-//! Who found the disk full. As long as anybody did, no write is taken: reads go on, and another
-//! member leads if one has space.
+//! Tracks which threads found the disk full. While any does, writes are refused; reads continue,
+//! and leadership moves to a member with free space.
 
 use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -32,7 +32,7 @@ pub(crate) struct FullDisk {
 }
 
 impl FullDisk {
-    /// Whether anybody finds the disk full.
+    /// Whether any thread finds the disk full.
     pub(crate) fn is_full(&self) -> bool {
         self.found.load(Ordering::Acquire) != 0
     }
@@ -42,8 +42,8 @@ impl FullDisk {
         self.found.load(Ordering::Acquire) & finder as u8 != 0
     }
 
-    /// Whether this node leads with a full disk because nobody has a better one: writes are refused.
-    /// Until that is known they wait for the next leader.
+    /// Whether this node leads with a full disk because no peer has a better one, so writes are
+    /// refused. Until that is known, writes wait for the next leader.
     pub(crate) fn is_alone(&self) -> bool {
         self.is_alone.load(Ordering::Acquire)
     }
@@ -55,7 +55,7 @@ impl FullDisk {
     /// Whether a leader with this disk turns commands down: `None` if it takes them, else how long
     /// that will last.
     ///
-    /// Where nobody else can lead, it takes what only removes: that is how users make room.
+    /// If no other node can lead, deletions are accepted, so that users can free space.
     pub(crate) fn refusal(&self, batch: &Batch) -> Option<Refusal> {
         if !self.is_full() {
             None
@@ -68,7 +68,7 @@ impl FullDisk {
         }
     }
 
-    /// States what somebody finds. True if that is news.
+    /// Records a thread's finding. Returns true if it changed.
     pub(crate) fn state(&self, finder: Finder, is_full: bool) -> bool {
         let bit = finder as u8;
         let before = if is_full {

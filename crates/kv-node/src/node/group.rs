@@ -235,7 +235,7 @@ pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), Engin
     Ok(())
 }
 
-/// The end at this node, for whoever waits and for readers.
+/// Stops the group at this node, and fails its waiting requests and readers.
 pub(crate) fn end(group: &mut Group) {
     group.end();
     let published = &group.host.replica.published;
@@ -248,7 +248,7 @@ pub(crate) fn end(group: &mut Group) {
     published.set_leadership(over, false);
 }
 
-/// Answers; whoever asked may have given up.
+/// Sends a reply; the requester may have given up.
 fn send<T>(answer: oneshot::Sender<T>, value: T) {
     drop(answer.send(value));
 }

@@ -99,7 +99,7 @@ impl Groups {
 
     /// All have done what there was to do: who is awake goes to sleep.
     pub(super) fn rest(&mut self, now: Instant) {
-        // Who dozes has no timer, as a rule.
+        // A quiesced group normally has no timer.
         let active = self.awake.len() + self.timers.len();
         while let Some((id, mut group)) = self.awake.pop_first() {
             group.share_log_cache(active);

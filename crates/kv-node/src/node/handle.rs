@@ -65,7 +65,7 @@ pub struct ReadGuard<'a> {
 }
 
 impl ReadGuard<'_> {
-    /// What is applied. Blocks the applying of further writes while it is held, so keep it short.
+    /// The applied state. Holding the view blocks apply, so drop it soon.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
         self.replica.engine.view()
@@ -132,15 +132,15 @@ impl ReplicaHandle {
                     .await
                 {
                     Err(error @ ExecuteError::NoLeader { .. }) => refused = error,
-                    // That node is on its way out, not this one: somebody else will lead.
+                    // The leader is shutting down, not this node: another one will be elected.
                     Err(ExecuteError::ShuttingDown) => {
                         refused = ExecuteError::NoLeader { leader: None };
                     }
                     outcome => return outcome,
                 }
             }
-            // Certainly not executed, so another attempt is safe: when somebody else leads, or
-            // when the leader can be reached (again).
+            // Certainly not executed, so it is safe to retry once there is a new leader or the old
+            // one is reachable again.
             let left = deadline.left();
             if left.is_zero() {
                 return Err(refused);
@@ -179,14 +179,14 @@ impl ReplicaHandle {
         match answered.await {
             Ok(Ok(outcome)) => Ok(outcome),
             Ok(Err(refused)) => Err(refused),
-            // The Raft thread is gone, with whatever it had under way.
+            // The Raft thread has stopped with this batch in flight.
             Err(_) => Ok(Err(ExecuteError::Unknown)),
         }
     }
 
-    /// Returns when a leader that was asked needs not be waited for any longer: it takes too long,
-    /// or another one leads and the old one had time to say what it still knew. A leader that is
-    /// paused or cut off never answers, although its connection stands.
+    /// Returns when a forwarded request should be abandoned: after the timeout, or once another
+    /// node leads and the old leader has had time to reply. A paused or partitioned leader never
+    /// replies, although its connection stays open.
     async fn give_up_on(&self, asked: NodeId) {
         let mut leadership = self.replica.published.watch_leadership();
         let replaced = async {
@@ -198,7 +198,7 @@ impl ReplicaHandle {
         drop(timeout(self.node().config.execute_timeout, replaced).await);
     }
 
-    /// Waits until somebody is known to lead.
+    /// Waits until a leader is known.
     async fn wait_for_leader(&self, deadline: Deadline) -> Result<NodeId, ExecuteError> {
         let replica = &*self.replica;
         if replica.node.shutting_down.load(Ordering::Acquire) {
@@ -306,7 +306,7 @@ impl ReplicaHandle {
         Ok(())
     }
 
-    /// Who leads, and the address of its gRPC door, as far as known.
+    /// The leader and its gRPC address, if known.
     pub(crate) fn leader(&self) -> Option<(NodeId, Option<Arc<str>>)> {
         let leader = self.replica.published.leadership().leader?;
         Some((leader, self.transport.address(leader)))

@@ -118,7 +118,7 @@ fn begin(shared: &Arc<Shared>, group: GroupId, voters: &[NodeId]) -> Result<Grou
     files::make_dir(&dir).map_err(failed)?;
     let voters = if left::is_left(&dir) {
         left::clean_up(&dir).map_err(failed)?;
-        // Those that the group began with may be others by now. Whoever leads it tells.
+        // The founding members may have been replaced; the leader sends the current ones.
         &[]
     } else {
         voters

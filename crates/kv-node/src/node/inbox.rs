@@ -1,8 +1,8 @@
-//! What has arrived for a Raft worker, and its one bell.
+//! The Raft thread's inbox.
 //!
-//! Everybody puts things in under one short lock; the worker takes everything out at once by
-//! swapping buffers, so a busy worker costs its producers no system call and no allocation, and
-//! batches grow by themselves with the load.
+//! Producers push under one short lock; the worker takes everything at once by swapping buffers. So
+//! a busy worker costs its producers no system call and no allocation, and batches grow with the
+//! load.
 
 use core::mem;
 use core::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) struct Limits {
     pub(crate) message_bytes_max: usize,
 }
 
-/// Somebody who waits for a linearizable read.
+/// A request for a linearizable read.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) group: GroupId,
@@ -44,7 +44,7 @@ pub(crate) enum Admin {
         change: MembershipChange,
         answer: oneshot::Sender<Result<(), AdminError>>,
     },
-    /// Hand leadership over; answered when somebody else leads, or not.
+    /// Transfers leadership; answered when another node leads or the transfer fails.
     Transfer {
         to: Option<NodeId>,
         answer: oneshot::Sender<Result<NodeId, AdminError>>,
@@ -114,7 +114,7 @@ struct State {
     waiting: Drained,
     submission_bytes: usize,
     message_bytes: usize,
-    /// The worker sleeps and wants the bell.
+    /// The worker is asleep and must be notified.
     asleep: bool,
     gathering: Gathering,
     closed: bool,
@@ -123,7 +123,7 @@ struct State {
 /// Whether the submissions that wait are worth waking the worker, if they are few bytes.
 #[derive(Debug, Default)]
 struct Gathering {
-    /// How many more each group wants that gathers, by id.
+    /// For each group that is batching, the number of further submissions that it waits for.
     missing: Vec<(GroupId, usize)>,
     is_over: bool,
 }
@@ -226,7 +226,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Anything else. Dropped, with whoever waits for an answer, when the worker is gone.
+    /// Queues a control message. If the worker has stopped, it is dropped with its reply channel.
     pub(crate) fn control(&self, control: Control) {
         let mut state = self.state.lock();
         if !state.closed {

@@ -22,7 +22,7 @@ pub(crate) struct Inheritance {
     latest_ms: u64,
 }
 
-/// What a read looks at.
+/// The keys that a read covers.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
     /// These keys.

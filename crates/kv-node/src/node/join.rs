@@ -9,7 +9,8 @@ use crate::transport::{Book, FrameError, Joined};
 /// Pause between two such rounds, and between two looks at whether a learner can be promoted.
 pub(crate) const JOIN_PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks members in turn, and whoever they point at, until one does it; else the last thing that one said.
+/// Asks the members in turn, following redirects, until one succeeds. The error is the last
+/// refusal.
 pub(crate) async fn ask_in_turn<A: Future<Output = Result<Joined, FrameError>>>(
     members: &[String],
     rounds: usize,

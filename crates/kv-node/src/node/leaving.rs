@@ -1,6 +1,7 @@
-//! How a node leaves a group that other nodes have now.
+//! Removes this node's replica of a group that has moved to other nodes.
 //!
-//! 1. The group rests: it takes part in nothing, and nobody asks it. Whoever waits for it looks elsewhere.
+//! 1. The replica is suspended: it takes part in nothing and gets no requests. Waiting requests are
+//!    retried elsewhere.
 //! 2. Only then group 0 is asked whether the group is still to be elsewhere. Had it been given back to this node,
 //!    what it acknowledged since would be lost.
 //! 3. A few words are written down that a later place among the group's nodes has to begin with: see [`Memory`].
@@ -34,7 +35,7 @@ impl Worker {
                 if let Some(mut group) = self.groups.remove(id) {
                     self.pulses.forget(id);
                     end(&mut group);
-                    // Whoever asked may be gone, as the node is about to be.
+                    // The requester may be gone if the node is shutting down.
                     let _is_heard = answer.send(Memory::of(&group.raft));
                     self.resting.push(group);
                 }
@@ -114,7 +115,7 @@ impl ReplicaHandle {
             let mut used = replica.used.subscribe();
             // It may be the end of an engine, which takes a while.
             drop(spawn_blocking(move || drop(replica)));
-            // An error says that nobody uses it any more.
+            // An error means that the last user has dropped the replica.
             while used.changed().await.is_ok() {}
         }
         match spawn_blocking(move || clean_up(&dir)).await {

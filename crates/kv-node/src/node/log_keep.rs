@@ -1,4 +1,4 @@
-//! How much log may gather before a checkpoint.
+//! The amount of log that may accumulate before a checkpoint.
 //!
 //! It follows the size of the data: a log of many times the data is only room and a long restart.
 
@@ -11,7 +11,7 @@ use crate::config::Config;
 /// most, so it adds no more than a quarter to what the log costs.
 const LOG_PER_DATA: u64 = 4;
 
-/// So much log may always gather: checkpoints of little data cost a few syncs each.
+/// The minimum, because even a small checkpoint costs several syncs.
 const LOG_LEAST: ByteSize = ByteSize::mib(32);
 
 /// How many bytes may be applied before a checkpoint lets the log be cut.

@@ -1,7 +1,7 @@
 //! The log thread: one write and one `fdatasync` for everything that has queued up.
 //!
-//! While one batch is on its way to the disk, the next one gathers, so the batch size follows the
-//! load and the disk's speed by itself. Every completion is one message to the Raft thread.
+//! While one batch is being written, the next one accumulates, so the batch size adapts to the load
+//! and the disk. Each completed batch is one message to the Raft thread.
 
 use core::mem;
 use core::time::Duration;
@@ -32,7 +32,7 @@ const USAGE_PERIOD: Duration = Duration::from_millis(500);
 pub(crate) enum Job {
     Persist(GroupId, Persist),
     Compact(GroupId, LogBase),
-    /// So much is committed, for people who look at the log.
+    /// Records the commit index in a text log, for human readers.
     ShowCommit(GroupId, LogIndex),
     /// What the log keeps for later goes, too.
     SaveRoom,
@@ -47,7 +47,7 @@ struct State {
     closed: bool,
 }
 
-/// The way to the log thread. Bounded by what Raft lets be under way.
+/// The log thread's queue. Bounded by Raft's limit on writes in flight.
 #[derive(Debug, Default)]
 pub(crate) struct LogQueue {
     state: Mutex<State>,
@@ -229,7 +229,7 @@ impl LogWriter {
                 .unwrap_or(u32::MAX),
         ));
         for answer in forgotten {
-            // Whoever asked may be gone, as the node is about to be.
+            // The requester may be gone if the node is shutting down.
             let _is_heard = answer.send(());
         }
         let rebased = writes.iter().filter(|write| write.base.is_some());
@@ -269,8 +269,8 @@ impl LogWriter {
     fn cut(&mut self) -> Result<(), WalError> {
         for (group, base) in mem::take(&mut self.cuts) {
             match self.on_disk(|log| log.compact(group, encode_base(&base))) {
-                // What was to be cut off stays a while longer. Behind the loop: a later cut of the
-                // same group makes it void.
+                // The compaction is retried later. Queued after the loop, because a later
+                // compaction of the same group supersedes it.
                 Err(WalError::DiskFull { .. }) => self.cuts.push((group, base)),
                 other => other?,
             }

@@ -1,17 +1,17 @@
-//! What the Raft worker shows to everybody else, without a lock where it matters.
+//! The state that the Raft thread publishes to other threads, lock-free on the read path.
 //!
-//! Readers look at the end of the lease and the *reign* it belongs to. A reign is one stretch of
-//! uninterrupted leadership with a lease that was never taken back; its number changes whenever
-//! leadership, term or a revocation changes. A read is right if the reign is the same before and
-//! after it and the lease is still running after it: a lease renewed within one term proves that
-//! nobody else was elected in between.
+//! Readers check the lease's expiry and its *epoch*. An epoch is one period of uninterrupted
+//! leadership whose lease was never revoked; its number changes with the leader, the term or a
+//! revocation. A read is valid if the epoch is the same before and after it and the lease is still
+//! valid after it: a lease renewed within one term proves that no other leader was elected in
+//! between.
 //!
-//! And a read must not go back in time. Once a message with a commit index has left, a follower may
-//! have shown what it commits to somebody. So the commit index is published here *before* it is
-//! sent anywhere, and a read begins only when all of it is applied here too.
+//! Reads must also be monotonic. Once a message with a commit index is sent, a follower may serve
+//! what it commits. So the commit index is published here *before* it is sent, and a read starts
+//! only once everything up to it is applied here too.
 //!
-//! A new leader without a lease may have an [`Inheritance`] instead. Nobody looks for it while a
-//! lease is running, so that costs nothing.
+//! A new leader without a lease may have an [`Inheritance`] instead. It is not consulted while a
+//! lease is valid, so it costs nothing then.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub(crate) struct Published {
     floor: AtomicU64,
     applied: AtomicU64,
     leading: AtomicBool,
-    /// Somebody used the lease, which the worker doesn't see otherwise.
+    /// A read used the lease, which the worker cannot see otherwise.
     was_read: AtomicBool,
     /// Rings when the snapshot has other members, or other rules for them.
     members: watch::Sender<()>,
@@ -79,7 +79,7 @@ impl Published {
         }
     }
 
-    /// Before a read: the reign, if the lease is running.
+    /// Starts a read: returns the epoch if the lease is valid.
     pub(crate) fn begin_read(&self) -> Option<LeaseEpoch> {
         // Mostly it is set, and all readers keep their copy of it.
         if !self.was_read.load(Ordering::Relaxed) {
@@ -93,11 +93,12 @@ impl Published {
 
     /// After a read: whether it was right.
     pub(crate) fn confirm_read(&self, began: LeaseEpoch) -> bool {
-        // The lease first: seeing one granted after a revocation implies seeing the new reign.
+        // The lease is checked first: seeing one granted after a revocation implies seeing the new
+        // epoch.
         self.lease_is_running() && self.epoch.load(Ordering::Acquire) == began.0
     }
 
-    /// Whether anybody began a read since this was last asked.
+    /// Whether a read has started since the last call.
     pub(crate) fn take_was_read(&self) -> bool {
         self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
     }
@@ -164,7 +165,7 @@ impl Published {
         self.applied.store(applied.get(), Ordering::Release);
     }
 
-    /// Publishes who leads. The lease of another reign is taken back first.
+    /// Publishes the leadership, after revoking the lease of an earlier epoch.
     pub(crate) fn set_leadership(&self, leadership: Leadership, leading: bool) {
         self.leading.store(leading, Ordering::Release);
         self.leadership.send_if_modified(|known| {

@@ -24,7 +24,8 @@ use crate::transport::Identity;
 const REOPEN_ATTEMPTS: u32 = 200;
 const REOPEN_PAUSE: Duration = Duration::from_millis(10);
 
-/// So many times the changes that make a checkpoint due may gather while one is written, and this much always.
+/// While a checkpoint is written, dirty data may grow to this multiple of the checkpoint threshold,
+/// and always to the minimum below.
 const DIRTY_MAX_TIMES: u64 = 8;
 const DIRTY_MAX_LEAST: ByteSize = ByteSize::mib(32);
 
@@ -176,7 +177,7 @@ fn link_text_files(data: &DataDir, group: GroupId) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Opens an engine that may take so much `memory`, until the keeper gives it its share.
+/// Opens an engine with this `memory` budget, until the checkpointer assigns its share.
 pub(crate) fn open_engine(
     config: &Config,
     dir: &Path,

@@ -1,7 +1,8 @@
-//! How a node gets a group back whose log it can't read any more.
+//! Resyncs a group whose log this node can no longer read.
 //!
-//! What it promised there is lost, so it must not go on as who it was. It has the group's other nodes go on without it, and
-//! comes back as one that never had anything. `repair.rs` does the same for the home group and group 0, which all of this needs.
+//! The node's votes and acknowledgements in that group are lost, so it must not keep its
+//! membership. It has the group remove it, and rejoins with no state. `repair.rs` does the same for
+//! the home group and group 0, on which this depends.
 //!
 //! ```text
 //! groups/N/LOST    kontiki-lost 1 | `returns` once the others were asked to go on without this node

@@ -1,17 +1,15 @@
 //! A node that can't read its own data gets it from the others.
 //!
-//! What it can't read may be a promise: a vote, or an entry that was acknowledged because it was here.
-//! So the node doesn't go on as who it was. It asks the others to take it out of the cluster and in
-//! again, without a vote and with another data directory (see `transport/stores.rs`): what it promised
-//! doesn't count any more. Only then it puts aside what is damaged, and gets it from the leader. It has
-//! its vote again once it has caught up.
+//! The unreadable data may include a vote or an acknowledged entry, so the node must not keep its
+//! membership. It asks its peers to remove it and add it again as a learner with a new data
+//! directory id (see `transport/stores.rs`). Only then does it move the damaged files aside and
+//! resync from the leader. It is promoted once it has caught up.
 //!
-//! Where the log is damaged and the storage engine is not, the engine stays, and the leader sends only
-//! what follows.
+//! If only the log is damaged, the storage engine is kept, and the leader sends only later entries.
 //!
 //! A crash in between is harmless: the next start finds a log that doesn't fit, and asks again.
 //!
-//! A node that runs when it finds damage begins its program anew, which does all of this.
+//! A running node that finds corruption restarts its program, which then does all of this.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::process::CommandExt as _;
@@ -66,7 +64,7 @@ pub(crate) fn is_possible(shared: &Shared) -> bool {
     })
 }
 
-/// Begins the program anew in this process, with the same arguments. Returns only if that fails.
+/// Re-executes the program with the same arguments. Returns only on failure.
 pub(crate) fn begin_anew() -> io::Error {
     let mut words = env::args_os();
     let name = words.next().unwrap_or_default();
@@ -183,7 +181,7 @@ fn move_to(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// The node has caught up: nobody needs what it couldn't read.
+/// Deletes the damaged files once the node has caught up.
 pub(crate) fn forget(data: &DataDir) {
     match fs::remove_dir_all(data.join(ASIDE)) {
         Ok(()) => tracing::info!("everything is repaired"),

@@ -1,4 +1,4 @@
-//! One group at this node, as everybody but the Raft thread sees it.
+//! One group's replica at this node, as seen from outside the Raft thread.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::BTreeMap;
@@ -28,9 +28,9 @@ pub(crate) struct Replica {
     pub(crate) lock_waiters: Arc<LockWaiters>,
     /// Bytes of all entries applied since the start.
     pub(crate) applied_bytes: AtomicU64,
-    /// Other nodes have the group now: nobody is to ask this replica.
+    /// The group has moved to other nodes: this replica must get no requests.
     is_retired: AtomicBool,
-    /// Closes when nobody uses this replica any more. Behind the engine, because fields end in order.
+    /// Closes when the replica is dropped. Declared after the engine, because fields drop in order.
     pub(crate) used: watch::Sender<()>,
     /// Last: see [`Shared::alive`].
     pub(crate) node: Arc<Shared>,
@@ -105,7 +105,7 @@ impl Replicas {
         self.0.write().remove(&group)
     }
 
-    /// All of them, whoever asks them.
+    /// All replicas, including retired ones.
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
         self.0.read().values().cloned().collect()
     }

@@ -48,7 +48,7 @@ fn fail(shared: &Shared, reason: &str) {
     let node = shared.identity.node;
     tracing::error!("{node} can't go on: {reason}");
     if shared.config.on_fatal == OnFatal::Abort {
-        // The line above may be buffered by whoever collects it, so it is said once more.
+        // The log collector may buffer the line above, so it is also written directly.
         let line = format!("fatal: {node} can't go on: {reason}\n");
         let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
         if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared) {
@@ -112,7 +112,7 @@ impl Runner {
     pub(crate) async fn shut_down(self: Arc<Self>, mode: ShutdownMode) {
         let limit = self.home.node.config.shutdown_timeout;
         match mode {
-            // A hand-over that takes longer than an election is worth nothing.
+            // A leadership transfer that takes longer than an election gains nothing.
             ShutdownMode::TransferLeadership => {
                 let election = self.home.node.config.raft.election_timeout_max;
                 let groups =
@@ -154,7 +154,7 @@ impl Runner {
             tasks,
             data,
         } = running;
-        // Proposals under way need the log and the other nodes until the worker is done.
+        // Proposals in flight need the log and the peers until the worker is done.
         join(worker);
         self.queues.log.close(true);
         join(writer);

@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) damaged: AtomicBool,
     pub(crate) metrics: Metrics,
     pub(crate) disk: parking_lot::Mutex<DiskStatus>,
-    /// Counted by the line door, and kept here for the status.
+    /// Counted by the line frontend, and kept here for the status.
     pub(crate) line: parking_lot::Mutex<LineStatus>,
     pub(crate) disk_calls: DiskCalls,
     pub(crate) trace: Option<Trace>,
@@ -77,6 +77,6 @@ impl core::fmt::Debug for Shared {
 pub(crate) enum ShutdownMode {
     /// The others go on: one of them takes the leadership over first.
     TransferLeadership,
-    /// The others end as well, so nobody is left to take anything over.
+    /// All nodes are stopping, so leadership is not transferred.
     Together,
 }

@@ -1,4 +1,4 @@
-//! What people may see of a group while it works: the trace, and how much of the log is committed.
+//! Human-readable output of a group: the trace, and the commit marker of a text log.
 
 use stdx::LogIndex;
 

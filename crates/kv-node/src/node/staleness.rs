@@ -1,5 +1,5 @@
-//! Reads that may be a little old, answered by any node alone: how old its data may be, and how a
-//! node keeps it from getting older while somebody asks.
+//! Bounded-staleness reads, which any node serves locally: the bound on its lag, and how it is kept
+//! tight while such reads arrive.
 //!
 //! A node that asked the leader for a read index, and has applied it, holds every write that was
 //! acknowledged before it asked. So the moment of its newest answered question, by its own clock,
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use crate::clock;
 
-/// How old the answer to a read may be.
+/// The staleness that a read accepts.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Freshness {
     /// It shows every write that was acknowledged before the read began.
@@ -61,7 +61,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Between two attempts of a new node to find a leader that answers it.
 const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Questions under way at once, where the leader is far away.
+/// The limit on read index requests in flight, for a distant leader.
 const QUESTIONS_MAX: usize = 32;
 
 /// How long a read without a proof waits for one, unless its bound is longer.

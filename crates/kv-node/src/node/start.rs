@@ -283,7 +283,7 @@ async fn new_identity(
     Ok(identity)
 }
 
-/// Asks the given members, and whoever they point at, until one takes this node in.
+/// Asks the given members, following redirects, until one admits this node.
 async fn join(
     config: &Config,
     members: &[String],
@@ -342,7 +342,7 @@ impl Assembly {
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));
         let replica = Arc::clone(&groups[0].host.replica);
         let members = replica.published.snapshot().membership.members();
-        // A node alone has nobody to wait for. One that is joining may not know the others yet.
+        // A single node need not wait for peers. A joining one may not know its peers yet.
         if !found.joining && members.iter().eq([&identity.node]) {
             node.features.advance(&members);
         }

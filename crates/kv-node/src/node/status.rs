@@ -1,4 +1,4 @@
-//! What a node tells about itself.
+//! The types of a node's status.
 
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ impl Role {
     }
 }
 
-/// What a node knows and does.
+/// A snapshot of a node's status.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
     /// This node.
@@ -52,7 +52,7 @@ pub struct NodeStatus {
     pub term: Term,
     /// The leader it knows.
     pub leader: Option<NodeId>,
-    /// The address of the leader's gRPC door, if it is known.
+    /// The leader's gRPC address, if known.
     pub leader_address: Option<Arc<str>>,
     /// The last index of its log.
     pub last_index: LogIndex,
@@ -66,7 +66,7 @@ pub struct NodeStatus {
     pub first_index: LogIndex,
     /// All members, and (at the leader) how far each is.
     pub members: Vec<MemberStatus>,
-    /// What is on disk.
+    /// Disk usage.
     pub disk: DiskStatus,
     /// The data.
     pub data: DataStatus,
@@ -76,17 +76,17 @@ pub struct NodeStatus {
     pub uptime: Duration,
     /// Whether linearizable reads can be served at once.
     pub has_lease: bool,
-    /// How leaders serve linearizable reads by themselves, as far as it knows.
+    /// The lease policy, as last applied here.
     pub lease_policy: LeasePolicy,
-    /// Where leaders should be, the best first.
+    /// The preferred zones for leaders, best first.
     pub preferred_zones: Vec<Zone>,
     /// In how many zones an entry must be before it is committed; up to 1: it doesn't matter.
     pub commit_zones: u8,
     /// Why writes wait, as far as this node knows.
     pub trouble: Option<Box<str>>,
-    /// The line door.
+    /// The line frontend's counters.
     pub line: LineStatus,
-    /// The clients of each door.
+    /// The connection counts of each frontend.
     pub doors: Doors,
 }
 
@@ -106,7 +106,7 @@ pub const fn lease_policy_name(policy: LeasePolicy) -> &'static str {
 pub struct MemberStatus {
     /// Its id.
     pub node_id: NodeId,
-    /// The address of its gRPC door, if it is known.
+    /// Its gRPC address, if known.
     pub address: Option<Arc<str>>,
     /// Whether it has a vote.
     pub voter: bool,
@@ -114,7 +114,7 @@ pub struct MemberStatus {
     pub matched: LogIndex,
     /// Entries that it still lacks; zero except at the leader.
     pub lag: u64,
-    /// What replication to it is doing, for people.
+    /// The state of replication to it, as text.
     pub state: &'static str,
     /// Its zone, if it has one.
     pub zone: Option<Zone>,
@@ -122,7 +122,7 @@ pub struct MemberStatus {
     pub clock_ahead_ms: Option<i64>,
 }
 
-/// What is on disk.
+/// A node's disk usage.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DiskStatus {
     /// Bytes of the log.
@@ -144,7 +144,7 @@ pub struct DiskStatus {
 pub struct Saved {
     /// When it was whole, in seconds since 1970.
     pub at_seconds: u64,
-    /// How long it took.
+    /// Its duration.
     pub took_seconds: u64,
 }
 
@@ -153,7 +153,7 @@ pub struct Saved {
 pub struct DataStatus {
     /// Keys.
     pub keys: u64,
-    /// Those of them that will expire.
+    /// Keys with an expiry.
     pub expiring_keys: u64,
     /// Keys that have expired since the start, those included whose end was replayed from the log.
     pub expired_keys: u64,
@@ -172,10 +172,10 @@ impl DataStatus {
     }
 }
 
-/// What the line door counts since the node started.
+/// The line frontend's counters since the node started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LineStatus {
-    /// Where it is; `None` if it was never opened.
+    /// Its address; `None` if it was never started.
     pub address: Option<SocketAddr>,
     /// Clients that are connected.
     pub active: u64,

@@ -1,4 +1,4 @@
-//! What a node counts. Handles are made once; counting is an atomic addition.
+//! A node's metrics. Handles are created once; counting is an atomic addition.
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
@@ -8,7 +8,7 @@ pub(crate) struct Metrics {
     pub(crate) commands: Counter,
     /// Entries proposed as a leader.
     pub(crate) entries: Counter,
-    /// Submissions packed into one entry.
+    /// Submissions batched into one entry.
     pub(crate) entry_submissions: Histogram,
     /// Bytes of one proposed entry.
     pub(crate) entry_bytes: Histogram,

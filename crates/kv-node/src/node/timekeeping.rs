@@ -74,7 +74,8 @@ impl Timekeeping {
 
     /// This node leads; see [`Timekeeper::lead`].
     pub(crate) fn lead(&self, voters: &BTreeSet<NodeId>, applied: ClusterTime) {
-        // Not read at one moment: a pause in between makes time that nobody counted a little longer.
+        // The clocks are not read atomically: a pause in between slightly lengthens the uncounted
+        // interval.
         let date_ms = self.date_ms(clock::wall_nanos());
         let mut keeper = self.keeper.lock();
         keeper.lead(clock::now(), date_ms, voters, applied);
@@ -111,7 +112,7 @@ impl Timekeeping {
         }
     }
 
-    /// By how many ms everybody's time of day is ahead of the cluster's, as far as that is known.
+    /// The known offset of each node's wall clock from the cluster's, in milliseconds.
     pub(crate) fn errors(
         &self,
         voters: &BTreeSet<NodeId>,
@@ -128,7 +129,7 @@ impl Timekeeping {
     }
 }
 
-/// How wrong a clock is, for people.
+/// Formats a clock offset, such as `2 min 5 s ahead`.
 #[must_use]
 pub fn describe_error(ahead_ms: i64) -> String {
     // To the nearest second, and no finer than matters.

@@ -54,7 +54,7 @@ use crate::{clock, snapshot};
 /// How old the published status may be while the worker is busy.
 const STATUS_PERIOD: Duration = Duration::from_millis(20);
 
-/// How long an orderly end waits for proposals under way.
+/// The time for which a graceful shutdown waits for proposals in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The Raft thread.
@@ -194,8 +194,8 @@ impl Worker {
         clock::now()
     }
 
-    /// A log thread that never comes back from a call is a reason to end: whoever restarts the node
-    /// learns what is wrong, and a disk that can't be written can't be waited for for ever.
+    /// A log thread that hangs in a system call is fatal: the node cannot wait for its disk
+    /// forever, and the exit tells the supervisor what is wrong.
     fn check_disk_calls(&mut self, now: Instant) -> Result<(), String> {
         let limit = self.shared.config.disk_hang_timeout;
         let call = self.shared.disk_calls.since();
@@ -283,7 +283,7 @@ impl Worker {
         }
     }
 
-    /// Speaks for the groups that doze, and wakes those that something has happened to.
+    /// Sends node heartbeats for quiesced groups, and wakes those with a liveness event.
     fn rouse(&mut self, now: Instant) {
         if self.groups.are_several()
             && let Some(pulse) = self.pulses.on_timeout(now)
@@ -304,7 +304,7 @@ impl Worker {
         }
     }
 
-    /// Whether this node has just been cut off from the leader of the home group, or is no longer.
+    /// Detects that this node has lost or regained contact with the home group's leader.
     fn look_at_contact(&mut self, now: Instant) -> bool {
         // Without a leader that group is woken by its timeouts, and a leader is news to it.
         let home = self.groups.if_awake(HOME_GROUP);

@@ -1,4 +1,4 @@
-//! What a node does about zones: it tells its own, and says when writes wait for one.
+//! Zones: registers this node's zone, and changes the zone settings.
 
 use raft::{ChangeError, MembershipChange, Zone, ZoneChange};
 use stdx::NodeId;

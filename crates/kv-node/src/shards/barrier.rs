@@ -1,4 +1,4 @@
-//! A moment at which all groups stand still.
+//! A write barrier across all groups.
 //!
 //! ```text
 //! group 1   Settle ..........  Stand --+        +-- Resume
@@ -6,9 +6,10 @@
 //! group 3              Settle  Stand --+        +-- Resume
 //! ```
 //!
-//! Commands in several groups hold the keys of one group after the other. So they are ended in the same order: what has
-//! begun in a group finds the later ones open, and comes to its end. Then none is under way, and writes wait for two
-//! rounds. If all groups say at the end that they stood still until then, there was a moment at which all did.
+//! Cross-shard transactions lock groups in a fixed order, so they are drained in the same order:
+//! one that has started in a group finds the later groups open, and finishes. Then none is in
+//! flight, and writes wait for two rounds. If every group confirms at the end that its barrier
+//! held, there was an instant at which all did.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::backoff::Backoff;
 
-/// For how long commands in several groups wait at most if whoever asked for the halt fails.
+/// The longest time for which cross-shard transactions wait if the barrier's requester fails.
 const SETTLED_MAX: Duration = Duration::from_secs(15);
 
 /// For how long writes wait at most.
@@ -46,8 +47,8 @@ pub(super) fn found(batch: &mut Batch, group: GroupId) {
 }
 
 impl ReplicaHandle {
-    /// Has these groups stand still at one moment, with no command in several of them half done. False if it didn't
-    /// come to that.
+    /// Sets a barrier in these groups at one instant, with no cross-shard transaction half done.
+    /// Returns false if it did not hold.
     pub(super) async fn halt(&self, id: &[u8], groups: &[GroupId]) -> Result<bool, ExecuteError> {
         let stood = match self.settle(id, groups).await {
             Ok(()) => {
@@ -56,12 +57,12 @@ impl ReplicaHandle {
             }
             Err(error) => Err(error),
         };
-        // In any case: somebody may be waiting.
+        // Even after a failure, because writes may be waiting.
         let stood_until_now = self.resume(id, groups).await;
         Ok(stood? && stood_until_now?)
     }
 
-    /// Waits until no command in several groups is under way, and keeps others from beginning.
+    /// Drains cross-shard transactions, and keeps new ones from starting.
     pub(super) async fn settle(&self, id: &[u8], groups: &[GroupId]) -> Result<(), ExecuteError> {
         for group in groups {
             let mut backoff = Backoff::new(self.node().config.leader_wait);
@@ -72,7 +73,7 @@ impl ReplicaHandle {
                 push(&mut batch, id, PartStep::Settle { for_ms });
                 let asked = self.ask(*group, batch).await;
                 match asked.map(|mut replies| replies.pop()) {
-                    // Nothing of the kind can be under way in the middle of a restore.
+                    // None can be in flight during a restore.
                     Ok(Some(Reply::Integer(0) | Reply::Error(ReplyError::Restoring))) => break,
                     _ if backoff.wait().await => {}
                     Err(error) => return Err(error),

@@ -1,7 +1,7 @@
 //! Group 0, which keeps the configurations: how it begins, and how its records are read.
 //!
-//! A cluster with one group has none. Whoever makes the first change writes a *charter* into the home group, and every node
-//! that applies it takes part in group 0 from then on:
+//! A cluster with one group has none. The first configuration change writes a *charter* into the
+//! home group, and every node that applies it joins group 0:
 //!
 //! ```text
 //! shards/controller    kontiki-controller 1 | a line for each founder: its id, and the number of its directory

@@ -1,8 +1,9 @@
 //! Group 0 goes along with the home group: it has the same members, and as a rule the same leader.
 //!
-//! Members come to the home group first, and leave group 0 first, since nobody talks to a node that the home group has let go.
-//! Only a node that leads both groups changes them, one change at a time: so nobody takes a node in again that is half gone.
-//! Whoever leads group 0 alone hands it to the leader of the home group, and for that gives it a vote if it has none.
+//! A member joins the home group first and leaves group 0 first, because nodes do not talk to one
+//! that the home group has removed. Only a node that leads both groups changes them, one change at
+//! a time, so a half-removed node is never added back. A node that leads only group 0 transfers it
+//! to the home group's leader, promoting that node first if necessary.
 
 use core::time::Duration;
 
@@ -131,7 +132,7 @@ impl ReplicaHandle {
         }
         let controller = self.lead_controller().await?;
         if node == self.node().identity.node {
-            // It couldn't lead both to the end. Whoever asked asks the next one.
+            // This node cannot lead both groups to the end. The caller retries at the next leader.
             self.transfer(None).await?;
             return Err(self.not_leader());
         }

@@ -48,7 +48,7 @@ pub enum FollowError {
     /// The shard configuration could not be read.
     #[error(transparent)]
     Execute(#[from] ExecuteError),
-    /// Nobody has the log of a group that something is missing of.
+    /// A group whose changes are still needed no longer exists.
     #[error("there is no group {} any more: list the keys, and watch from there", .0.get())]
     Ended(GroupId),
     /// It can't be reached.
@@ -227,7 +227,7 @@ impl Following {
         Ok(())
     }
 
-    /// What happened next in one of the groups; perhaps nothing, through that revision.
+    /// The next changes of one group. An empty piece reports progress up to its revision.
     ///
     /// # Errors
     ///
@@ -289,8 +289,8 @@ impl Following {
         Ok(())
     }
 
-    /// Finds out whether slots that a group waits for had left before the places from which the others are followed.
-    /// True if nobody has to tell that any more.
+    /// Checks whether a migration that a group waits for left its source before the revision from
+    /// which that source is watched. Returns true if the group need not wait any more.
     async fn look_back(&mut self) -> Result<bool, FollowError> {
         let waiting = self.groups.iter().filter_map(|(id, group)| {
             let shift = group.waits_for?;

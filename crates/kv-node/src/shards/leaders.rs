@@ -29,7 +29,7 @@ const PREFIX: &[u8] = b"shards/leader/";
 pub(super) struct Succession(Option<(NodeId, Instant, LogIndex)>);
 
 impl Succession {
-    /// Hands a group with data over if it is time; whether there is anybody to hand over to.
+    /// Transfers a data group's leadership when that is due. Returns whether a successor exists.
     pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> bool {
         self.pass_on(handle, successor(handle), WELL_MIN).await
     }
@@ -79,7 +79,7 @@ fn successor(handle: &ReplicaHandle) -> Option<NodeId> {
     let nth = usize::try_from(group.get() - 1).unwrap_or(0);
     let planned = known.leaders().get(&group).filter(|it| nodes.contains(it));
     let next = planned.or_else(|| nodes.get(nth % nodes.len().max(1)))?;
-    // Not the present: a group that dozes hears nobody.
+    // Relative to the latest contact, because a quiesced group hears no peer.
     let latest = snapshot.progress.iter().map(|peer| peer.last_heard).max();
     let is_well = snapshot.progress.iter().any(|peer| {
         let is_heard = latest.is_some_and(|it| it.since(peer.last_heard) < SILENCE_MAX);
@@ -127,7 +127,7 @@ pub(super) async fn announce(handle: &ReplicaHandle) -> Result<bool, ShardError>
         writes: vec![(&name, Some(value.as_bytes()))],
     };
     let is_written = handle.change_records(CONTROLLER, change).await?;
-    // Whoever wrote it last, this node has that now.
+    // After this, the node has the latest record, whichever node wrote it.
     handle.certain_records().await?;
     Ok(!is_written)
 }

@@ -1,4 +1,4 @@
-//! Which nodes have a group's replicas: what the configuration says becomes so, while the group serves.
+//! Moves a group's replicas to the nodes that the configuration names, while the group serves.
 //!
 //! Its leader takes in who is new, without a vote; gives it one when it has caught up; and only then lets others go. If it
 //! has to go itself, it hands over first, and the next leader does the rest.

@@ -1,4 +1,4 @@
-//! What [`shard_core::hand_over()`] needs of a node.
+//! The I/O of a slot migration: drives [`shard_core::hand_over()`].
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl<'h> Hand<'h> {
         }
     }
 
-    /// For how long nobody served the slots that have moved; `None` if another node froze them.
+    /// The time for which the moved slots were unavailable; `None` if another node froze them.
     pub(super) fn pause(&self) -> Option<Duration> {
         let Times { frozen, answered } = *self.times.lock();
         frozen.map(|frozen| answered - frozen)
@@ -206,7 +206,7 @@ pub(super) async fn ask_patiently(
     let mut backoff = Backoff::new(handle.node().config.leader_wait);
     loop {
         match handle.ask(group, batch()).await {
-            // All groups stand still.
+            // A write barrier is set.
             Ok(replies)
                 if replies.contains(&Reply::Error(ReplyError::Held)) && backoff.wait().await => {}
             Err(_) if backoff.wait().await => {}

@@ -1,4 +1,4 @@
-//! What [`shard_core::lead()`] needs of a node.
+//! The I/O of a migration's source group: drives [`shard_core::lead()`].
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -115,7 +115,7 @@ impl Leader for MigrationSource<'_> {
                 });
                 tracing::info!("slots {slots} went from {from} to {to}{waited}");
             }
-            // It is tried again at once, so nobody has to do anything.
+            // It is retried at once, so the operator need not act.
             Outcome::Stayed(Some(error)) => {
                 tracing::info!("slots {slots} stay in {from} for now: {}", describe(error));
             }

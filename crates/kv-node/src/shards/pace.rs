@@ -1,6 +1,6 @@
-//! How fast slots move: as fast as can be while nobody else asks for anything, else so that clients hardly notice.
+//! Throttles slot migration: full speed on an idle cluster, and little impact under client load.
 //!
-//! Nobody knows how busy the nodes of two groups are, but entries tell: they take longer while others wait as well.
+//! The load on the two groups' nodes is not known, but commit latency reflects it.
 
 use core::mem;
 use core::sync::atomic::Ordering;
@@ -29,7 +29,7 @@ const COMPANY_STAYS: Duration = Duration::from_millis(50);
 pub(super) struct Stride {
     /// Bytes of records that are copied.
     pub(super) bytes: usize,
-    /// Such entries on their way at the same time.
+    /// The number of such entries in flight.
     pub(super) pieces: usize,
     /// Records that are dropped.
     pub(super) dropped: u64,
@@ -42,7 +42,7 @@ impl Stride {
         pieces: 8,
         dropped: 384,
     };
-    /// Pieces of twice the size cost more processor time.
+    /// Batches of twice this size cost more CPU time.
     const LONG: Self = Self {
         bytes: 256 << 10,
         pieces: 16,
@@ -58,7 +58,7 @@ pub(super) fn handover_bytes(handle: &ReplicaHandle) -> u64 {
     }
 }
 
-/// The pace of one hand-over.
+/// The throttle of one migration.
 pub(super) struct Pace<'h> {
     handle: &'h ReplicaHandle,
     /// What changes when clients ask this node for anything.
@@ -96,7 +96,7 @@ impl<'h> Pace<'h> {
             self.company_until = now + COMPANY_STAYS;
         }
         let has_company = now < self.company_until;
-        // What is only assumed at the beginning says nothing of the next hand-over.
+        // The initial assumption is no evidence for the next migration.
         if is_seen || !has_company {
             shared
                 .node

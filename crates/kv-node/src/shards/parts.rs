@@ -70,8 +70,9 @@ impl Coordinator for Across<'_> {
 
 /// Lets go of keys that have been held for long, while this node leads their group.
 ///
-/// The slot that decides about a part may be in a group that is down, or frozen until this very leader has handed it over. So
-/// no part waits for another one, and hand-overs wait for none.
+/// The slot that holds a transaction's decision may be in a group that is down, or frozen until
+/// this very leader has migrated it. So no transaction waits for another, and migrations wait for
+/// none.
 pub(super) async fn end_abandoned(handle: ReplicaHandle) {
     let mut leadership = handle.replica.published.watch_leadership();
     let (mut ending, mut names) = (JoinSet::new(), BTreeSet::new());

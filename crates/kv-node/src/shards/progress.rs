@@ -1,8 +1,8 @@
-//! How far groups are with the slots that they give away.
+//! The progress of slot migrations.
 //!
-//! Whoever leads such a group counts, and writes it down in a record of group 0: together with each configuration that
-//! begins or ends a hand-over, and every second in between. So every node can tell, and what went is known for good as soon
-//! as it is elsewhere.
+//! The source group's leader counts, and writes its progress to a record of group 0: with each
+//! configuration that starts or ends a migration, and every second in between. So every node can
+//! report it, and the totals are durable as soon as the slots have moved.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -19,7 +19,7 @@ use crate::clock;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::state::RECORD;
 
-/// How often it is told how far a hand-over is.
+/// The interval of progress reports.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// What the names of these records begin with; the group's number follows.
@@ -28,9 +28,9 @@ const PREFIX: &[u8] = b"shards/moved/";
 /// Slots that leave a group, or have left it since a configuration was made.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Departure {
-    /// How many have yet to leave.
+    /// The slots that have yet to move.
     pub slots_left: u64,
-    /// How far that is; all zero until the first ones set out.
+    /// The progress so far; zero until the first migration starts.
     pub progress: Progress,
 }
 
@@ -53,7 +53,7 @@ impl ReplicaHandle {
         journey.copied(clock::now(), bytes);
     }
 
-    /// Notes for how long nobody served the slots that go.
+    /// Records the time for which the migrating slots were unavailable.
     pub(super) fn waited(&self, pause: Option<Duration>) {
         if let Some(pause) = pause {
             let mut journeys = self.node().shards.journeys.lock();
@@ -69,7 +69,7 @@ impl ReplicaHandle {
         self.view().time().date_of(now_ms)
     }
 
-    /// Begins to count for a hand-over, unless that is done; how far it is.
+    /// Starts counting for a migration if necessary, and returns its progress.
     fn count_for(&self, configuration: &Configuration, handover: &Handover) -> Progress {
         let (group, number) = (self.replica.group, configuration.number);
         let (now, date_ms) = (clock::now(), self.date_ms());
@@ -82,7 +82,8 @@ impl ReplicaHandle {
         journey.progress(now, number, date_ms)
     }
 
-    /// What is to be written with a configuration that begins or ends a hand-over of this group: a record, and its name.
+    /// The progress record, with its name, to write with a configuration that starts or ends a
+    /// migration from this group.
     pub(super) fn progress_with(
         &self,
         present: &Configuration,
@@ -114,7 +115,7 @@ impl ReplicaHandle {
         Some((record_of(group), record))
     }
 
-    /// Tells how far a hand-over is again and again.
+    /// Reports a migration's progress periodically.
     async fn keep_telling(&self, id: u64) -> Infallible {
         loop {
             sleep(PERIOD).await;
@@ -122,7 +123,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Writes down how far a hand-over is, unless the configuration changes just now.
+    /// Writes a migration's progress, unless the configuration is changing.
     async fn tell_progress(&self, id: u64) {
         let Some(known) = self.node().shards.known() else {
             return;
@@ -148,7 +149,7 @@ impl ReplicaHandle {
     }
 }
 
-/// Tells how far a hand-over is for as long as it takes.
+/// Reports a migration's progress while it runs.
 pub(super) async fn telling<T>(
     handle: &ReplicaHandle,
     handover: &Handover,
@@ -175,7 +176,7 @@ fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
         waited_us,
         ..
     } = *progress;
-    // Whoever has nothing to give away doesn't do it at any rate.
+    // A group with no slots left to move has no rate.
     let rate = if slots_left > 0 { rate } else { 0 };
     let time_left = progress
         .time_left()
@@ -196,8 +197,8 @@ fn measure(group: GroupId, slots_left: u64, progress: &Progress) {
 }
 
 impl Monitor {
-    /// What each group gives away because of this configuration, as far as this node knows. Groups that give nothing aren't
-    /// there.
+    /// The slots that each group gives up for this configuration, as far as this node knows. Groups
+    /// that give up none are omitted.
     #[must_use]
     pub fn departures(&self, configuration: &Configuration) -> BTreeMap<GroupId, Departure> {
         let system = self.home.heard_records();
@@ -214,7 +215,8 @@ impl Monitor {
         configuration.groups.keys().filter_map(departure).collect()
     }
 
-    /// What has gone from all groups because of the configuration with this number; `None` if that isn't known (any more).
+    /// The total progress of all groups for the configuration with this number, if it is still
+    /// known.
     #[must_use]
     pub fn moved_for(&self, number: u64) -> Option<Progress> {
         let system = self.home.heard_records();

@@ -1,4 +1,4 @@
-//! What clients ask this node for, slot by slot.
+//! Counts this node's client requests per slot.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 

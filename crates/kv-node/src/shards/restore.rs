@@ -1,8 +1,9 @@
 //! A backup into a cluster of several groups: all of it in all of them, or nothing.
 //!
-//! Each group gets the records of its slots and hides them. When all have everything they are sealed: who reads waits.
-//! Then a record of the system says once what becomes of it, and every group does that. If whoever drives it fails, the
-//! groups' leaders look at that record; if there is none, nothing is restored.
+//! Each group receives the records of its slots and hides them. When all are complete they are
+//! sealed, and reads wait. A system record then decides the outcome once, and every group applies
+//! it. If the coordinator fails, the groups' leaders read that record; without one, nothing is
+//! restored.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -84,7 +85,8 @@ impl ReplicaHandle {
                 break;
             };
             if joined.is_empty() {
-                // What was decided of commands under way is forgotten with everything else.
+                // A restore erases the decisions of transactions in flight, so they are drained
+                // first.
                 self.settle(halt, &groups).await?;
             }
             let state = match *group {
@@ -98,7 +100,7 @@ impl ReplicaHandle {
                     self.end_restore(id, None).await?;
                     return Ok(Reply::Integer(count));
                 }
-                // Slots are on their way, or another restore isn't decided yet.
+                // Slots are migrating, or another restore is undecided.
                 _ if backoff.wait().await => {}
                 _ => return Ok(Reply::Nil),
             }
@@ -163,7 +165,7 @@ impl ReplicaHandle {
         }
     }
 
-    /// Ends a restore: so that everybody sees it if so many records came to all groups, else with nothing.
+    /// Commits a restore if the groups received this many records in all, and aborts it otherwise.
     async fn end_restore(&self, id: u64, count: Option<u64>) -> Result<Reply, ExecuteError> {
         let groups = with_data(&self.certain_shards().await?.configuration);
         let mut came = 0;
@@ -254,7 +256,8 @@ impl ReplicaHandle {
         }
     }
 
-    /// Once all groups take part in another restore, nobody asks what became of earlier ones.
+    /// Deletes the decisions of earlier restores, which no group needs once all have joined this
+    /// one.
     async fn forget_decisions(&self, id: u64) -> Result<(), ExecuteError> {
         let home = self.of_group(HOME_GROUP);
         let system = home.map(|home| home.view().system().clone());
@@ -278,7 +281,7 @@ impl ReplicaHandle {
 pub(super) struct Sealed(Option<(u64, Instant)>);
 
 impl Sealed {
-    /// Ends what somebody left undecided.
+    /// Resolves a restore that its coordinator left undecided.
     pub(super) async fn look(&mut self, handle: &ReplicaHandle) -> Result<(), ExecuteError> {
         let sealed = handle.view().sealed_restore();
         let Some(id) = sealed else {

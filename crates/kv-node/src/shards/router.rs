@@ -140,7 +140,7 @@ impl ReplicaHandle {
         asked.join_all().await
     }
 
-    /// Has a group run commands whose keys it has, whoever leads it. They aren't looked at again.
+    /// Runs a batch in a group that owns its keys, at that group's leader. It is not routed again.
     pub(crate) async fn ask(&self, group: GroupId, mut batch: Batch) -> Outcome {
         match self.ask_near(group, &mut batch).await {
             Some(outcome) => outcome,
@@ -254,7 +254,7 @@ impl ReplicaHandle {
     /// The configuration that counts now.
     pub(crate) async fn certain_shards(&self) -> Result<Arc<Known>, ExecuteError> {
         let no_leader = ExecuteError::NoLeader { leader: None };
-        // On the heap: it may ask group 0 to do something, and whoever asks may come here.
+        // Boxed, because it may send a request to group 0, which can recurse into this function.
         let system = Box::pin(self.certain_records()).await;
         let system = system.map_err(|_| no_leader)?;
         let version = system.get(RECORD).map(|record| record.version);

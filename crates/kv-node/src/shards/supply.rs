@@ -1,4 +1,4 @@
-//! Snapshots of all groups as they stand still, from this node where it has a replica, else from another one.
+//! Snapshots of all groups at a write barrier: from the local replica, or else from a peer.
 //!
 //! ```text
 //! who has a replica          who makes the backup
@@ -58,7 +58,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Sends what is wanted of an engine, for as long as somebody wants it.
+    /// Streams an engine's snapshot until the receiver is dropped.
     pub(crate) fn serve(self, engine: &dyn Engine) {
         let Self { halt, turn, pieces } = self;
         if let Err(error) = send(engine, &halt, turn, &pieces) {
@@ -147,7 +147,7 @@ impl Supply {
     }
 
     async fn ready(&mut self) -> Result<(), SupplyError> {
-        // If nobody is there to take its turn, that is found out next.
+        // The next step detects a source that has gone.
         if let Some(turn) = self.turn.take() {
             let _is_there = turn.send(());
         }

@@ -1,6 +1,6 @@
-//! Where clients find the leaders of the groups: what `CLUSTER SLOTS` is made of.
+//! The cluster layout shown to clients, as in `CLUSTER SLOTS`.
 //!
-//! Nodes write down where their Redis door is, once there are several groups.
+//! Once there are several groups, each node records its RESP address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -43,14 +43,14 @@ impl Place {
     }
 }
 
-/// Who serves what.
+/// The slots and nodes of each group.
 #[derive(Clone, Debug)]
 pub struct Topology {
     /// The number of the configuration.
     pub number: u64,
-    /// All nodes whose door is known.
+    /// All nodes whose RESP address is known.
     pub places: Vec<Place>,
-    /// The nodes of each group whose door is known, its leader first.
+    /// Each group's nodes with a known RESP address, its leader first.
     pub groups: BTreeMap<GroupId, Vec<NodeId>>,
     /// Runs of slots, and who has them.
     pub runs: Vec<(u16, u16, GroupId)>,
@@ -92,7 +92,7 @@ impl ReplicaHandle {
         certified.unwrap_or_else(|| host.to_owned())
     }
 
-    /// Writes down where this node's Redis door is, unless that is known.
+    /// Records this node's RESP address, unless it is recorded already.
     pub(super) async fn declare_resp_address(&self) -> Result<(), ShardError> {
         let own = self.node().identity.node;
         let Some(door) = self.node().resp_address.get() else {
@@ -120,7 +120,7 @@ fn name_of(node: NodeId) -> Vec<u8> {
 }
 
 impl Monitor {
-    /// Who serves what; `None` while one group has everything.
+    /// The cluster layout; `None` while one group has all slots.
     pub fn topology(&self) -> Option<Topology> {
         if !self.home.is_sharded() {
             return None;
@@ -153,7 +153,8 @@ impl Monitor {
         })
     }
 
-    /// The node that leads a slot's group, if it isn't this one, its door is known, and the slot stays.
+    /// The leader of a slot's group, if it is another node with a known RESP address and the slot
+    /// is not migrating.
     #[must_use]
     pub fn leader_elsewhere(&self, slot: u16) -> Option<Place> {
         if !self.home.is_sharded() {

@@ -1,7 +1,8 @@
 //! Several groups, each from the survivor that knows the most of it, made into one.
 //!
-//! Their logs may end at different moments. What was under way between them is ended as the groups themselves would: slots
-//! are where they were served last, and commands in several groups are done if that was decided.
+//! Their logs may end at different times. Operations in flight are resolved as the groups would
+//! resolve them: a slot stays where it was last served, and a cross-shard transaction commits if
+//! its decision was logged.
 
 use std::collections::BTreeSet;
 use std::path::Path;

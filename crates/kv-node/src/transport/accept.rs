@@ -32,7 +32,7 @@ pub(crate) struct GrpcQueues {
 }
 
 impl GrpcQueues {
-    /// A closed channel means that this node has no gRPC door.
+    /// A closed channel means that this node has no gRPC frontend.
     async fn send(&self, stream: Stream) {
         match stream.into_plain() {
             Ok(stream) => drop(self.plain.send(stream).await),
@@ -74,7 +74,7 @@ pub(crate) async fn serve(
                     Ok(stream) => grpc.send(stream).await,
                     Err(error) => tracing::debug!("{peer} was not let in: {error}"),
                 },
-                // Gone, or silent: nobody to tell.
+                // The client has disconnected or is silent.
                 Ok(Ok((_, None))) | Err(_) => {}
                 Ok(Err(error)) => tracing::debug!("{peer} was not let in: {error}"),
             }

@@ -1,9 +1,9 @@
-//! Who can be reached where.
+//! The address book of the cluster's nodes.
 //!
-//! Raft knows members by their ids only. The addresses are kept beside it, by every node in a
-//! small file, and spread by themselves: whoever connects shows its book, and whoever learns
-//! something new tells the others. The newest statement about a node wins; a wrong or old address
-//! costs reachability, never safety, because a connection begins with both sides' identities.
+//! Raft knows members only by id. Each node keeps their addresses in a small file, and they spread
+//! by gossip: a connecting node sends its book, and a node that learns something new forwards it.
+//! The newest entry for a node wins. A wrong address costs reachability, never safety, because both
+//! sides of a connection check each other's identity.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +24,7 @@ const ENTRIES_MAX: u64 = 1_024;
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Entry {
     address: Arc<str>,
-    /// When it was stated, in milliseconds since 1970 on the clock of whoever stated it.
+    /// The time of the entry, in milliseconds since 1970 on its author's clock.
     stamp: u64,
 }
 

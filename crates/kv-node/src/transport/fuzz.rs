@@ -18,8 +18,8 @@ use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
 use crate::transport::stream::take_piece;
 
-/// What another node might send, or somebody who pretends to be one. Twice: as it is, and with
-/// the length and checksum made right, so that the bodies behind them are reached.
+/// Fuzzes the decoders of peer frames, twice: with the input as it is, and with its length and
+/// checksum corrected, so that the bodies are reached.
 ///
 /// # Panics
 ///

@@ -39,7 +39,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long bytes may stay unacknowledged before a connection counts as dead.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that is away for less than this is restarting, or its connection broke: nobody needs to look.
+/// A shorter absence is a restart or a broken connection, and is not worth a warning.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
 
 /// Slices passed to one system call.
@@ -134,7 +134,7 @@ impl Link {
     fn settle_forward(&self, id: u64, outcome: Outcome) {
         let waiting = self.forwards.lock().waiting.remove(&id);
         if let Some(answer) = waiting {
-            // Whoever asked may have given up.
+            // The requester may have given up.
             drop(answer.send(outcome));
         }
     }

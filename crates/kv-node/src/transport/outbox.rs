@@ -1,7 +1,8 @@
-//! What waits to be written to one connection.
+//! The send queue of one connection.
 //!
-//! A task writes it. To wake that task takes longer than a short write, and a commit waits for two of them: so where nothing else is
-//! on its way, the Raft thread gives short messages to the socket itself. That never blocks.
+//! A task drains it. Waking that task takes longer than a short write, and a commit waits for two
+//! of them. So when the queue is empty, the Raft thread writes short messages to the socket itself,
+//! without blocking.
 
 use core::mem;
 use std::collections::VecDeque;
@@ -142,7 +143,7 @@ impl Outbox {
         }
     }
 
-    /// The outcome of a forwarded write. Bounded by what the other side has under way.
+    /// Queues the outcome of a forwarded write. Bounded by the peer's requests in flight.
     pub(crate) fn push_outcome(&self, id: u64, outcome: &Outcome) {
         self.push_kept(encode_outcome(id, outcome));
     }

@@ -63,7 +63,7 @@ pub(crate) trait Owner: Send + Sync {
     fn heard_clocks(&self, from: NodeId, report: Option<ClockReport>);
     /// A node can't be reached (any more).
     fn unreachable(&self, peer: NodeId);
-    /// Whether the node is on its way out, perhaps with all others.
+    /// Whether the node is shutting down, perhaps together with all others.
     fn is_ending(&self) -> bool;
     /// Serves a dedicated connection, on which a peer asks for a group's snapshot or changes.
     fn serve_stream<'a>(
@@ -377,7 +377,7 @@ impl Transport {
         }
     }
 
-    /// Whether nobody on the network reads what is said to a node.
+    /// Whether traffic to a node is safe from eavesdropping.
     fn is_private(&self, node: NodeId) -> bool {
         let is_encrypted = self.tls().is_some_and(|tls| tls.demand() == Demand::Always);
         let is_here = |address: Arc<str>| {

@@ -1,4 +1,4 @@
-//! Which data directory each member had when it was first met.
+//! The id of each member's data directory, recorded at first contact.
 //!
 //! A node that lost its directory has forgotten what it promised: its votes, and the writes that
 //! count on it. If it came back as if nothing had happened, a majority could be made of it and of a
@@ -38,7 +38,7 @@ pub(crate) enum StoreError {
 }
 
 impl Stores {
-    /// Reads the file; an absent one knows nobody.
+    /// Reads the file; a missing one is empty.
     pub(crate) fn load(file: &Path) -> Result<Self, StartError> {
         let text = match std::fs::read_to_string(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => HEADER.to_owned(),

@@ -1,4 +1,4 @@
-//! Commands on their way to the log, and whoever waits for their replies.
+//! Batches submitted to the log, and the channels for their replies.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) struct Submission {
 /// Where the outcome goes.
 #[derive(Debug)]
 pub(crate) enum Responder {
-    /// A front door of this node, which gets the commands back if this node doesn't lead.
+    /// A local frontend, which gets the batch back if this node is not the leader.
     Local {
         answer: oneshot::Sender<Result<Outcome, (ExecuteError, Batch)>>,
     },
@@ -30,7 +30,7 @@ pub(crate) enum Responder {
 }
 
 impl Responder {
-    /// Tells the outcome. Nobody may be waiting any more, which is fine.
+    /// Sends the outcome. The requester may have given up.
     pub(crate) fn answer(self, outcome: Outcome) {
         match self {
             Self::Local { answer } => drop(answer.send(Ok(outcome))),

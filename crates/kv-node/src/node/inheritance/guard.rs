@@ -19,7 +19,7 @@ pub struct InheritedGuard<'a> {
 }
 
 impl InheritedGuard<'_> {
-    /// What is applied. Keep it short, as any view.
+    /// The applied state. Holding the view blocks apply, so drop it soon.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
         self.replica.engine.view()

@@ -38,7 +38,7 @@ async fn keep_asking(handle: &ReplicaHandle) {
             }
             let asker = handle.clone();
             questions.spawn(async move {
-                // Whoever reads without a proof learns why there is none.
+                // A read that finds no proof gets its own error.
                 let _answer = asker.read_barrier().await;
             });
             let bound = staleness.bound.load(Ordering::Relaxed).min(before);

@@ -1,4 +1,4 @@
-//! What the cores tell: for the log, and for metrics.
+//! Logs and counts the events of the cores.
 
 use raft::{Event, RoleKind};
 

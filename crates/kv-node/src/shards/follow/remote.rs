@@ -46,7 +46,7 @@ pub(crate) enum Question {
     Leaves { from: LogIndex, shift: u64 },
 }
 
-/// A group's changes on their way.
+/// A stream of a group's changes from a peer.
 pub(crate) struct Answers {
     group: GroupId,
     reader: ItemReader<ReadHalf>,

@@ -1,7 +1,7 @@
 //! A group's snapshot from another node, on a connection of its own: it is long, and nothing else may wait behind it.
 //!
-//! Who asks says hello and what it wants in one item. The pieces that come are those of `shards::supply`; an empty one the
-//! other way says that it is this replica's turn.
+//! The requester sends its hello and its request in one item. The replies are the pieces of
+//! `shards::supply`; an empty piece from the requester says that it is this replica's turn.
 
 use bytes::{BufMut, Bytes};
 use listen::{ReadHalf, WriteHalf};
@@ -22,7 +22,7 @@ use crate::transport::stream::open;
 pub(crate) async fn fetch(transport: &Transport, node: NodeId, group: GroupId, source: Source) {
     let pieces = source.pieces.clone();
     if let Err(error) = ask(transport, node, group, source).await {
-        // Whoever wanted it may be gone.
+        // The requester may be gone.
         drop(pieces.send(Err(format!("{node}: {error}").into())).await);
     }
 }
