@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-/// Where a backup comes from. What restoring needs is in the snapshot itself.
+/// A backup's provenance. Everything that a restore needs is in the snapshot itself.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct About {
     /// The cluster, as `kontiki status` shows it.
     pub cluster: String,
     /// The node that it was read from.
     pub node: u64,
-    /// When it was made, in milliseconds since 1970, by the clock of whoever made it.
+    /// The creation time, in milliseconds since 1970 on its creator's clock.
     pub made_ms: u64,
     /// The release that made it.
     pub release: String,
@@ -38,7 +38,7 @@ impl About {
         text
     }
 
-    /// Reads what [`Self::encode`] wrote; names that it doesn't know are somebody else's.
+    /// Decodes the output of [`Self::encode`], ignoring unknown names.
     pub(crate) fn decode(text: &[u8]) -> Self {
         let mut about = Self::default();
         for line in String::from_utf8_lossy(text).lines() {

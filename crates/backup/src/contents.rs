@@ -31,7 +31,7 @@ impl<R: Read> Contents<R> {
         Ok(Self { about, snapshot })
     }
 
-    /// Where it comes from.
+    /// The backup's provenance.
     pub const fn about(&self) -> &About {
         &self.about
     }
@@ -41,12 +41,12 @@ impl<R: Read> Contents<R> {
         self.snapshot.index().get()
     }
 
-    /// What the state machine knew beside its records.
+    /// The state machine's metadata.
     pub const fn machine(&self) -> &StateMachine {
         self.snapshot.machine()
     }
 
-    /// How many records came so far; answers and whatever else users don't see are among them.
+    /// The number of records read so far, including saved replies and other hidden records.
     pub const fn count(&self) -> u64 {
         self.snapshot.count()
     }

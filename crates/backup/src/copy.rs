@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::about::About;
 use crate::writer::Writer;
 
-/// What is in a backup that was written.
+/// A summary of a backup that was written.
 #[derive(Clone, Copy, Debug)]
 pub struct Copied {
     /// The revision that it shows.
@@ -28,7 +28,7 @@ pub enum CopyError {
     /// It can't be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What was sent is no snapshot.
+    /// The data received is not a snapshot.
     #[error(transparent)]
     Snapshot(EngineError),
     /// There is something behind it.
@@ -45,7 +45,7 @@ impl From<EngineError> for CopyError {
     }
 }
 
-/// Writes a backup of a snapshot that comes in pieces, and reads it on the way, as whoever restores it will.
+/// Writes a backup of a streamed snapshot, and verifies it as a restore would read it.
 ///
 /// Nothing here is generic, so that all of it is compiled with this crate's optimisation.
 ///
@@ -80,7 +80,7 @@ pub fn copy<'a>(
     })
 }
 
-/// Gives what comes, and writes it on the way.
+/// Passes the input through while writing it to the backup.
 struct Tee<'a> {
     pieces: &'a mut (dyn Iterator<Item = io::Result<Bytes>> + 'a),
     piece: Bytes,

@@ -54,7 +54,7 @@ impl<R: Read> Reader<R> {
         Ok(reader)
     }
 
-    /// Where the backup comes from.
+    /// The backup's provenance.
     pub const fn about(&self) -> &About {
         &self.about
     }

@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use crate::about::About;
 use crate::format::{ABOUT, END, Header, LZ4, MAGIC, PLAIN, VERSION};
 
-/// What is compressed at once: a node that shares the processor waits a fraction of a millisecond for it.
+/// The size of a compressed block. A node that shares the CPU waits a fraction of a millisecond for
+/// one.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// Blocks that aren't compressed after one that didn't become smaller by an eighth: what can't be
@@ -31,7 +32,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     ///
-    /// What `out` says.
+    /// The error of `out`.
     pub fn new(out: W, about: &About) -> io::Result<Self> {
         let line = [MAGIC, format!("{VERSION}\n").as_bytes()].concat();
         let mut writer = Self {
@@ -58,7 +59,7 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     ///
-    /// What `out` says.
+    /// The error of `out`.
     pub fn finish(mut self) -> io::Result<(W, u64)> {
         self.write_plain()?;
         let end = self.plain_bytes.to_le_bytes();
@@ -115,7 +116,7 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Compresses a block, with this crate's optimisation, whoever has the writer.
+/// Compresses a block. Not generic, so that it is compiled with this crate's optimization level.
 #[inline(never)]
 fn pack(plain: &[u8], into: &mut [u8]) -> io::Result<usize> {
     lz4_flex::block::compress_into(plain, into).map_err(io::Error::other)

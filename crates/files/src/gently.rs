@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::thread;
 use std::time::Duration;
 
-/// What may wait to be synced.
+/// The most data that may be written but not synced.
 pub const PIECE_BYTES: usize = 512 << 10;
 
 const REST_MIN: Duration = Duration::from_millis(4);
@@ -25,12 +25,13 @@ pub fn rest(busy: Duration) {
     thread::sleep(busy.clamp(REST_MIN, REST_MAX));
 }
 
-/// Gives back the blocks of a file bit by bit if it has no name any more. It must have been opened before that, and nobody
-/// may read it still: what is left of it would be short.
+/// Frees the blocks of an unlinked file gradually. It must have been opened before it was unlinked,
+/// and must have no readers, because it is truncated.
 ///
 /// # Errors
 ///
-/// What the operating system says. The rest goes all at once then, when it is closed.
+/// The operating system's error. The remaining blocks are then freed at once when the file is
+/// closed.
 pub fn let_go(file: &File) -> io::Result<()> {
     let meta = file.metadata()?;
     if meta.nlink() > 0 {

@@ -21,7 +21,7 @@ const DEFAULT_DIR_MODE: u32 = 0o777;
 ///
 /// # Errors
 ///
-/// What the operating system says.
+/// The operating system's error.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     make_dir_with_mode(dir, DEFAULT_DIR_MODE)
 }
@@ -30,9 +30,9 @@ pub fn make_dir(dir: &Path) -> io::Result<()> {
 fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
     let known = dir.ancestors().find(|dir| is_here(dir) || dir.is_dir());
     let known = known.unwrap_or_else(|| Path::new(""));
-    // It may have been made a moment ago by somebody who didn't come to this line.
+    // Another process may have just created it without syncing.
     match sync_names_around(known) {
-        // Where this process may not look, or nobody may write, it has made nothing.
+        // This process has created nothing in a directory that is unreadable or read-only.
         Err(error) if is_closed(&error) => {}
         synced => synced?,
     }
@@ -56,8 +56,7 @@ fn make_dir_with_mode(dir: &Path, mode: u32) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// What the operating system says. The old content is then still there, unless it was the very last
-/// step that failed.
+/// The operating system's error. The old content is then intact, unless the last step failed.
 pub fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
     let staged = file.with_extension("new");
     publish(File::create(&staged)?, &staged, file, content)
@@ -75,19 +74,19 @@ fn publish(mut out: File, staged: &Path, file: &Path, content: &[u8]) -> io::Res
 ///
 /// # Errors
 ///
-/// What the operating system says.
+/// The operating system's error.
 pub fn sync_names_around(path: &Path) -> io::Result<()> {
     let around = match path.parent() {
         Some(dir) if !is_here(dir) => dir,
         Some(_) => Path::new("."),
-        // The root, or here: nobody has just made that.
+        // The root or the current directory, which cannot be new.
         None => return Ok(()),
     };
     File::open(around)?.sync_all()
 }
 
-/// Whether an error says that a directory can't be synced by anybody like this process. File systems
-/// that are never written don't know how to sync.
+/// Whether an error means that this process can never sync the directory. Read-only file systems do
+/// not support syncing.
 fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),

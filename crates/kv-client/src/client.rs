@@ -1,4 +1,4 @@
-//! A client of the gRPC door: for the command line, tests and programs in Rust.
+//! The gRPC client, for the command line, tests and Rust programs.
 //!
 //! It is given the addresses of some nodes, finds the leader, and remembers it; any node would
 //! do, but the leader answers without forwarding. It tries again what is safe to try again: reads
@@ -73,11 +73,11 @@ enum Repeat {
 /// A write that was sent, perhaps several times.
 struct Sent<R> {
     outcome: Outcome<R>,
-    /// An attempt got no answer: it may be on its way still, through a node that is frozen, say.
+    /// An attempt got no reply, so it may still be in flight, for example in a paused node.
     may_arrive_again: bool,
 }
 
-/// What a key must hold for [`Client::compare_and_set`].
+/// The condition of a [`Client::compare_and_set`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Expected {
     /// Nothing: the key must not exist.
@@ -88,7 +88,7 @@ pub enum Expected {
     Value(Bytes),
 }
 
-/// What became of a [`Client::compare_and_set`].
+/// The result of a [`Client::compare_and_set`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Swap {
     /// The value is stored; the key has this version now.
@@ -97,7 +97,7 @@ pub enum Swap {
     Refused(u64),
 }
 
-/// What becomes of a key's expiry when it is put.
+/// The effect of a put on the key's expiry.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Expiry {
     /// The key never expires.
@@ -114,16 +114,16 @@ pub enum Expiry {
 pub struct Page {
     /// Keys and, if asked for, what they hold, in the order of the keys.
     pub entries: Vec<(Bytes, Option<Value>)>,
-    /// Where the next page begins, if there is one.
+    /// The start of the next page, if there is one.
     pub next: Option<Bytes>,
     /// A watch from the next revision on misses nothing that is not in the page.
     pub revision: u64,
 }
 
-/// What to list.
+/// The parameters of a listing.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    /// What the keys begin with.
+    /// The key prefix.
     pub prefix: Bytes,
     /// Begin behind this key.
     pub after: Option<Bytes>,
@@ -131,7 +131,7 @@ pub struct Listing {
     pub limit: Option<u32>,
     /// Leave the values out.
     pub keys_only: bool,
-    /// How fresh each page must be.
+    /// The consistency of each page.
     pub consistency: Consistency,
 }
 
@@ -231,8 +231,8 @@ impl Client {
         .map(|response| response.length)
     }
 
-    /// Compares, then runs one list of operations or the other, all at one moment. If the request has a
-    /// name (`once`) it can be given again by anybody, and takes effect once.
+    /// Atomically evaluates the comparisons and runs one of two lists of operations. A request with
+    /// an idempotency key (`once`) can be retried by any client, and takes effect once.
     pub async fn txn(&self, request: TxnRequest) -> Outcome<TxnResponse> {
         self.write(request, |mut client, request| async move {
             client.txn(request).await
@@ -458,8 +458,8 @@ impl Client {
         .map(|admin_pb::SetLeaseResponse {}| ())
     }
 
-    /// Says in which zones leaders should be, the best first, and how many zones a commit must
-    /// span; what is `None` stays as it is.
+    /// Sets the preferred zones for leaders, best first, and the number of zones that a commit must
+    /// span. `None` leaves a setting unchanged.
     pub async fn change_zones(
         &self,
         preferred: Option<Vec<String>>,
@@ -639,8 +639,8 @@ impl Client {
         request
     }
 
-    /// What to say after a failed attempt, if there shall be no other. A status may be `hopeless`, unless it is
-    /// somebody's who is no node.
+    /// The final error after a failed attempt, or `None` to retry. A `hopeless` status ends the
+    /// call, unless it came from a server that is not a node.
     async fn give_up(
         &self,
         search: &mut Search,

@@ -1,10 +1,10 @@
 //! A lock that this process holds: taken from a cluster or a node in the process, renewed for as long
 //! as it is kept.
 //!
-//! Whoever holds a lock can lose it: the process may be frozen, or cut off from the cluster, for longer
-//! than the lock lasts. [`Lock::lost`] tells that soon, and no program can be told in time. So writes that
-//! nobody else may make carry the lock's token, and the store refuses them once it is lost:
-//! [`crate::client::Client::fenced`], `kv::store::Store::fenced`.
+//! A holder can lose its lock: the process may be paused, or partitioned from the cluster, for
+//! longer than the lock's TTL. [`Lock::lost`] reports that soon, but never reliably in time. So
+//! protected writes carry the lock's fencing token, and the store refuses them once the lock is
+//! lost: [`crate::client::Client::fenced`], `kv::store::Store::fenced`.
 
 use core::fmt::Debug;
 use core::time::Duration;
@@ -24,15 +24,15 @@ use crate::client::session::unique_id;
 const RENEWED_AFTER: u32 = 3;
 const REPEATED_AFTER: u32 = 20;
 
-/// How to take a lock.
+/// The options for acquiring a lock.
 #[derive(Clone, Debug)]
 pub struct LockOptions {
-    /// How long the lock outlives its holder: 100 ms to a day.
+    /// The time for which the lock outlives its holder: 100 ms to a day.
     pub ttl: Duration,
-    /// How long to wait for it; zero: not at all.
+    /// The longest wait for the lock; zero does not wait.
     pub wait: Duration,
-    /// Who takes it: up to 256 bytes, shown to whoever asks who holds the lock. Nobody else may use them, for
-    /// who has a lock and asks again has it still. `None`: some are drawn each time.
+    /// The owner's id: up to 256 bytes, shown when the lock is inspected. It must be unique,
+    /// because acquiring is reentrant for the same owner. `None`: a random id for each acquisition.
     pub owner: Option<Bytes>,
 }
 
@@ -103,7 +103,7 @@ impl Lock {
         };
         let mut sure_until = began + options.ttl;
         if began.elapsed() > options.ttl / RENEWED_AFTER {
-            // Nobody knows how long ago it was our turn.
+            // The lock may have been granted at any time during the wait.
             let sent = Instant::now();
             match service.renew(&name, token, options.ttl).await {
                 Ok(()) => sure_until = sent + options.ttl,
@@ -159,14 +159,14 @@ impl Lock {
         drop(self.stop.take());
         match self.renewals.await {
             Ok(released) => released,
-            // The runtime is on its way out.
+            // The runtime is shutting down.
             Err(_) => Ok(()),
         }
     }
 }
 
-/// Somebody who wants a lock. If they stop asking without an answer it may come to them all the same:
-/// then it goes to the next one at once.
+/// A pending acquisition. If it is cancelled, the lock may still be granted, so dropping it
+/// releases the lock for the next waiter.
 struct Claim {
     service: Arc<dyn LockService>,
     name: Bytes,

@@ -26,7 +26,7 @@ use tonic::codegen::{Service, http};
 use tower_layer::Layer;
 pub use users::Users;
 
-/// How a service listens, the same way on every command line.
+/// The listener flags that all services share.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServiceArgs {
     /// Allow listening on non-loopback addresses without TLS or authentication
@@ -55,20 +55,21 @@ pub struct ServiceArgs {
     pub users: Vec<String>,
 }
 
-/// How a service listens. Clones share the certificates. It is a layer in front of everything that is served.
+/// A service's access control, as a layer in front of all its routes. Clones share the
+/// certificates.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceDoor {
-    /// Who may reach it; an address that is too open is refused.
+    /// The clients that may reach it; a more exposed address is refused.
     pub reach: Reach,
     /// Encryption, if there is any.
     pub tls: Option<Tls>,
     /// Whose certificates will do, besides those of nodes.
     pub allow: Vec<String>,
-    /// Who knows the users, if only those may come in.
+    /// The cluster that authenticates callers, if only its users are admitted.
     pub users: Option<Users>,
 }
 
-/// Why there can't be a door.
+/// Why the listener could not be set up.
 #[derive(Debug, Error)]
 pub enum ServiceError {
     /// The certificates are of no use.
@@ -86,7 +87,7 @@ pub enum ServiceError {
 }
 
 impl ServiceError {
-    /// What to do about it.
+    /// A hint for the operator.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {
@@ -148,7 +149,7 @@ impl ServiceDoor {
         Ok(Arrivals::new(listener, entrance))
     }
 
-    /// Whether somebody may come in without a question to anybody else.
+    /// Whether a client is admitted without asking the cluster.
     fn lets_in(&self, peer: &Peer) -> bool {
         let is_known = match peer.identity.as_deref() {
             Some(Identity::Node) => true,
@@ -158,14 +159,14 @@ impl ServiceDoor {
         is_known || self.users.is_none() && self.is_near(peer)
     }
 
-    /// Whether it is on this machine, or in a network in which everybody is trusted.
+    /// Whether the client is on this machine or in a trusted network.
     fn is_near(&self, peer: &Peer) -> bool {
         let is_here = peer.address.is_some_and(|it| is_here(it, peer.local));
-        // Without encryption whoever gets here may be here.
+        // Without TLS, any client that can reach the listener is trusted.
         is_here || self.reach != Reach::Known
     }
 
-    /// What a cluster is asked about whoever calls.
+    /// The admission request for a caller.
     fn question(&self, peer: &Peer, headers: &http::HeaderMap) -> AdmitRequest {
         let certificate = match peer.identity.as_deref() {
             Some(Identity::Client(name)) => name.to_vec(),
@@ -184,7 +185,7 @@ impl ServiceDoor {
     }
 }
 
-/// What somebody hears who isn't let in.
+/// The status for a client that is not admitted.
 fn refusal(peer: &Peer) -> Status {
     match peer.identity.as_deref() {
         Some(Identity::Client(name)) => Status::permission_denied(format!(

@@ -13,10 +13,10 @@ use tonic::{Code, Request, Response, Status};
 use super::deadline::{read_within, within};
 use super::{guard, status};
 
-/// The reason of a refusal after which nobody could change users any more.
+/// The reason given when a change would leave no administrator.
 const LAST_ADMINISTRATOR: &str = "LAST_ADMINISTRATOR";
 
-/// Serves whoever manages users.
+/// The `Accounts` service.
 #[derive(Debug)]
 pub(super) struct AccountsService {
     pub(super) handle: Handle,
@@ -115,7 +115,7 @@ impl pb::accounts_server::Accounts for AccountsService {
 }
 
 impl AccountsService {
-    /// Whether somebody only changes its own password, which needs no right.
+    /// Whether a user only changes its own password, which needs no permission.
     fn is_own_password(&self, body: &pb::SetUserRequest) -> Result<bool, Status> {
         let caller = guard::caller(&self.handle)?;
         let is_own = caller.is_some_and(|known| {

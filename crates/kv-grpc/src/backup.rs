@@ -1,8 +1,8 @@
 //! `Admin.Backup` and `Admin.Restore`.
 //!
-//! A backup is the engine's snapshot as it is: the node copies, and whoever asked compresses. Those of several groups
-//! become one on the way. A restore is a command in the log for each step, so any node takes it, and it survives whatever
-//! a write does.
+//! A backup is the engine's snapshot: the node streams it, and the client compresses it. The
+//! snapshots of several groups are merged while streaming. Each step of a restore is a log command,
+//! so any node accepts it, and it is as durable as a write.
 
 use std::sync::Arc;
 use std::thread;
@@ -27,7 +27,7 @@ use super::status;
 
 /// Backups that a node sends at once: each keeps old data on its disk.
 const BACKUPS_MAX: usize = 2;
-/// Bytes of one piece: a block of the file, which whoever writes it needn't put together then.
+/// The size of one piece: a block of the backup file, so that the client need not reassemble it.
 const PIECE_BYTES: usize = 256 << 10;
 /// While others write, one piece goes in so much time, which makes 135 MB/s: in short bursts that they hardly wait for.
 const PIECE_PERIOD: Duration = Duration::from_micros(1_940);
@@ -35,7 +35,8 @@ const PIECE_PERIOD: Duration = Duration::from_micros(1_940);
 const LOOK_PERIOD: Duration = Duration::from_millis(20);
 /// Pieces that wait for the client.
 const PIECES_MAX: usize = 8;
-/// Niceness of a thread that sends a backup: where processors are short, it gets a quarter of what a request gets.
+/// The niceness of a backup's thread. Under CPU contention it gets about a quarter of a request
+/// thread's share.
 const NICENESS: i32 = 5;
 
 pub(super) type Pieces = Revocable<ReceiverStream<Result<pb::BackupResponse, Status>>>;
@@ -44,7 +45,7 @@ pub(super) type Pieces = Revocable<ReceiverStream<Result<pb::BackupResponse, Sta
 #[derive(Debug)]
 pub(super) struct Backups {
     permits: Arc<Semaphore>,
-    /// The door is closing.
+    /// The frontend is shutting down.
     closing: watch::Receiver<bool>,
 }
 
@@ -114,7 +115,7 @@ impl Backups {
     }
 }
 
-/// A backup on its way.
+/// A backup being sent.
 struct Sending {
     begun: pb::BackupBegun,
     pieces: mpsc::Sender<Result<pb::BackupResponse, Status>>,

@@ -1,4 +1,4 @@
-//! The caller's deadline: work whose answer nobody waits for any more isn't done.
+//! The caller's deadline: work is abandoned once the caller has stopped waiting.
 
 use core::future::Future;
 use core::time::Duration;

@@ -80,7 +80,7 @@ where
             .address
             .map_or(Place::Far, |address| Place::of(address, peer.local, reach));
         let permissions = self.guard.0.admission().permissions();
-        // Health and reflection are for whoever looks after the node.
+        // Health checks and reflection need no authentication.
         let path = request.uri().path();
         let is_open = path.starts_with("/grpc.") || path == ADMIT && is_node(&peer);
         if is_open || !permissions.are_in_use() && place == Place::Near {
@@ -106,7 +106,7 @@ where
     }
 }
 
-/// Whether somebody has shown the certificate of a node. Nodes trust each other.
+/// Whether the peer has presented a node's certificate. Nodes trust each other.
 pub(super) fn is_node(peer: &Peer) -> bool {
     peer.identity.as_deref() == Some(&Identity::Node)
 }
@@ -148,7 +148,7 @@ pub(super) async fn admit(
     CALLER.sync_scope(caller, || allow(handle, command))
 }
 
-/// Runs something for whoever calls now, in another task.
+/// Runs a future as the current caller, for use in another task.
 pub(super) fn for_caller<F: Future>(future: F) -> impl Future<Output = F::Output> {
     let caller = CALLER.try_with(Clone::clone).ok();
     async move {
@@ -159,7 +159,7 @@ pub(super) fn for_caller<F: Future>(future: F) -> impl Future<Output = F::Output
     }
 }
 
-/// Who calls, with the rights of this moment. `None`: there are no users, so everybody may everything.
+/// The caller with its current permissions. `None` if there are no users, so everything is allowed.
 pub(super) fn caller(handle: &Handle) -> Result<Option<Arc<Known>>, Status> {
     let permissions = handle.admission().permissions();
     let known = CALLER.try_with(Clone::clone);
@@ -195,12 +195,12 @@ fn check(
     })
 }
 
-/// Whether whoever calls may run these commands.
+/// Checks that the caller may run these commands.
 pub(super) fn allow_batch(handle: &Handle, batch: &Batch) -> Result<(), Status> {
     check(handle, |bounds| bounds.allow_batch(batch))
 }
 
-/// Whether whoever calls may read this.
+/// Checks that the caller may read these keys.
 pub(super) fn allow_read(handle: &Handle, scope: Scope<'_>) -> Result<(), Status> {
     check(handle, |bounds| match scope {
         Scope::Keys(keys) => bounds.allow("get", keys, accounts::commands::Access::READ),
@@ -208,7 +208,7 @@ pub(super) fn allow_read(handle: &Handle, scope: Scope<'_>) -> Result<(), Status
     })
 }
 
-/// Whether whoever calls may do this with a lock. Its name counts as a key.
+/// Checks that the caller may run a command on a lock. The lock's name counts as a key.
 pub(super) fn allow_lock(
     handle: &Handle,
     command: &'static str,
@@ -219,7 +219,7 @@ pub(super) fn allow_lock(
     })
 }
 
-/// Whether whoever calls may do something that isn't about keys.
+/// Checks that the caller may run a command that has no keys.
 pub(super) fn allow(handle: &Handle, command: &'static str) -> Result<(), Status> {
     check(handle, |bounds| {
         bounds.allow(command, &[], accounts::commands::Access::NONE)

@@ -20,7 +20,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Keeps the health service informed, for ever.
 pub(super) async fn report(handle: Handle, reporter: HealthReporter) -> Infallible {
     let mut leadership = handle.monitor().watch_leadership();
-    // The operators' door is open whether or not there is a leader.
+    // The `Admin` service works without a leader.
     reporter.set_serving::<AdminServer<AdminService>>().await;
     let mut reported = None;
     loop {

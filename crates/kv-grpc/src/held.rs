@@ -12,7 +12,7 @@ use tonic::{Code, Status};
 
 use super::status::rejected;
 
-/// Before each message: whether it is packed, and its length.
+/// The prefix of each gRPC message: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
 
 /// What a client says in a call.

@@ -29,7 +29,7 @@ pub(super) const OPERATIONS_MAX: usize = 10_000;
 pub(super) struct KvService {
     pub(super) handle: Handle,
     pub(super) stats: Arc<GrpcStats>,
-    /// The door is closing: calls must come to an end.
+    /// The frontend is shutting down: long-running calls must end.
     pub(super) closing: tokio::sync::watch::Receiver<bool>,
 }
 

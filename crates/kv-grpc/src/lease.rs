@@ -6,8 +6,8 @@ use kv_proto::admin::v1 as pb;
 use raft::{Lease, LeaseClock, LeasePolicy};
 use tonic::Status;
 
-/// How long a lease lasts unless somebody says so: a few round trips around the world, and long
-/// enough to bridge an ordinary election.
+/// The default lease duration: a few round trips around the world, and long enough to bridge an
+/// ordinary election.
 const LENGTH: Duration = Duration::from_secs(2);
 
 /// What an operator asks for, checked by itself.

@@ -1,4 +1,5 @@
-//! The gRPC door: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards` and `Classic`, with reflection and health.
+//! The gRPC frontend: the services `Kv`, `Lock`, `Admin`, `Accounts`, `Shards` and `Classic`, with
+//! reflection and health checks.
 //!
 //! Any node answers any call: writes are forwarded to the leader, linearizable reads wait for its
 //! confirmation. Only changes of members and of the leader must be sent to the leader; the error
@@ -52,7 +53,7 @@ use stats::GrpcStats;
 /// Bytes of one message: the largest batch, and what is around it.
 const MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (1 << 20);
 
-/// Calls under way on one connection; more wait in the client.
+/// The limit on concurrent calls of one connection; more wait in the client.
 const STREAMS_MAX: u32 = 1_024;
 
 /// Bytes that a client may send before the server has looked at them.
@@ -62,7 +63,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Idle connections are asked whether they are still there.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Why the door stopped.
+/// Why the gRPC frontend stopped.
 #[derive(Debug, Error)]
 pub enum GrpcError {
     /// The descriptions of the services can't be read: a mistake in the build.
@@ -73,7 +74,7 @@ pub enum GrpcError {
     Serve(#[source] tonic::transport::Error),
 }
 
-/// What the gRPC door counts, shared with the HTTP door's metrics.
+/// The gRPC frontend's counters, for `/metrics`.
 #[derive(Clone, Debug, Default)]
 pub struct GrpcMetrics(Arc<GrpcStats>);
 
@@ -83,8 +84,8 @@ impl Collector for GrpcMetrics {
     }
 }
 
-/// Serves connections as they come in, until `shutdown`; then calls under way are finished. Encrypted ones, if the
-/// node has any, come by themselves.
+/// Serves incoming connections until `shutdown`, then finishes the calls in flight. TLS connections
+/// are taken from the node directly.
 ///
 /// # Errors
 ///

@@ -18,7 +18,7 @@ use super::status;
 #[derive(Clone, Debug)]
 pub(super) struct LockService {
     pub(super) handle: Handle,
-    /// The door is closing: nobody waits any longer.
+    /// The frontend is shutting down: lock waits must end.
     pub(super) closing: watch::Receiver<bool>,
 }
 

@@ -50,7 +50,8 @@ impl Gathered {
     }
 }
 
-/// Runs until the client has no more requests, goes away, breaks the protocol, or the door closes.
+/// Runs until the client ends its stream, disconnects or breaks the protocol, or the frontend shuts
+/// down.
 pub(super) async fn serve(
     service: KvService,
     mut requests: Streaming<pb::BatchRequest>,
@@ -104,7 +105,7 @@ async fn gather(requests: &mut Streaming<pb::BatchRequest>, gathered: &mut Gathe
     .await;
 }
 
-/// Runs what was gathered and answers each request, unless the client is gone.
+/// Runs the batched requests and answers each, unless the client has disconnected.
 async fn answer(
     service: &KvService,
     gathered: Gathered,

@@ -170,7 +170,7 @@ fn describe(handle: &Handle, configuration: &Configuration) -> pb::Configuration
             slots_left,
             progress,
         } = departure;
-        // Slots without data take time, too, and nobody knows how much.
+        // Empty slots also take time, for which there is no estimate.
         let is_known = progress.began_ms > 0 && (progress.left > 0 || slots_left == 0);
         let left_ms = progress.time_left().filter(|_| is_known);
         pb::Departure {

@@ -1,4 +1,4 @@
-//! What the gRPC door counts.
+//! The gRPC frontend's counters.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 

@@ -56,7 +56,7 @@ pub(super) fn encode_plain(request: &pb::TxnRequest, batch: &mut Batch) -> Resul
                 Some(operation) => operations::encode(operation, &mut commands),
                 None => Err(Status::invalid_argument("it says nothing")),
             };
-            // Nobody counts ten thousand of them.
+            // The error names the operation, which is hard to find among thousands.
             encoded.map_err(|error| {
                 Status::new(
                     error.code(),

@@ -192,7 +192,7 @@ fn sharded() -> Status {
 }
 
 impl Begun {
-    /// Runs until the client goes away, the history is gone, or the door closes.
+    /// Runs until the client disconnects, the history is compacted, or the frontend shuts down.
     pub(super) async fn serve(
         self,
         handle: Handle,

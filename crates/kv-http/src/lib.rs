@@ -1,5 +1,4 @@
-//! The HTTP door: metrics for Prometheus, health for orchestrators, and a page that says where
-//! everything is.
+//! The HTTP frontend: Prometheus metrics, health checks, and an index of the node's addresses.
 
 mod metrics;
 
@@ -27,7 +26,7 @@ use thiserror::Error;
 /// How often histograms are condensed, so that they don't grow between scrapes.
 const UPKEEP: Duration = Duration::from_secs(5);
 
-/// Why the door could not be opened or kept open.
+/// Why the HTTP frontend could not start or stopped.
 #[derive(Debug, Error)]
 pub enum HttpError {
     /// The port can't be had.
@@ -53,7 +52,7 @@ impl Recorder {
     }
 }
 
-/// What the HTTP frontend reports on.
+/// The sources of the HTTP frontend's pages.
 #[derive(Debug)]
 pub struct Sources {
     /// The node.
@@ -121,13 +120,13 @@ impl HttpServer {
             .map_err(HttpError::Listen)
     }
 
-    /// Where the door is, with the port that the system chose.
+    /// The listener's address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.0.local_addr()
     }
 
-    /// Serves until `shutdown`; then requests under way are finished.
+    /// Serves until `shutdown`, then finishes the requests in flight.
     ///
     /// # Errors
     ///
@@ -193,7 +192,7 @@ struct Page {
 
 const TEXT: (header::HeaderName, &str) = (header::CONTENT_TYPE, "text/plain; charset=utf-8");
 
-/// Whether somebody may see what the node does: as `INFO` of Redis's clients. Health is for everybody.
+/// Checks that the client may run `INFO`. The health checks need no authentication.
 async fn check(
     page: &Page,
     ConnectInfo(peer): ConnectInfo<Peer>,

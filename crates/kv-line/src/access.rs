@@ -1,4 +1,4 @@
-//! What the line door asks of the store besides batches of writes.
+//! The line frontend's reads and read-modify-write updates.
 
 use std::time::Instant;
 
@@ -102,8 +102,7 @@ pub(super) fn held_bytes(handle: &Handle, key: &[u8]) -> Result<usize, EngineErr
     Ok(found.map_or(0, |found| found.value.len()))
 }
 
-/// Replaces one of a key's values: reads, computes, and writes if nobody else has written meanwhile; else
-/// again, as long as a write may take.
+/// Replaces one of a key's values by compare-and-set, retrying until the write timeout.
 pub(super) async fn update(
     handle: &Handle,
     key: &[u8],

@@ -1,8 +1,8 @@
 //! One client: requests run and are answered in their order.
 //!
-//! What has arrived runs together where it can. Puts and Deletes become one batch, which is one proposal, and
-//! the Gets between them go into the log with them. Gets without writes before them share one confirmation
-//! that this node is up to date. An Update runs alone.
+//! Pipelined requests run together where possible. Puts and Deletes become one batch, which is one
+//! proposal, and the Gets between them go into the log with them. Gets with no earlier writes share
+//! one read barrier. An Update runs alone.
 //!
 //! An idle connection holds no input buffer.
 
@@ -114,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// Serves until the client leaves or the door closes.
+    /// Serves until the client disconnects or the frontend shuts down.
     pub(super) async fn run(mut self) -> End {
         let end = loop {
             self.lines.set_limit(match self.caller.who() {

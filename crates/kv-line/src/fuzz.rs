@@ -7,8 +7,9 @@ use super::values;
 /// Lines are short here, so that too long ones come up.
 const LINE_BYTES_MAX: usize = 64;
 
-/// What a client sends, cut into pieces as long as the first byte says: the lines are the same for any
-/// length, a request is the line that it was read from, and an Update changes what it says.
+/// Fuzzes the line parser with input split into chunks whose size is the first byte. Checks that
+/// the lines do not depend on the chunk size, that a request renders as its line, and that an
+/// Update changes what it names.
 ///
 /// # Panics
 ///

@@ -1,4 +1,4 @@
-//! Every bound of the line door, by name.
+//! The named limits of the line frontend.
 
 use core::time::Duration;
 
@@ -15,8 +15,8 @@ pub(super) const ANSWERS_MAX: usize = 500;
 /// See [`ANSWERS_MAX`].
 pub(super) const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes of answers that the kernel takes beyond those on their way. Without a bound it takes some
-/// megabytes for a client that doesn't read.
+/// The limit on unsent bytes in the kernel. Without it, the kernel buffers several megabytes for a
+/// client that does not read.
 pub(super) const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// A client for which [`ANSWERS_MAX`] answers wait, and which has taken nothing for so long, isn't

@@ -1,9 +1,9 @@
 //! The way of answers to a client.
 //!
-//! What the client doesn't take at once waits in a [`Queue`], and is sent whenever the connection waits for
-//! something else. When that is full the connection waits for the client, so one that reads gets everything,
-//! however slowly. One that takes nothing for [`PATIENCE`] isn't reading: its requests run on, and their
-//! answers are dropped until it does.
+//! Replies that the client does not read at once wait in a [`Queue`], and are sent whenever the
+//! connection waits for something else. When the queue is full the connection applies backpressure,
+//! so a slow reader loses nothing. A client that reads nothing for [`STALL_TIMEOUT`] counts as not
+//! reading: its requests keep running, and their replies are dropped until it reads again.
 
 use core::future::{Future, poll_fn};
 use core::pin::{Pin, pin};
@@ -158,7 +158,7 @@ impl Outlet {
     }
 }
 
-/// Returns when the door closes.
+/// Returns when the frontend shuts down.
 pub(super) async fn stopped(stopping: &mut watch::Receiver<bool>) {
     // An error means that the server was dropped: time to stop as well.
     drop(stopping.wait_for(|stop| *stop).await);

@@ -1,4 +1,4 @@
-//! What a line asks for.
+//! Parses a line into a request.
 
 use kv_core::limits::KEY_BYTES_MAX;
 use thiserror::Error;

@@ -1,4 +1,4 @@
-//! Starting and stopping the door, and taking connections in.
+//! Starts and stops the line frontend, and accepts its connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,12 +17,13 @@ use super::connection::Connection;
 use super::limits;
 use super::outlet::stopped;
 
-/// What can be chosen about the door.
+/// The options of the line frontend.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where to listen, `host:port`; port 0 takes a free one. Default `127.0.0.1:5555`.
+    /// The address to listen on, `host:port`; port 0 picks a free one. Default `127.0.0.1:5555`.
     pub listen: String,
-    /// Who may reach `listen`; an address that is too open is refused. Default this machine only.
+    /// The clients that may reach `listen`; a more exposed address is refused. Default: loopback
+    /// only.
     pub reach: Reach,
     /// Clients at once; more are refused. Default 10,000.
     pub clients_max: usize,
@@ -38,7 +39,7 @@ impl Default for Options {
     }
 }
 
-/// Why the door could not be opened.
+/// Why the line frontend could not start.
 #[derive(Debug, Error)]
 pub enum LineError {
     /// The port can't be had.
@@ -46,7 +47,7 @@ pub enum LineError {
     Listen(#[source] listen::Error),
 }
 
-/// The open door. Dropping it closes it without waiting for anybody.
+/// The running frontend. Dropping it closes all connections at once.
 #[derive(Debug)]
 pub struct LineServer {
     local: SocketAddr,
@@ -55,7 +56,7 @@ pub struct LineServer {
 }
 
 impl LineServer {
-    /// Opens the door of a node. Called on the runtime that serves.
+    /// Starts the frontend of a node, on the current runtime.
     ///
     /// # Errors
     ///
@@ -88,14 +89,13 @@ impl LineServer {
         })
     }
 
-    /// Where the door is, with the port that the system chose.
+    /// The listener's address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Closes the door: nobody new comes in, requests under way are answered, then every connection is
-    /// closed.
+    /// Stops accepting, answers the requests in flight, and then closes every connection.
     pub async fn shutdown(self) {
         self.stop.send_replace(true);
         if let Err(error) = self.serving.await {

@@ -1,7 +1,7 @@
 //! A key's values as the store holds them: one string, in which a newline follows each value.
 //!
-//! So other doors show one value a line, and a value is added by appending to the string. The last newline
-//! may be missing where another door wrote the string.
+//! So other frontends show one value per line, and a value is added by appending to the string. The
+//! last newline may be missing if another frontend wrote the string.
 
 use core::iter;
 

@@ -1,8 +1,8 @@
 //! The protobuf messages and gRPC stubs of the database, generated from `proto/`.
 //!
-//! A crate of its own, because the generated code is large and changes rarely: whoever
-//! edits the node does not recompile it. `bytes` fields are `Bytes`, so that a value is
-//! sliced out of the frame it arrived in rather than copied.
+//! A separate crate, because the generated code is large and rarely changes: editing the node does
+//! not recompile it. `bytes` fields are `Bytes`, so a value is sliced out of its frame rather than
+//! copied.
 
 #![expect(
     unused_qualifications,

@@ -9,7 +9,7 @@ use kv_node::exposition::Collector;
 use kv_node::node::Handle;
 use kv_resp::RespServer;
 
-/// What the HTTP frontend reports on.
+/// The sources of the HTTP frontend's pages.
 #[derive(Debug)]
 pub struct Sources {
     /// The node.

@@ -1,4 +1,4 @@
-//! Where a service keeps its state: a one-node database in its own process, or a cluster.
+//! A service's state store: an embedded single-node database, or a cluster.
 //!
 //! ```text
 //! Store::open(&"./pool-data".parse()?)                 a directory: nothing else is needed
@@ -11,10 +11,9 @@
 //!
 //! # When the outcome is unknown
 //!
-//! A connection that breaks, or a leader that is replaced, can leave a write of which nobody knows
-//! whether it was executed. A cluster knows each write by a name, so the store sends it again until it
-//! is told; only if that takes longer than a call may is the answer [`StoreError::Unknown`]. What a
-//! caller can do then:
+//! A broken connection or a leader change can leave a write's outcome unknown. Each write to a
+//! cluster has an idempotency key, so the store retries it; the result is [`StoreError::Unknown`]
+//! only if the call times out. The caller can then:
 //!
 //! * `put` and `delete`: do it again. If the key has one writer, doing it twice is doing it once;
 //!   only the version counts both.
@@ -23,11 +22,11 @@
 //!   value stands. A [`Conflict`] means that a value was written before this attempt, maybe by the
 //!   earlier attempt: read the key and compare. Let the value name its writer (an attempt's
 //!   number, a random token), and the comparison is certain.
-//! * [`Store::update`] reads, changes and writes, and begins again when somebody else was quicker.
+//! * [`Store::update`] reads, changes and writes, and retries after a concurrent write.
 //! * `transact`: run it with [`Store::transact_once`] from the beginning, under a name that tells it from
 //!   all others.
-//! * Never take a read that shows the old value for a proof that the write was not executed: it may
-//!   still be on its way. Only the repetition settles it.
+//! * Never take a read of the old value as proof that the write was not executed: it may still be
+//!   in flight. Only a retry settles it.
 //!
 //! Versions count the writes of a key. A key that is deleted and made again counts on, so no version
 //! comes twice.
@@ -77,7 +76,7 @@ enum Backend {
     Remote(Remote),
 }
 
-/// What a key holds.
+/// A key's value and version.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
     /// The bytes.
@@ -86,7 +85,7 @@ pub struct Found {
     pub version: u64,
 }
 
-/// What a key must hold for [`Store::put_if`].
+/// The condition of a [`Store::put_if`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Expected {
     /// Nothing: the key must not exist.
@@ -170,7 +169,7 @@ impl Store {
         })
     }
 
-    /// Runs a transaction: one round of the disks, and nobody sees half of it.
+    /// Runs a transaction atomically, in one commit.
     ///
     /// # Errors
     ///
@@ -205,9 +204,8 @@ impl Store {
         }
     }
 
-    /// Changes a value, whoever else changes it: reads the key, asks `change` what it shall hold, and writes
-    /// that if nobody has written meanwhile, else begins again. What the key holds then; `change` can leave
-    /// it alone with `None`.
+    /// Updates a value by compare-and-set: reads the key, calls `change`, and retries after a
+    /// concurrent write. Returns the resulting value; `change` returns `None` to leave it as it is.
     ///
     /// `change` may be asked several times, but its last answer alone takes effect, and once.
     ///
@@ -229,7 +227,7 @@ impl Store {
             let done = self.transact(&put).await?;
             match done.answers[..] {
                 [Answer::Put(version)] => return Ok(Some(Found { value, version })),
-                // Somebody was quicker, so the whole gets on.
+                // A concurrent write won, so the system has made progress.
                 [] => {}
                 _ => {
                     let reason = format!("an answer of another kind: {done:?}").into();

@@ -5,20 +5,20 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 
 use crate::Error;
 
-/// Who may be able to reach a listener.
+/// The clients that may reach a listener.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Reach {
     /// Programs on this machine only.
     #[default]
     ThisMachine,
-    /// Whoever the network lets through. For networks in which everybody is trusted.
+    /// Any client. For trusted networks.
     Anybody,
-    /// Whoever the network lets through, if it encrypts and says who it is. Programs on this machine needn't say.
+    /// Any client that uses TLS and authenticates. Local clients need not authenticate.
     Known,
 }
 
 impl Reach {
-    /// What the flag `--insecure-listen` means.
+    /// The reach that the flag `--insecure-listen` selects.
     #[must_use]
     pub const fn of_flag(insecure_listen: bool) -> Self {
         if insecure_listen {
@@ -39,7 +39,8 @@ impl Reach {
     }
 }
 
-/// Whether somebody who connected to an address of this machine is on it: nobody else gets answers that are sent there.
+/// Whether a client is on this machine: its address is one that only a local process can receive
+/// replies at.
 #[must_use]
 pub fn is_here(peer: SocketAddr, local: Option<SocketAddr>) -> bool {
     let peer = peer.ip().to_canonical();
@@ -60,7 +61,7 @@ pub fn host_of(address: &str) -> &str {
 ///
 /// # Errors
 ///
-/// When it is no `host:port`, or nobody knows the host.
+/// When it is not `host:port`, or the host cannot be resolved.
 pub fn resolve(address: &str) -> Result<Vec<SocketAddr>, Error> {
     // `::1` alone would be taken for port 1 of the host `:`.
     if address.parse::<IpAddr>().is_ok() {

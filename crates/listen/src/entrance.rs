@@ -16,34 +16,35 @@ use crate::{
     Connection, Demand, Guests, Handshakes, Listener, Reach, Speech, Stream, Tls, is_here,
 };
 
-/// How long somebody may take to begin, where encryption is expected.
+/// The timeout for a client's first bytes and TLS handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a TLS connection begins: a record of the handshake.
 const HANDSHAKE: u8 = 0x16;
 
-/// What somebody hears who speaks HTTP, or any other protocol, and doesn't encrypt: for [`Entrance::refusal`].
+/// The reply to a plaintext client, in HTTP: for [`Entrance::refusal`].
 pub const HTTP_REFUSAL: &str = "HTTP/1.1 426 Upgrade Required\r\nUpgrade: TLS/1.2\r\n\
     Connection: close\r\nContent-Type: text/plain\r\nContent-Length: 58\r\n\r\n\
     this port speaks TLS only: write https, or name --tls-dir\n";
 
-/// How a door lets people in: who may come, encrypted or not.
+/// A listener's admission settings: reach, TLS and quotas.
 #[derive(Clone, Debug, Default)]
 pub struct Entrance {
-    /// Who may reach the door.
+    /// The clients that may reach the listener.
     pub reach: Reach,
     /// Encryption, if there is any.
     pub tls: Option<Tls>,
-    /// What is spoken there.
+    /// The application protocol, for ALPN.
     pub speech: Speech,
-    /// What somebody hears who doesn't encrypt and has to.
+    /// The reply to a plaintext client when TLS is required.
     pub refusal: &'static str,
-    /// What each client may take up, if there is a limit.
+    /// The per-client quotas, if any.
     pub guests: Option<Guests>,
 }
 
 impl Entrance {
-    /// Finds out how somebody speaks, and who it is. Not for the loop that accepts: it may take a while.
+    /// Detects TLS and performs the handshake. May take a while, so do not call it in the accept
+    /// loop.
     ///
     /// # Errors
     ///
@@ -67,7 +68,7 @@ impl Entrance {
         }
     }
 
-    /// Counts somebody as a client.
+    /// Counts a connection toward its client's quota.
     ///
     /// # Errors
     ///
@@ -131,7 +132,7 @@ pub struct Arrivals {
 }
 
 impl Arrivals {
-    /// Those of a door.
+    /// The admitted connections of a listener.
     #[must_use]
     pub fn new(listener: Listener, entrance: Entrance) -> Self {
         Self {
@@ -142,7 +143,7 @@ impl Arrivals {
         }
     }
 
-    /// Where clients connect.
+    /// The listener's address.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.listener.local_addr()

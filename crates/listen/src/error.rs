@@ -28,7 +28,7 @@ pub enum Error {
         /// What was given.
         address: Box<str>,
     },
-    /// Somebody listens there.
+    /// The address is in use.
     #[error("port in use: another program listens on {address} already")]
     InUse {
         /// What was given.
@@ -70,7 +70,7 @@ impl Error {
         }
     }
 
-    /// What to do about it, where that is known.
+    /// A hint for the operator, if there is one.
     #[must_use]
     pub const fn hint(&self) -> Option<&'static str> {
         Some(match self {

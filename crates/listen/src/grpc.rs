@@ -17,14 +17,14 @@ use tonic::transport::server::Connected;
 
 use crate::{Arrivals, Identity, Stream, Tls};
 
-/// Who is at the other end, for whoever serves a call: among the extensions of its request.
+/// The client of a gRPC call, found among the request's extensions.
 #[derive(Clone, Debug, Default)]
 pub struct Peer {
-    /// Where it comes from.
+    /// The client's address.
     pub address: Option<SocketAddr>,
-    /// Where it connected to.
+    /// The address that it connected to.
     pub local: Option<SocketAddr>,
-    /// Who it is by its certificate.
+    /// The identity in its certificate.
     pub identity: Option<Arc<Identity>>,
 }
 
@@ -52,9 +52,9 @@ impl futures_core::Stream for Arrivals {
 /// Makes encrypted connections to one server, with certificates that may be renewed meanwhile.
 #[derive(Clone, Debug)]
 pub struct Connector<P = String> {
-    /// Whom to believe.
+    /// The TLS configuration, with the trusted CA.
     pub tls: Tls,
-    /// Where the server is: `host:port`, or a place that was looked up before, whoever the name leads to now.
+    /// The server: `host:port`, or addresses that were resolved earlier.
     pub place: P,
     /// `host:port`, for which its certificate must be.
     pub name: Arc<str>,

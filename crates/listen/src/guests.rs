@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// What one client may take up. There is no limit where there is none.
+/// The quota of one client. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Allowance {
     /// Connections at once.
@@ -42,7 +42,7 @@ const SPAN_MAX: Duration = Duration::from_secs(3_600);
 /// Clients that are remembered although they have left, because they have sent too much.
 const DEBTORS_MAX: usize = 10_000;
 
-/// Who is here. Clones share it.
+/// The usage of each client address. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Guests {
     allowance: Allowance,
@@ -66,7 +66,7 @@ pub(crate) struct Guest {
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-/// What one connection of a client, or one call, takes up. Its end gives that back.
+/// The share of a quota that one connection or call holds until it is dropped.
 #[derive(Debug)]
 pub struct Held {
     address: IpAddr,
@@ -90,7 +90,7 @@ impl Account {
 }
 
 impl Guests {
-    /// Nobody yet. `None` if there is no limit to keep.
+    /// An empty registry; `None` if there are no limits.
     #[must_use]
     pub fn new(allowance: Allowance) -> Option<Self> {
         (allowance != Allowance::default()).then(|| Self {
@@ -118,7 +118,7 @@ impl Guests {
         })
     }
 
-    /// What something takes up that a client does: nothing yet. `None` if there is no limit.
+    /// An empty reservation for a client; `None` if there is no limit.
     #[must_use]
     pub fn hold(&self, peer: SocketAddr) -> Option<Held> {
         self.allowance.memory.map(|_| Held {
@@ -184,7 +184,7 @@ impl Guest {
         };
         let now = Instant::now();
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(rate.max(1));
-        // No longer than anybody waits.
+        // Capped at a duration that no client would wait for.
         let span = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(SPAN_MAX);
         account.sent_until = account.sent_until.max(now) + span;
         if account.sent_until > now + BURST {
@@ -259,7 +259,7 @@ mod tests {
         held[2].set(600).unwrap();
         let refused = held[1].set(500).unwrap_err();
         assert!(refused.to_string().contains("1000 bytes"), "{refused}");
-        // Whoever gives something back is in nobody's way.
+        // Shrinking a reservation always succeeds.
         held[0].set(599).unwrap();
         held[1].set(400).unwrap();
         drop(held);

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Idle time after which the kernel asks whether the peer is still there.
 pub const KEEPALIVE: Duration = Duration::from_secs(300);
 
-/// A port that is ours. Clients can connect, and wait until somebody accepts them.
+/// A bound port. Clients can connect, and wait until they are accepted.
 #[derive(Debug)]
 pub struct Socket {
     address: Box<str>,
@@ -71,7 +71,7 @@ fn bind_to(address: SocketAddr) -> io::Result<(std::net::TcpListener, SocketAddr
 }
 
 impl Socket {
-    /// Where clients connect, with the port that the system chose.
+    /// The listener's address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local
@@ -95,13 +95,13 @@ impl Socket {
     }
 }
 
-/// Somebody who connected, ready for small messages.
+/// An accepted connection, with `TCP_NODELAY` set.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Connection {
-    /// What is said.
+    /// The socket.
     pub stream: TcpStream,
-    /// Where it comes from.
+    /// The client's address.
     pub peer: SocketAddr,
 }
 
@@ -121,7 +121,7 @@ struct Trouble {
 }
 
 impl Listener {
-    /// Where clients connect.
+    /// The listener's address.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local
@@ -150,7 +150,7 @@ impl Listener {
                         );
                     }
                     if let Err(error) = prepare(&stream) {
-                        // The client is gone already, which whoever reads finds out.
+                        // The client has already disconnected, which the first read detects.
                         tracing::debug!("{peer} left at once: {error}");
                     }
                     return Poll::Ready(Connection { stream, peer });
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn an_address_of_another_machine_is_named_as_such() {
-        // TEST-NET-1 of RFC 5737: nobody has it.
+        // TEST-NET-1 of RFC 5737, which no host has.
         let error = bind("192.0.2.1:0", Reach::Anybody).unwrap_err();
         assert!(matches!(error, Error::NotHere { .. }), "{error}");
     }

@@ -69,7 +69,7 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// What to do about it.
+    /// A hint for the operator.
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self {

@@ -10,13 +10,13 @@ use tokio::time::timeout;
 /// A server that is there answers at once.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Every door answers this in its own way, and it does nothing.
+/// A harmless request that each frontend answers differently.
 const QUESTION: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
 
 /// What the first frame of HTTP/2 has after its length: settings, for the connection as a whole.
 const SETTINGS: [u8; 6] = [4, 0, 0, 0, 0, 0];
 
-/// What a door speaks with those who don't encrypt.
+/// The protocol in which a listener answers plaintext.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Door {
     /// Redis's protocol, or it says in that that it wants encryption.
@@ -29,7 +29,7 @@ pub enum Door {
     Encrypted,
 }
 
-/// Asks in plain text who listens at `host:port`. `None`: nobody, or nobody we know.
+/// Sends a plaintext probe to `host:port`. `None` if nothing listens, or the protocol is unknown.
 pub async fn probe(address: &str) -> Option<Door> {
     let first = timeout(PATIENCE, ask(address)).await.ok()?.ok()?;
     match &first {

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 /// A future in a box.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Runs a server until it ends by itself, or, after `shutdown`, is done with what was under way. `serve` is given what
-/// tells it to stop.
+/// Runs a server until it ends by itself or, after `shutdown`, has finished its requests in flight.
+/// `serve` receives the stop signal.
 pub async fn serve_until<'a, T>(
     shutdown: impl Future<Output = ()>,
     serve: impl FnOnce(Boxed<'static, ()>) -> Boxed<'a, T>,

@@ -20,7 +20,7 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Encrypted = Box<TlsStream<TcpStream>>;
 
-/// A connection to somebody. What is written may wait in here until it is flushed.
+/// A connection, with or without TLS. Writes may be buffered until it is flushed.
 #[derive(Debug)]
 pub struct Stream {
     way: Way<TcpStream, Encrypted>,
@@ -69,7 +69,7 @@ impl Stream {
         Self { guest, ..self }
     }
 
-    /// Who has shown a certificate, if somebody has.
+    /// The identity in the peer's certificate, if it presented one.
     #[must_use]
     pub const fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
@@ -114,7 +114,7 @@ impl Stream {
         }
     }
 
-    /// Where the other end is.
+    /// The peer's address.
     ///
     /// # Errors
     ///
@@ -177,8 +177,7 @@ impl Stream {
         (ReadHalf { way: reader, guest }, WriteHalf(writer))
     }
 
-    /// Says goodbye where the protocol has a word for it: without that, clients can't tell the end from a line that
-    /// was cut.
+    /// Sends TLS's `close_notify`, without which a client cannot tell the end from a truncation.
     pub async fn close(&mut self) {
         if let Way::Encrypted(stream) = &mut self.way {
             // Who has left, or doesn't read, needs no goodbye.

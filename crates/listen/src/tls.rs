@@ -16,15 +16,15 @@ use crate::nodes::{NodeNames, is_valid_for, server_name};
 use crate::papers::{Files, Papers, Role, TlsError};
 use crate::{Stream, host_of};
 
-/// How often the files are looked at. Whoever copies them isn't done at once, so it takes two looks to say that
-/// something is wrong with them.
+/// The interval at which the files are checked for changes. Copying them is not atomic, so an error
+/// is reported only after two checks.
 const LOOK_PERIOD: Duration = Duration::from_secs(3);
 
 /// A certificate that ends sooner is talked about, once a day.
 const SOON: Duration = Duration::from_secs(7 * 24 * 3_600);
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Whether a door talks to those who don't encrypt.
+/// Whether a listener accepts plaintext connections.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Demand {
     /// It doesn't.
@@ -34,7 +34,7 @@ pub enum Demand {
     WherePossible,
 }
 
-/// What is spoken on an encrypted connection, as clients of HTTP want to know.
+/// The application protocol of a TLS connection, for ALPN.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Speech {
     /// Something without a name.
@@ -46,7 +46,8 @@ pub enum Speech {
     Http2,
 }
 
-/// Who this process is, and whom it believes: `ca.crt`, `tls.crt` and `tls.key` of a directory. Clones share them.
+/// A process's certificate, key and trusted CA: `tls.crt`, `tls.key` and `ca.crt` of a directory.
+/// Clones share them.
 ///
 /// The files are looked at every few seconds, and new ones taken for new connections. Those that don't fit are
 /// refused, and the log says so.
@@ -137,7 +138,7 @@ impl Tls {
         found.copied().or(other).map(str::to_owned)
     }
 
-    /// Where the certificates are.
+    /// The certificate directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.0.dir
@@ -212,7 +213,7 @@ struct Doubts {
     has_ended: bool,
 }
 
-/// Takes new certificates for as long as somebody uses them.
+/// Reloads changed certificates until the last clone is dropped.
 fn watch(shared: &Weak<Shared>) {
     let mut doubts = Doubts::default();
     while let Some(shared) = shared.upgrade() {
@@ -304,7 +305,7 @@ fn days_left(until: u64) -> u64 {
     seconds_left(until) / DAY.as_secs()
 }
 
-/// Says in words for people why two didn't come together.
+/// Rewrites a handshake error so that it names the cause.
 fn explain(error: io::Error) -> io::Error {
     let inner = error.get_ref();
     let Some(cause) = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {

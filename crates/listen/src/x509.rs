@@ -19,7 +19,7 @@ const SUBJECT_KEY_ID: &[u8] = &[85, 29, 14];
 const SUBJECT_ALT_NAME: &[u8] = &[85, 29, 17];
 const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
 
-/// What is needed from a CA's certificate to issue certificates in its name.
+/// The fields of a CA's certificate that are needed to issue certificates.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct IssuerFields {
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(common_name(&subject), Some("zo\u{eb}".as_bytes()));
         assert_eq!(common_name(&pair(10, "a shop")), None);
         for end in 0..subject.len() {
-            // Whatever is cut off, it only isn't found.
+            // A truncated name is simply not found.
             assert_eq!(common_name(&subject[..end]), None, "{end}");
         }
     }

@@ -16,7 +16,7 @@ pub const SMALL: Limits = Limits {
     refused_bytes_max: 4_096,
 };
 
-/// What stands in the place of a request that was refused.
+/// The placeholder for a refused request.
 pub const REFUSED: &[u8] = b"(refused)";
 
 /// Decodes everything in `input`, `step` bytes at a time, as a server would.

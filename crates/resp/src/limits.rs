@@ -1,4 +1,4 @@
-//! What a peer may ask the decoder to hold.
+//! The limits on what a peer can make the decoder buffer.
 
 /// Bounds of one request.
 ///

@@ -8,7 +8,7 @@ use crate::value::Value;
 /// The version of the protocol that a client asked for with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Protocol {
-    /// What every client understands.
+    /// The protocol that every client supports.
     #[default]
     Resp2,
     /// With maps, sets, doubles, booleans, nulls and pushes of their own.
@@ -44,7 +44,7 @@ impl<'a> Encoder<'a> {
         self.protocol = protocol;
     }
 
-    /// How many bytes the buffer holds.
+    /// The number of bytes in the buffer.
     #[must_use]
     pub fn len(&self) -> usize {
         self.out.len()

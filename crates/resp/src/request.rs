@@ -88,8 +88,8 @@ const SCRATCH_BYTES_KEPT: usize = 4_096;
 /// and must not change bytes that were passed before: the decoder remembers how far it
 /// looked. After an error only closing the connection makes sense.
 ///
-/// A request over a limit arrives as empty ones, so that nobody has to keep it. After the last of them
-/// [`refused`](Self::refused) says why.
+/// A request over a limit is returned as a series of empty ones, so that it need not be buffered.
+/// After the last of them, [`refused`](Self::refused) gives the reason.
 #[derive(Debug)]
 pub struct Decoder {
     limits: Limits,
@@ -106,7 +106,7 @@ pub struct Decoder {
     scratch: Vec<u8>,
     /// The current request, if it is over a limit. Invariant: then `missing` is not zero.
     excess: Option<Excess>,
-    /// Why the last request was refused, if nobody has asked yet.
+    /// Why the last request was refused, until the caller takes it.
     refused: Option<Refused>,
 }
 
@@ -267,7 +267,7 @@ impl Decoder {
         }))
     }
 
-    /// Begins anew at the start of a request: for a caller that goes back to requests that it had.
+    /// Resets the decoder to the start of a request, for a caller that rewinds its input.
     pub fn restart(&mut self) {
         self.position = 0;
         self.missing = 0;
@@ -287,7 +287,7 @@ impl Decoder {
         self.excess.is_some()
     }
 
-    /// How many bytes the argument that is arriving still lacks: how much to make room for.
+    /// The bytes still missing from the current argument, so that the caller can reserve space.
     #[must_use]
     pub fn bytes_missing(&self, input: &[u8]) -> usize {
         if let Some(excess) = &self.excess {
@@ -488,14 +488,14 @@ pub struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// How many bytes of the input the request took.
+    /// The number of input bytes that the request took.
     #[must_use]
     #[inline]
     pub const fn consumed(&self) -> usize {
         self.consumed
     }
 
-    /// How many arguments there are, the command name included.
+    /// The number of arguments, including the command name.
     #[must_use]
     #[inline]
     pub const fn len(&self) -> usize {

@@ -40,7 +40,7 @@ pub enum Value {
     Boolean(bool),
     /// A whole number of any size, in decimal.
     BigNumber(Bytes),
-    /// Text for people.
+    /// Human-readable text.
     Verbatim {
         /// `txt` or `mkd`.
         format: [u8; 3],
@@ -89,7 +89,7 @@ enum Kind {
     Set,
     Push,
     Map,
-    /// Facts about the reply that follows, which nobody asked for: read and dropped.
+    /// Metadata about the next reply; read and ignored.
     Attribute,
 }
 

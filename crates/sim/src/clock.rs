@@ -25,7 +25,7 @@ impl NodeClock {
     ///
     /// # Panics
     ///
-    /// When the drift is 100 % or more: time would stand still.
+    /// When the drift is 100 % or more, which would stop the clock.
     #[must_use]
     pub fn new(world: Instant, local: Instant, drift_ppm: i32) -> Self {
         assert!(drift_ppm.abs() < 1_000_000, "a clock runs at some speed");
@@ -36,7 +36,7 @@ impl NodeClock {
         }
     }
 
-    /// What the clock shows at the world's time `world`.
+    /// The clock's reading at the world's time `world`.
     ///
     /// # Panics
     ///

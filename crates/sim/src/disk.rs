@@ -7,7 +7,7 @@ use stdx::{Instant, Prng};
 
 use crate::network::exponential;
 
-/// How a disk behaves.
+/// The behaviour of a simulated disk.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskOptions {
     /// The shortest time a sync takes.
@@ -192,7 +192,7 @@ impl Disk {
         file.start = file.start.max(offset);
     }
 
-    /// Where a file's bytes begin, and the bytes: the live image.
+    /// A file's start offset and current bytes, synced or not.
     #[must_use]
     pub fn read(&self, name: &str) -> (u64, &[u8]) {
         self.files
@@ -274,7 +274,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Makes everything durable while the process waits, as it does before it serves anybody.
+    /// Makes everything durable synchronously, as a process does before it serves.
     pub fn sync_and_wait(&mut self) {
         for file in self.files.values_mut() {
             while let Some((_, pending)) = file.pending.pop_front() {
@@ -283,8 +283,8 @@ impl Disk {
         }
     }
 
-    /// The process dies, or the machine: syncs under way are forgotten, and after power
-    /// loss each write that wasn't synced is there, or not, or in part.
+    /// Crashes the process or the machine. Syncs in flight are lost; after a power loss, each
+    /// unsynced write survives wholly, partly or not at all.
     pub fn crash(&mut self) {
         let power_loss = self.prng.chance(self.options.power_loss_per_mille, 1_000);
         self.syncs.clear();

@@ -11,7 +11,7 @@ use crate::fault::Plan;
 pub struct Violation {
     /// The checker's name.
     pub property: &'static str,
-    /// What was seen.
+    /// The observation.
     pub detail: String,
 }
 
@@ -29,11 +29,11 @@ impl Violation {
 pub struct Failure {
     /// The system's name, as `cargo xtask sim` takes it.
     pub system: &'static str,
-    /// What the run was drawn from.
+    /// The run's seed.
     pub seed: u64,
     /// Further arguments of the command that replays it.
     pub arguments: String,
-    /// What didn't hold.
+    /// The violated invariant.
     pub violation: Violation,
     /// The world's time then.
     pub at: Instant,

@@ -13,7 +13,7 @@ use crate::network::NetworkOptions;
 use crate::process::Process;
 use crate::world::World;
 
-/// Whom a fault hits.
+/// The target of a fault.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Who {
     /// The machine with this number among those that exist then, counted round.
@@ -31,9 +31,9 @@ pub enum Fault {
     CrashAll,
     /// The process is stopped like by SIGSTOP.
     Pause(Who),
-    /// The node is cut off from everybody.
+    /// The node is partitioned from all others.
     Isolate(Who),
-    /// The node can't send: it hears, and nobody hears it.
+    /// The node can receive but not send.
     Mute(Who),
     /// The node can't hear.
     Deafen(Who),
@@ -67,13 +67,13 @@ pub enum Fault {
 pub struct PlanStep {
     /// When, since the start.
     pub at: Duration,
-    /// What.
+    /// The fault.
     pub fault: Fault,
     /// For how long.
     pub lasts: Duration,
 }
 
-/// What breaks in a run, in order of time.
+/// The faults of a run, in time order.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Plan {
     /// The steps.
@@ -89,7 +89,7 @@ pub enum FaultEnd {
     RestartAll,
     /// Continue the process.
     Resume(NodeId),
-    /// Mend all links.
+    /// Heals all links.
     Heal,
     /// The usual weather.
     FairWeather,
@@ -97,7 +97,7 @@ pub enum FaultEnd {
     Room(NodeId),
 }
 
-/// How often each kind of fault is drawn; zero is switched off.
+/// The relative frequency of each kind of fault; zero disables it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Weights {
     kinds: Vec<(Kind, &'static str, u64)>,

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use stdx::Instant;
 
-/// What a client asked for.
+/// A client's operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
     /// Read the value.
@@ -33,7 +33,7 @@ pub enum Operation {
     },
 }
 
-/// What the client was told.
+/// The reply that a client got.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Outcome {
     /// A write was done.
@@ -49,11 +49,11 @@ pub enum Outcome {
 /// One operation of a client: called, and returned or not.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Call {
-    /// Who called, for the report.
+    /// The client, for the report.
     pub client: u64,
-    /// What was asked.
+    /// The operation.
     pub operation: Operation,
-    /// What was answered.
+    /// The reply.
     pub outcome: Outcome,
     /// When it was called, on a clock that all calls share.
     pub called: Instant,
@@ -67,7 +67,7 @@ pub struct History {
     keys: BTreeMap<Bytes, Vec<Call>>,
 }
 
-/// What a check found.
+/// The result of a check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Verdict {
     /// There is an order.
@@ -102,7 +102,7 @@ impl History {
         self.keys.entry(key).or_default().push(call);
     }
 
-    /// How many calls there are.
+    /// The number of calls.
     #[must_use]
     pub fn len(&self) -> usize {
         self.keys.values().map(Vec::len).sum()
@@ -114,7 +114,7 @@ impl History {
         self.keys.is_empty()
     }
 
-    /// Looks for an order, in at most `states_max` states per key.
+    /// Searches for a linearization, in at most `states_max` states per key.
     #[must_use]
     pub fn check(&self, states_max: u64) -> Verdict {
         for (key, calls) in &self.keys {

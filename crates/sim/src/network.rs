@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use stdx::{Instant, NodeId, Prng};
 
-/// How long a message takes.
+/// The distribution of message delays.
 #[derive(Clone, Copy, Debug)]
 pub enum Delay {
     /// Any span between the two, equally likely.
@@ -28,7 +28,7 @@ pub enum Delay {
 /// overtaken by everything: labrpc's "long reordering".
 #[derive(Clone, Copy, Debug)]
 pub struct LongReorder {
-    /// How many replies in a thousand it hits.
+    /// The affected replies, per thousand.
     pub per_mille: u64,
     /// The shortest extra delay.
     pub min: Duration,
@@ -37,7 +37,7 @@ pub struct LongReorder {
 }
 
 impl LongReorder {
-    /// What labrpc does: two thirds of the replies, 200 to 2,200 ms.
+    /// The behaviour of labrpc: two thirds of the replies, 200 to 2,200 ms.
     pub const LABRPC: Self = Self {
         per_mille: 667,
         min: Duration::from_millis(200),
@@ -45,7 +45,7 @@ impl LongReorder {
     };
 }
 
-/// What the network does to messages while it is whole.
+/// The network's behaviour without partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkOptions {
     /// The usual delay.
@@ -58,7 +58,7 @@ pub struct NetworkOptions {
     pub long_reorder: Option<LongReorder>,
     /// Whether a link keeps the order of its messages, as a TCP stream does.
     pub ordered: bool,
-    /// Whether messages that are under way when their link is cut still arrive.
+    /// Whether messages in flight still arrive after their link is cut.
     pub outruns_cuts: bool,
 }
 
@@ -90,7 +90,7 @@ impl NetworkOptions {
     };
 }
 
-/// What one direction between two nodes carried.
+/// The traffic in one direction between two nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LinkCounters {
     /// Messages sent, lost ones too.
@@ -159,7 +159,7 @@ impl Network {
         self.distances.insert((other, one), one_way);
     }
 
-    /// What happens to messages.
+    /// The network's options.
     #[must_use]
     pub const fn options(&self) -> NetworkOptions {
         self.options
@@ -189,7 +189,7 @@ impl Network {
         }
     }
 
-    /// Whether a message that was under way arrives, though its link may be cut by now.
+    /// Whether a message in flight arrives, although its link may have been cut.
     pub fn arrives(&mut self, from: NodeId, to: NodeId) -> bool {
         let arrives = self.options.outruns_cuts || self.connected(from, to);
         if !arrives {
@@ -222,8 +222,8 @@ impl Network {
         self.cut.remove(&(other, one));
     }
 
-    /// Cuts every link between nodes of different sides; links within a side are mended.
-    /// A node on no side is cut off from everybody.
+    /// Cuts every link between different sides and heals those within a side. A node on no side is
+    /// isolated.
     pub fn partition(&mut self, sides: &[&[NodeId]], all: &[NodeId]) {
         let side_of = |node: &NodeId| sides.iter().position(|side| side.contains(node));
         for (position, one) in all.iter().enumerate() {
@@ -237,7 +237,7 @@ impl Network {
         }
     }
 
-    /// Two sides that hear each other only through `bridge`, which hears everybody.
+    /// Two sides that are connected only through `bridge`, which reaches all nodes.
     pub fn bridge(&mut self, bridge: NodeId, left: &[NodeId], right: &[NodeId]) {
         for &one in left.iter().filter(|&&node| node != bridge) {
             for &other in right.iter().filter(|&&node| node != bridge) {
@@ -257,13 +257,13 @@ impl Network {
         !self.cut.contains(&(from, to))
     }
 
-    /// What a link carried so far.
+    /// The traffic of one link so far.
     #[must_use]
     pub fn link(&self, from: NodeId, to: NodeId) -> LinkCounters {
         self.counters.get(&(from, to)).copied().unwrap_or_default()
     }
 
-    /// What all links together carried so far.
+    /// The traffic of all links so far.
     #[must_use]
     pub fn total(&self) -> LinkCounters {
         let mut total = LinkCounters::default();

@@ -5,7 +5,7 @@ use stdx::{Instant, NodeId, Prng};
 use crate::disk::{Disk, DiskError, SyncId};
 use crate::trace::Trace;
 
-/// What travels between processes.
+/// A message between processes.
 pub trait Message: Clone + core::fmt::Debug {
     /// Its size on the wire, for the byte counters.
     fn bytes(&self) -> usize;
@@ -54,14 +54,14 @@ pub trait Process: Sized {
     fn timeout(&self) -> Option<Instant>;
 }
 
-/// What a process may touch while it handles one input.
+/// The capabilities of a process while it handles one input.
 #[derive(Debug)]
 pub struct Context<'a, M> {
     /// This node.
     pub id: NodeId,
     /// This node's clock.
     pub now: Instant,
-    /// How often this node has started, from 1.
+    /// The number of times that this node has started, from 1.
     pub boot: u64,
     /// This node's disk.
     pub disk: &'a mut Disk,

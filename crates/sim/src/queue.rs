@@ -53,7 +53,7 @@ impl<E> EventQueue<E> {
         self.heap.peek().map(|next| next.at)
     }
 
-    /// How many events wait.
+    /// The number of queued events.
     #[must_use]
     pub fn len(&self) -> usize {
         self.heap.len()

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use stdx::{Instant, NodeId};
 
-/// How many of the trace's lines are kept.
+/// The amount of the trace that is kept.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Recording {
     /// None: only the hash is computed, which costs next to nothing.
@@ -83,7 +83,7 @@ impl Trace {
         self.hash
     }
 
-    /// How many events were recorded.
+    /// The number of recorded events.
     #[must_use]
     pub const fn events(&self) -> u64 {
         self.events

@@ -19,7 +19,7 @@ const PAUSED_INPUTS_MAX: usize = 4_096;
 /// Timers of one node that may fire at one moment before the world calls it a loop.
 const TIMERS_PER_MOMENT_MAX: u32 = 1_000;
 
-/// What a world is made of.
+/// The options of a world.
 #[derive(Clone, Copy, Debug)]
 pub struct WorldOptions {
     /// The network at first.
@@ -28,11 +28,11 @@ pub struct WorldOptions {
     pub disk: DiskOptions,
     /// Largest drift of a node's clock, either way; each node draws its own.
     pub drift_ppm_max: u32,
-    /// How much of the trace is kept.
+    /// The amount of the trace that is kept.
     pub recording: Recording,
 }
 
-/// What one step of the world was.
+/// One step of the world.
 #[derive(Debug, Eq, PartialEq)]
 pub enum Step<T> {
     /// A node handled an input: its state may have changed.
@@ -163,7 +163,7 @@ impl<P: Process, T> World<P, T> {
     ///
     /// # Errors
     ///
-    /// What the process says when it refuses to start.
+    /// The process's error if it refuses to start.
     pub fn start(&mut self, id: NodeId) -> Result<(), String> {
         let Some(host) = self.hosts.get_mut(&id) else {
             return Err("there is no such machine".to_owned());
@@ -318,7 +318,7 @@ impl<P: Process, T> World<P, T> {
         })
     }
 
-    /// What the world was made of.
+    /// The world's options.
     #[must_use]
     pub const fn options(&self) -> &WorldOptions {
         &self.options
@@ -369,7 +369,7 @@ impl<P: Process, T> World<P, T> {
         self.hosts.get_mut(&id).map(|host| &mut host.disk)
     }
 
-    /// What a node's next process will be started with.
+    /// The configuration for a node's next start.
     pub fn config(&mut self, id: NodeId) -> Option<&mut P::Config> {
         self.hosts.get_mut(&id).map(|host| &mut host.config)
     }

@@ -2,8 +2,7 @@
 
 use core::fmt;
 
-/// A short print of bytes (FNV-1a), to see whether two runs did the same. Not for tables, and no help against anybody
-/// who wants two texts to have the same one.
+/// A short hash (FNV-1a) for comparing two runs. Not for hash tables, and not collision-resistant.
 ///
 /// ```
 /// let mut one = stdx::Fingerprint::default();

@@ -107,7 +107,7 @@ impl LogIndex {
         Self(self.0 + count)
     }
 
-    /// How many entries lie in `(earlier, self]`; zero if `earlier` is not earlier.
+    /// The number of entries in `(earlier, self]`; zero if `earlier` is not earlier.
     #[must_use]
     pub const fn distance_from(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)

@@ -31,8 +31,8 @@ impl Prng {
         Self { state }
     }
 
-    /// A generator of its own for one concern, so that drawing more numbers for that
-    /// concern doesn't shift everybody else's.
+    /// An independent generator for one purpose, so that drawing more numbers from it does not
+    /// shift the others.
     #[must_use]
     pub const fn split(&mut self) -> Self {
         Self::from_seed(self.next_u64())

@@ -13,12 +13,12 @@ use crate::open::{open_on, read_identity};
 use crate::options::{Format, Identity, Options};
 use crate::text::PayloadText;
 
-/// What a sound log holds.
+/// A summary of an intact log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Checked {
     /// Whose it is.
     pub identity: Identity,
-    /// How it is kept: `binary` or `text`.
+    /// Its format: `binary` or `text`.
     pub format: Box<str>,
     /// Bytes of all its files.
     pub bytes: u64,
@@ -28,14 +28,14 @@ pub struct Checked {
     pub groups: Vec<CheckedGroup>,
 }
 
-/// What a sound log holds of one group.
+/// A summary of one group in an intact log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CheckedGroup {
-    /// Which.
+    /// The group.
     pub group: GroupId,
     /// Its election state.
     pub vote: Vote,
-    /// What its entries start after.
+    /// The index that its entries follow.
     pub base: LogIndex,
     /// The last entry; the same if there is none.
     pub last: LogIndex,
@@ -83,7 +83,7 @@ pub fn check(dir: &Path, payloads: Arc<dyn PayloadText>) -> Result<Checked, Dump
 pub struct Copied {
     /// The copy.
     pub opened: Opened,
-    /// How the log is kept: `binary` or `text`.
+    /// The log's format: `binary` or `text`.
     pub format: Box<str>,
     /// Bytes of all its files.
     pub bytes: u64,

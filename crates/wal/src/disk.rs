@@ -104,9 +104,8 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// What the operating system says; [`io::ErrorKind::StorageFull`] if there is no room.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
 
-    /// Forgets what the operating system has of the file in memory, so that it is mapped to the disk
-    /// anew. After a failed sync, writing the same place again is in vain without it: ext4 goes on to
-    /// take allocated blocks for written, and reads them as zeros.
+    /// Drops the file from the page cache. After a failed sync, rewriting the same range is useless
+    /// without this: ext4 still treats the allocated blocks as written, and reads them as zeros.
     ///
     /// What was never synced may be gone then: the caller writes again what it counts on.
     ///

@@ -76,7 +76,7 @@ pub fn dump_on(
     }
 }
 
-/// One line for an entry. It is for people only, so it need not be possible to read it back.
+/// A human-readable line for an entry. It need not be parseable.
 pub(crate) fn entry_line(entry: &LogEntry, payloads: &dyn PayloadText) -> String {
     let rendered = payloads.render(entry.kind, &entry.payload);
     let text = rendered

@@ -24,11 +24,11 @@ use crate::options::Identity;
 pub struct CorruptError {
     /// The damaged file.
     pub file: PathBuf,
-    /// Where in it.
+    /// The offset in the file.
     pub offset: u64,
-    /// What should be there.
+    /// The expected content.
     pub expected: Box<str>,
-    /// What is there.
+    /// The actual content.
     pub found: Box<str>,
 }
 
@@ -45,7 +45,7 @@ pub enum OpenError {
         /// The log's directory.
         dir: PathBuf,
     },
-    /// It belongs to somebody else.
+    /// The directory belongs to another node or cluster.
     #[error(
         "the data directory {} belongs to {found}, but this is {expected}: choose this node's own \
          directory, or an empty one",
@@ -128,11 +128,11 @@ pub enum OpenError {
 #[derive(Debug, Error)]
 #[error("could not {action} {}", path.display())]
 pub struct PoisonCause {
-    /// What was tried.
+    /// The operation that failed.
     pub action: &'static str,
     /// On which file.
     pub path: PathBuf,
-    /// What the operating system said.
+    /// The operating system's error.
     #[source]
     pub source: io::Error,
 }
@@ -211,7 +211,7 @@ pub enum ReadError {
         /// The last index there is.
         last: LogIndex,
     },
-    /// What was read back is not what was written.
+    /// The log is corrupt.
     #[error(transparent)]
     Corrupt(#[from] CorruptError),
     /// The operating system refused.

@@ -17,7 +17,7 @@ pub struct LogEntry {
     pub index: LogIndex,
     /// The term of the leader that made it.
     pub term: Term,
-    /// What the owner says the payload is (no-op, membership, data, ...).
+    /// The payload's kind, defined by the owner (no-op, membership, data, ...).
     pub kind: u8,
     /// The entry's content.
     pub payload: Bytes,
@@ -28,11 +28,11 @@ pub struct LogEntry {
 pub struct Vote {
     /// The newest term that this node has seen.
     pub term: Term,
-    /// Whom this node voted for in that term.
+    /// This node's vote in that term.
     pub vote: Option<NodeId>,
 }
 
-/// What the log of a group starts after: the end of a snapshot or of a compacted prefix.
+/// The point that a group's log follows: the end of a snapshot or of a compacted prefix.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Base {
     /// The last position that is no longer in the log.
@@ -43,8 +43,8 @@ pub struct Base {
     pub data: Bytes,
 }
 
-/// What one group wants written in one batch. All of it becomes durable together: in the binary
-/// format it is one record.
+/// One group's writes in a batch. They become durable atomically: in the binary format they are one
+/// record.
 ///
 /// It is applied in this order: vote, base, entries.
 #[derive(Clone, Debug)]
@@ -156,8 +156,7 @@ pub trait Log: Send + fmt::Debug {
         Ok(())
     }
 
-    /// Says how much of a group's log is committed, for people who look at the files of the text
-    /// format. It is never read back.
+    /// Notes a group's commit index for human readers of the text format. It is never read back.
     ///
     /// # Errors
     ///
@@ -173,7 +172,7 @@ pub trait Log: Send + fmt::Debug {
     fn usage(&self) -> Usage;
 }
 
-/// What [`Log::give_back`] does with files that are kept for later segments.
+/// The treatment of spare segment files in [`Log::give_back`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Spares {
     /// As many stay as were needed lately.
@@ -202,7 +201,7 @@ pub trait LogReader: Send + Sync + fmt::Debug {
     ) -> Result<Vec<LogEntry>, ReadError>;
 }
 
-/// What a log takes on the disk.
+/// A log's disk usage.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Usage {
     /// Bytes of records and lines that are still kept.
@@ -215,12 +214,12 @@ pub struct Usage {
     pub spare_segments: u64,
 }
 
-/// What was found of one group when the log was opened.
+/// The state of one group, as found when the log was opened.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Recovered {
     /// Its election state.
     pub vote: Vote,
-    /// What its log starts after.
+    /// The point that its log follows.
     pub base: Base,
     /// The last entry; `base.index` if there is none.
     pub last_index: LogIndex,

@@ -104,7 +104,7 @@ pub fn identity(dir: &Path) -> Result<Option<Identity>, OpenError> {
     Ok(look(dir)?.map(|found| found.identity))
 }
 
-/// How the log in a directory is kept, `binary` or `text`; `None` if there is none.
+/// The format of the log in a directory, `binary` or `text`; `None` if there is no log.
 ///
 /// # Errors
 ///

@@ -23,7 +23,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// How the log is kept.
+/// A log's format on disk.
 #[derive(Clone, Debug, Default)]
 pub enum Format {
     /// Segments of checksummed binary records: fast.
@@ -51,13 +51,14 @@ impl Format {
     }
 }
 
-/// How to open a log.
+/// The options for opening a log.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Who is opening it. The directory must be empty or belong to the same node and cluster; see
-    /// [`crate::identity`] for finding out.
+    /// The opener's identity. The directory must be empty or belong to the same node and cluster;
+    /// see [`crate::identity`].
     pub identity: Identity,
-    /// How the log is kept. It must be what the directory was made with: see [`crate::format()`].
+    /// The log's format. It must be the one that the directory was created with: see
+    /// [`crate::format()`].
     pub format: Format,
     /// Size of a segment of the binary format. At least [`crate::limits::SEGMENT_BYTES_MIN`].
     /// Segments made earlier with another size are kept.

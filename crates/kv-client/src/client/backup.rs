@@ -18,10 +18,10 @@ const FIRST_PIECE_MAX: Duration = Duration::from_secs(300);
 /// Then it only reads.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// A backup on its way from a node.
+/// A backup being streamed from a node.
 #[derive(Debug)]
 pub struct Backup {
-    /// What it is going to be.
+    /// Its header.
     pub begun: BackupBegun,
     first: Option<Bytes>,
     pieces: Streaming<BackupResponse>,
@@ -102,7 +102,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// When the node can't go on. Another one has to begin anew.
+    /// When the node cannot continue. The backup must then be restarted at another one.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Failed> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first));

@@ -118,7 +118,7 @@ impl Channels {
         self.state.lock().nodes.len()
     }
 
-    /// What a call finds out on the way.
+    /// Fresh diagnostic state for one call.
     pub(super) const fn search(&self) -> Search {
         Search::new(self.tls.is_some())
     }

@@ -1,4 +1,4 @@
-//! Who calls: a user's name and password.
+//! A client's credentials: a user name and a password.
 
 use core::fmt;
 use std::net::IpAddr;
@@ -47,8 +47,8 @@ impl Credentials {
         }
     }
 
-    /// What `KONTIKI_USER` says, with the password in `KONTIKI_PASSWORD` or in the first line of the file that
-    /// `KONTIKI_PASSWORD_FILE` names. `None` if there is no user.
+    /// Reads the user from `KONTIKI_USER`, and the password from `KONTIKI_PASSWORD` or the first
+    /// line of the file named by `KONTIKI_PASSWORD_FILE`. `None` if no user is set.
     ///
     /// # Errors
     ///
@@ -89,13 +89,13 @@ impl Credentials {
 /// A connection to a service of ours, which may ask the cluster who calls.
 pub type Signed = InterceptedService<Channel, Signature>;
 
-/// Says with every call who makes it.
+/// An interceptor that adds credentials to every call.
 #[derive(Clone, Debug)]
 pub struct Signature(Option<AsciiMetadataValue>);
 
 impl Signature {
-    /// What the environment says, for a service at `host:port`. A password goes to this machine alone, unless the
-    /// connection is encrypted.
+    /// The credentials from the environment, for a service at `host:port`. Without TLS, a password
+    /// is sent only to this machine.
     ///
     /// # Errors
     ///

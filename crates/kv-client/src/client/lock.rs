@@ -63,7 +63,7 @@ impl Client {
         Lock::take(Arc::new(self.clone()), name.into(), options).await
     }
 
-    /// Who holds a lock.
+    /// The holder of a lock.
     ///
     /// # Errors
     ///
@@ -131,7 +131,8 @@ impl Client {
         renewed.await.map(|pb::RenewResponse {}| ())
     }
 
-    /// Frees the lock that is held under this token, whoever took it; false if it isn't held so.
+    /// Releases the lock held with this token, whichever client acquired it. Returns false if it is
+    /// not held with that token.
     ///
     /// # Errors
     ///

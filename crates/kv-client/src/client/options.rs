@@ -1,4 +1,4 @@
-//! How a client behaves, and what the environment says about that.
+//! Client options, and the environment variables that set them.
 
 use core::time::Duration;
 use std::env;
@@ -9,18 +9,18 @@ use thiserror::Error;
 
 use super::credentials::{Credentials, CredentialsError};
 
-/// How a client behaves.
+/// Client options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Addresses of gRPC doors, `host:port`. One that answers is enough.
+    /// The gRPC addresses of some nodes, `host:port`; one must answer.
     pub addresses: Vec<String>,
-    /// How long a call may take, all attempts together. Default 10 s.
+    /// The timeout of a call, including all retries. Default 10 s.
     pub timeout: Duration,
     /// After so long without an answer a *read* is tried at another node. Default 2 s.
     pub attempt_timeout: Duration,
     /// Connections to each node: one carries some 50,000 calls a second. Default 1.
     pub connections: usize,
-    /// Who calls, if the cluster has users. Default nobody.
+    /// The credentials, if the cluster has users. Default: none.
     pub credentials: Option<Credentials>,
     /// Encryption, and whom to believe, if the cluster wants it. Default none.
     pub tls: Option<Tls>,

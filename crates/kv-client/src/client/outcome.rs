@@ -1,4 +1,4 @@
-//! What became of a call.
+//! The outcome of a call.
 
 use core::error::Error;
 use core::fmt;
@@ -10,7 +10,7 @@ use tonic::{Code, ConnectError, Status};
 /// The reason of a [`Failed`] that no node gave: client and node don't believe each other.
 pub(super) const UNTRUSTED: &str = "UNTRUSTED";
 
-/// What became of a write.
+/// The outcome of a write.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "a write may have been refused, or its outcome may be unknown"]
 pub enum Outcome<T> {
@@ -54,9 +54,9 @@ impl<T> Outcome<T> {
 pub struct Failed {
     /// The kind of failure.
     pub code: Code,
-    /// What happened, for people.
+    /// A human-readable description.
     pub message: Box<str>,
-    /// What happened, for programs, as the head of `kv.proto` lists it; may be empty.
+    /// A machine-readable reason, as listed at the top of `kv.proto`; may be empty.
     pub reason: Box<str>,
 }
 

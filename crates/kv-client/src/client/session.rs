@@ -1,7 +1,7 @@
 //! Sessions, so that a write whose outcome is unknown can be sent again.
 //!
-//! A session of the server takes one write at a time. So a client has as many as it has writes under
-//! way: each takes one that is free, or begins one, and gives it back when its outcome is known.
+//! A server session accepts one write at a time, so a client has one session per write in flight.
+//! Each write takes an idle session or starts one, and returns it when its outcome is known.
 
 use core::sync::atomic::{AtomicU32, Ordering};
 use std::hash::{BuildHasher as _, RandomState};
@@ -50,7 +50,7 @@ impl Sessions {
         }))
     }
 
-    /// A session that nobody uses now.
+    /// Takes an idle session, or starts one.
     pub(super) fn take(&self) -> Session {
         let free = self.0.free.lock().pop();
         if let Some(session) = free {
@@ -83,7 +83,7 @@ impl Session {
     }
 }
 
-/// Sixteen bytes that nobody else has.
+/// Sixteen random bytes.
 pub(crate) fn unique_id() -> Bytes {
     // The standard library seeds hashers from the system's randomness; the time tells apart those
     // of one thread.

@@ -1,4 +1,4 @@
-//! Which group has which slots, for whoever asks from outside.
+//! The client's calls that read and change the shard configuration.
 
 use kv_proto::shard::v1 as pb;
 use kv_proto::shard::v1::Configuration;
@@ -7,7 +7,7 @@ use kv_proto::shard::v1::shards_client::ShardsClient;
 use super::{Client, Outcome, Repeat};
 
 impl Client {
-    /// Which group has which slots: the latest configuration, or an earlier one.
+    /// The shard configuration with this number, or the latest.
     pub async fn shards(&self, number: Option<u64>) -> Outcome<Configuration> {
         let request = pb::QueryRequest {
             number: number.unwrap_or(0),

@@ -1,5 +1,5 @@
-//! Who answers at an address that was given as a node's and serves nobody: most often another of the same node's
-//! ports, or one that encrypts while the client doesn't.
+//! Diagnoses an address that does not answer as a node: usually another port of the same node, or a
+//! TLS port dialled without TLS.
 
 use core::error::Error as _;
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ use super::outcome::{Failed, UNTRUSTED, was_not_sent};
 #[derive(Debug)]
 pub(super) struct Search {
     is_encrypted: bool,
-    /// Addresses without a node that would serve this client; why, unless just nobody is there.
+    /// The addresses at which no node serves this client, each with the reason unless nothing
+    /// listens there.
     vain: BTreeMap<String, Option<Failed>>,
 }
 
@@ -28,7 +29,7 @@ impl Search {
         }
     }
 
-    /// What to say instead of the trouble that somebody else than a node makes there; `None` if that isn't it.
+    /// A better error than the transport's if the server is not a node; otherwise `None`.
     pub(super) async fn explain(&mut self, target: &Target, status: &Status) -> Option<Failed> {
         let address = &target.address;
         // What a node answers has no source; and a server for HTTP alone knows no method.
@@ -62,7 +63,7 @@ impl Search {
         why
     }
 
-    /// What is wrong with somebody who speaks so with those who don't encrypt.
+    /// Describes the mismatch with a server that answers plaintext in this protocol.
     fn describe(&self, door: Door, status: &Status) -> Option<&'static str> {
         match door {
             Door::Redis => {
@@ -89,14 +90,14 @@ impl Search {
             .filter(|_| is_everywhere)
     }
 
-    /// Whether nobody at so many addresses can have executed anything.
+    /// Whether none of this many addresses can have executed anything.
     pub(super) fn is_among_strangers(&self, addresses: usize) -> bool {
         self.vain.values().flatten().count() >= addresses
     }
 }
 
-/// Whether somebody answered who serves pages only. Without HTTP/2 the first letters of its text are taken for a length,
-/// and are far too much.
+/// Whether an HTTP/1 server answered. Its first bytes are then taken for an impossibly large frame
+/// length.
 fn is_of_http(status: &Status) -> bool {
     if status.message().contains("HTTP status code 404") {
         return true;

@@ -31,7 +31,8 @@ impl Client {
         done.await.map(|response| response.removed)
     }
 
-    /// Whether somebody may use a service. A password that is new to the cluster is sent `once`: each attempt counts.
+    /// Checks that a user may use a service. A password that the cluster has not seen is sent only
+    /// `once`, because every attempt counts toward throttling.
     pub(crate) async fn admit(
         &self,
         request: pb::AdmitRequest,

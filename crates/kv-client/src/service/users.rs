@@ -18,23 +18,24 @@ use tonic::{Code, Status};
 
 use crate::client::{Client, Failed, Options};
 
-/// How often the cluster is asked about somebody who is there.
+/// The interval at which a connected client's admission is checked again.
 const LOOK_PERIOD: Duration = Duration::from_millis(400);
 
-/// How long somebody who comes may have to wait.
+/// The timeout for admitting a new client.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that is silent for so long is left for another one.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Without an answer for so long nobody is let in any more: what was known may have changed.
+/// After this long without an answer from the cluster, admissions end, because permissions may have
+/// changed.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The users of a cluster, for a service. Clones share what they know.
 #[derive(Clone, Debug)]
 pub struct Users(Arc<Shared>);
 
-/// That somebody may come in. Once there is a status in it, that is over, and this is why.
+/// An admission. It holds a status once it is revoked.
 pub(super) type Pass = watch::Receiver<Option<Status>>;
 
 #[derive(Debug)]
@@ -45,8 +46,8 @@ struct Shared {
 }
 
 impl Users {
-    /// Those of a cluster, by gRPC addresses of its nodes. The service says who it is with its own certificate, and with
-    /// what the environment says, as [`Options::from_environment`] reads it.
+    /// Connects to a cluster by the gRPC addresses of its nodes. The service authenticates with its
+    /// own certificate and with the credentials that [`Options::from_environment`] reads.
     ///
     /// # Errors
     ///
@@ -62,7 +63,7 @@ impl Users {
             client: Client::new(&options)?,
             passes: Mutex::default(),
         }));
-        // Whoever this is: that there is an answer matters.
+        // A probe: any answer shows that the cluster is reachable.
         let anybody = AdmitRequest {
             command: JOBS.to_owned(),
             ..AdmitRequest::default()
@@ -71,7 +72,7 @@ impl Users {
         Ok(users)
     }
 
-    /// Lets somebody in, or says why not.
+    /// Admits a client, or returns the reason for refusing it.
     pub(super) async fn admit(&self, question: AdmitRequest) -> Result<Pass, Status> {
         let mark = digest(&SHA256, &question.encode_to_vec());
         let mark: [u8; 32] = mark.as_ref().try_into().expect("SHA-256 has 32 bytes");
@@ -124,7 +125,7 @@ impl Users {
         pass.send_replace(Some(refusal));
     }
 
-    /// Why somebody isn't let in; `None` if it is.
+    /// The reason for refusing a client; `None` if it is admitted.
     async fn ask(&self, question: &AdmitRequest, once: bool) -> Result<Option<Status>, Failed> {
         let answer = self.0.client.admit(question.clone(), once).await?;
         let code = Code::from(answer.code);
@@ -147,7 +148,7 @@ impl Users {
     }
 }
 
-/// What somebody hears whom the cluster can't tell anything about.
+/// The status for a client when the cluster cannot be asked.
 fn unknown(why: &dyn core::fmt::Display) -> Status {
     let text = format!("cannot check your permissions with the cluster: {why}");
     Status::unavailable(text)

@@ -23,7 +23,7 @@ pub const ROLES_MAX: usize = 64;
 /// See [`ROLES_MAX`].
 pub const ROLE_BYTES_MAX: usize = 64;
 
-/// How long an access token is good for, and a session that nobody refreshes.
+/// The lifetime of an access token, and of a session that is not refreshed.
 pub const ACCESS_LIFE: Duration = Duration::from_secs(15 * 60);
 /// See [`ACCESS_LIFE`].
 pub const SESSION_LIFE: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -62,9 +62,10 @@ const ATTEMPTS: usize = 16;
 ///
 /// * Names are the same whatever their case and however their accents were typed; they are shown as given.
 /// * A changed password, changed roles and a removed person count everywhere within half a second.
-/// * Passwords are checked on threads of their own. Wrong ones are answered later and later, and whoever sends them
-///   slows nobody else. A service that knows where requests come from says so with [`Self::sign_in_from`].
-/// * Whoever may read the keys `accounts/..` sees names, roles and hashes of passwords, but no token.
+/// * Passwords are checked on dedicated threads. Failed attempts are throttled progressively,
+///   without slowing other clients. A service that knows a request's source passes it to
+///   [`Self::sign_in_from`].
+/// * A reader of the keys `accounts/..` sees names, roles and password hashes, but no tokens.
 #[derive(Clone)]
 pub struct People {
     store: Store,
@@ -75,27 +76,27 @@ pub struct People {
 /// Whose an access token was a moment ago, by its digest.
 type Trusted = HashMap<[u8; 32], (Instant, Person)>;
 
-/// Somebody with an account.
+/// An account.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Person {
     /// The name as it was given.
     pub name: String,
-    /// What the person is to the service.
+    /// The roles that the service has assigned.
     pub roles: Vec<String>,
 }
 
-/// What somebody gets who signed in. Both tokens are secrets.
+/// The result of signing in. Both tokens are secrets.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Session {
-    /// Says who asks, see [`People::who`].
+    /// Identifies the caller: see [`People::who`].
     pub access_token: String,
     /// Gets the next two tokens, see [`People::refresh`]. Good for one use.
     pub refresh_token: String,
-    /// How long the access token is good for.
+    /// The remaining lifetime of the access token.
     pub expires_in: Duration,
 }
 
-/// Why somebody isn't let in, or an account not changed.
+/// Why a sign-in or a change to an account failed.
 #[derive(Debug, Error)]
 pub enum PeopleError {
     /// The name, a role or the kind can't be one.
@@ -110,16 +111,16 @@ pub enum PeopleError {
     /// The password can't be one.
     #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]
     Password,
-    /// Somebody else has the name.
+    /// The name is taken.
     #[error("this name is taken")]
     Taken,
-    /// There is nobody with this name and this password.
+    /// The name or the password is wrong.
     #[error("no such person, or another password")]
     Refused,
-    /// The token is old, or nobody's.
+    /// The token has expired or is unknown.
     #[error("not signed in, or not any more")]
     SignedOut,
-    /// Nobody has the name.
+    /// No account has this name.
     #[error("nobody has this name")]
     Unknown,
     /// Others change the same account again and again, or too many sign in.
@@ -211,17 +212,18 @@ impl People {
         }
     }
 
-    /// Lets somebody in.
+    /// Signs in with a password.
     ///
     /// # Errors
     ///
-    /// [`PeopleError::Refused`] when the password is wrong or nobody has the name: which of the two isn't said.
+    /// [`PeopleError::Refused`] when the password is wrong or the account does not exist; the two
+    /// are not distinguished.
     pub async fn sign_in(&self, name: &str, password: &str) -> Result<Session, PeopleError> {
         self.sign_in_from("", name, password).await
     }
 
-    /// As [`Self::sign_in`]. `source` tells where the request comes from, such as an address: whoever sends
-    /// wrong passwords from there for this name doesn't slow the same person at another place.
+    /// As [`Self::sign_in`]. `source`, such as an address, scopes the throttling: wrong passwords
+    /// from one source do not slow the same account at another.
     ///
     /// # Errors
     ///
@@ -249,8 +251,8 @@ impl People {
     ///
     /// # Errors
     ///
-    /// [`PeopleError::SignedOut`] when the session is over. A refresh token that was spent a while ago ends it:
-    /// somebody else has it, too.
+    /// [`PeopleError::SignedOut`] when the session has ended. Reusing an old refresh token ends the
+    /// session, because the token must have been copied.
     pub async fn refresh(&self, refresh_token: &str) -> Result<Session, PeopleError> {
         let token = Token::parse(refresh_token).filter(|token| token.use_ == Use::Refresh);
         let token = token.ok_or(PeopleError::SignedOut)?;
@@ -287,7 +289,7 @@ impl People {
     ///
     /// # Errors
     ///
-    /// [`PeopleError::SignedOut`] when it is nobody's, or not any more.
+    /// [`PeopleError::SignedOut`] when the token is unknown or has expired.
     pub async fn who(&self, access_token: &str) -> Result<Person, PeopleError> {
         let mark = sha256(access_token.as_bytes());
         let trusted = self.trusted.lock().get(&mark).cloned();
@@ -369,12 +371,12 @@ impl People {
         Err(Busy.into())
     }
 
-    /// Gives a person a password without asking for the old one, for whoever runs the service. All sessions
-    /// end.
+    /// Sets a password without asking for the old one, for administrators. Ends all of the
+    /// account's sessions.
     ///
     /// # Errors
     ///
-    /// [`PeopleError::Unknown`] when nobody has the name.
+    /// [`PeopleError::Unknown`] when no account has this name.
     pub async fn reset_password(&self, name: &str, new: &str) -> Result<(), PeopleError> {
         let digest = digest_of(new)?;
         let password = Passwords::shared().hash(digest).await?;
@@ -391,7 +393,7 @@ impl People {
     ///
     /// # Errors
     ///
-    /// [`PeopleError::Unknown`] when nobody has the name.
+    /// [`PeopleError::Unknown`] when no account has this name.
     pub async fn set_roles(&self, name: &str, roles: &[&str]) -> Result<Person, PeopleError> {
         let roles = checked(roles)?;
         let set = |account| Account {
@@ -401,7 +403,7 @@ impl People {
         self.change(name, set).await.map(person)
     }
 
-    /// Somebody by name.
+    /// Looks up an account by name.
     ///
     /// # Errors
     ///
@@ -411,7 +413,8 @@ impl People {
         Ok(entry.map(|entry| person(entry.account)))
     }
 
-    /// Removes an account; whether there was one. All sessions end. Somebody else may have the name then.
+    /// Removes an account and returns whether it existed. Its sessions end, and its name becomes
+    /// available.
     ///
     /// # Errors
     ///

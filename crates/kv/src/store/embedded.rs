@@ -1,4 +1,4 @@
-//! A store in this process: a node without doors.
+//! An embedded store: a node without listeners.
 
 use core::time::Duration;
 use std::path::Path;
@@ -49,7 +49,7 @@ impl Embedded {
         let config = Config {
             data_dir: dir.to_path_buf(),
             cluster: Cluster::Embedded,
-            // Nobody else reads this log, so nothing is kept for followers.
+            // There are no followers to keep log entries for.
             log_segment: ByteSize::mib(16),
             log_keep: ByteSize::mib(1),
             engine_memory: ByteSize::mib(1 << 10),
@@ -273,7 +273,7 @@ impl Embedded {
     fn refusal(&self, error: ExecuteError) -> StoreError {
         let what = error.to_string().into();
         match error {
-            // Also of a node that failed while the write was under way.
+            // Includes a node that failed while the write was in flight.
             ExecuteError::Unknown => StoreError::Unknown { what },
             ExecuteError::TooLarge { .. } => StoreError::Invalid { what },
             ExecuteError::ShuttingDown => self.failure().unwrap_or(StoreError::Closed),

@@ -1,4 +1,4 @@
-//! What can go wrong with a store.
+//! The errors of a store.
 
 use std::sync::Arc;
 
@@ -44,8 +44,8 @@ pub enum StoreError {
         /// What happened.
         what: Box<str>,
     },
-    /// The store failed and must be opened again, after what the message says is mended. What was
-    /// acknowledged before is safe.
+    /// The store has failed and must be reopened once the cause is fixed. Acknowledged writes are
+    /// safe.
     #[error("the store failed: {reason}")]
     Failed {
         /// Why.

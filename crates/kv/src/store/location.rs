@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-/// Where a store is.
+/// The location of a store.
 ///
 /// As text: `host:port[,host:port..]` is a cluster, all else is a directory. A directory whose name
 /// looks like an address is written with a slash: `./a:1`.
@@ -14,7 +14,7 @@ use thiserror::Error;
 pub enum Location {
     /// A database in this process, with its files in a directory; made if it isn't there.
     Directory(PathBuf),
-    /// Addresses of some nodes' gRPC doors; one that answers is enough.
+    /// The gRPC addresses of some nodes; one must answer.
     Cluster(Vec<String>),
 }
 

@@ -9,7 +9,7 @@ use crate::client::{self, Client, Consistency, Expiry, Failed, Listing, Options,
 use crate::lock::{Lock, LockOptions};
 use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
 
-/// A key that is read to see whether the cluster serves. Nobody writes it.
+/// A key that is read to check that the cluster serves. It is never written.
 const PROBE_KEY: &[u8] = b"kontiki/probe";
 
 /// How long a cluster may take to serve: longer than an ordinary election.

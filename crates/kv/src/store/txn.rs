@@ -30,7 +30,7 @@ pub struct Txn {
     otherwise: bool,
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Done {
     /// Whether all conditions held. If not, what follows [`Txn::otherwise`] was done.
@@ -107,7 +107,7 @@ impl Txn {
         self.compare(key, With::Value(Bytes::copy_from_slice(value)))
     }
 
-    /// What follows is done if a condition doesn't hold.
+    /// The following operations run if a condition fails.
     #[must_use]
     pub fn otherwise(mut self) -> Self {
         self.otherwise = true;

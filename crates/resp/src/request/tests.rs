@@ -1,4 +1,4 @@
-//! What only the inside of a decoder shows.
+//! Tests of the decoder's internal state.
 
 use super::*;
 

@@ -96,7 +96,7 @@ impl Events {
         let mut order = Vec::with_capacity(calls.len() * 2);
         for (index, call) in calls.iter().enumerate() {
             match (&call.operation, &call.outcome) {
-                // A read that nobody saw the answer of says nothing.
+                // A read without a reply constrains nothing.
                 (Operation::Get, Outcome::Unknown) => {}
                 _ if unseen.contains(&index) => {}
                 (_, Outcome::Unknown) => order.push((call.called, false, index)),
@@ -196,9 +196,9 @@ impl Bits {
     }
 }
 
-/// Unknown writes whose bytes nobody ever saw. Whatever order has one in it is an order
-/// without it as well: between it and the next overwriting nobody looked. Leaving them out
-/// keeps the number of orders small where many calls got no answer.
+/// Writes with an unknown outcome whose value was never read. Any linearization that includes one
+/// is also valid without it, because no read falls between it and the next write. Omitting them
+/// keeps the search small when many calls got no reply.
 fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
     let mut seen = BTreeSet::new();
     for call in calls {

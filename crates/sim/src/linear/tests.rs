@@ -109,7 +109,7 @@ fn overlapping_calls_may_take_either_order_but_only_one() {
         get((11, 12), "b"),
     ]);
     passes(vec![put((0, 10), "a"), get((1, 2), ""), get((3, 4), "a")]);
-    // Once the new value was seen, nobody sees the old one again.
+    // Once the new value has been read, the old one is never read again.
     fails(vec![put((0, 10), "a"), get((1, 2), "a"), get((3, 4), "")]);
     fails(vec![
         put((0, 10), "a"),

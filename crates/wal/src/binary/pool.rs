@@ -167,8 +167,7 @@ impl Pool {
         }))
     }
 
-    /// Takes the file of a segment that nobody needs. When this returns, it is durable that the
-    /// segment is gone.
+    /// Takes the file of an obsolete segment. When this returns, the segment's removal is durable.
     pub(super) fn retire(&mut self, disk: &dyn Disk, segment: Arc<Segment>) -> Result<(), Failure> {
         // Files come back many at a time, and segments begin one by one, also between two that come back.
         if self.begun > 0 {

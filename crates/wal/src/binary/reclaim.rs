@@ -77,7 +77,7 @@ impl BinaryLog {
         let reader = BinaryReader::new(Arc::clone(&self.shared));
         for pin in pins {
             let entries = match pin.entries {
-                // What can't be read stays where it is: whoever needs it gets the error.
+                // Unreadable entries stay in place; a later reader gets the error.
                 Some((from, to)) => match reader.entries(pin.group, from, to, usize::MAX) {
                     Ok(entries) => {
                         let last = entries.last().map(|entry| entry.index);

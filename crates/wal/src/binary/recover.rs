@@ -300,7 +300,7 @@ struct Replayed {
     tail: Vec<u8>,
 }
 
-/// Makes the end of the log durable before anybody relies on it.
+/// Makes the end of the log durable before anything depends on it.
 ///
 /// What was read may be only in the operating system's cache. If a sync failed in the life before, it
 /// will stay there: Linux takes those pages for written, and a sync alone would report success. So

@@ -14,7 +14,7 @@ use super::{Disk, DiskFile, parent};
 /// What a disk may keep or lose in one piece.
 const SECTOR_BYTES: usize = 512;
 
-/// What a power loss leaves of everything that wasn't synced.
+/// The effect of a power loss on unsynced data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum CrashPlan {
     /// Nothing.
@@ -137,7 +137,7 @@ impl MemoryDisk {
         self.lock().sync_delay = delay;
     }
 
-    /// How many operations have changed the disk, or tried to.
+    /// The number of attempted mutating operations.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.lock().operations

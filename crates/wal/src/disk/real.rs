@@ -19,7 +19,7 @@ impl RealDisk {
     ///
     /// # Errors
     ///
-    /// What the operating system says.
+    /// The operating system's error.
     pub fn new(root: &Path) -> io::Result<Self> {
         files::make_dir(root)?;
         Ok(Self {

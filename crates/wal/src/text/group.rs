@@ -57,8 +57,8 @@ pub(super) fn remove_group(disk: &dyn Disk, group: GroupId) -> io::Result<()> {
     disk.remove(&log_name(group))
 }
 
-/// The first line of a metadata file. It is always as long, and no checksum covers it, so that it
-/// can be overwritten in place whenever more is committed: it is there for people only.
+/// The first line of a metadata file, for human readers only. It has a fixed length and no
+/// checksum, so it can be overwritten in place after each commit.
 fn commit_line(commit: LogIndex) -> String {
     format!("commit length {:<20}\n", commit.get())
 }

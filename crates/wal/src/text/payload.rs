@@ -9,12 +9,12 @@ use bytes::Bytes;
 pub struct EntryText {
     /// One line that begins with a word: an ASCII letter, then letters, digits, `-` and `_`.
     pub text: String,
-    /// What else it takes to read the entry back, if anything: ASCII letters and digits. It stands
-    /// behind the line, where a person can ignore it.
+    /// Extra data needed to read the entry back, if any: ASCII letters and digits, placed at the
+    /// end of the line.
     pub note: String,
 }
 
-/// Renders entries for people, and reads them back.
+/// Renders entries as human-readable text, and parses them back.
 ///
 /// An implementation may give up on any entry: the writer checks that what was rendered can be
 /// read back, and otherwise shows the kind's number and the payload escaped, so nothing is ever
