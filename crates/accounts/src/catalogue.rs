@@ -38,7 +38,7 @@ impl Catalogue {
         }
     }
 
-    /// How many there are.
+    /// The number of commands.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.commands.len()
@@ -76,7 +76,7 @@ impl Catalogue {
         self.commands.get(command).map_or("?", |it| it.name)
     }
 
-    /// What a command does with its keys, of which this is the nth, from 0.
+    /// The access that a command needs to its nth key, counted from 0.
     #[must_use]
     pub fn access(&self, command: usize, nth: usize) -> Access {
         match self.commands.get(command) {

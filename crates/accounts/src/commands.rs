@@ -74,8 +74,8 @@ impl Categories {
         Some(Self(1 << at))
     }
 
-    /// Those of a command of Redis; `None` if Redis has none of this name. A subcommand has its container before
-    /// it: `client|id`.
+    /// The categories of a Redis command; `None` if Redis has no such command. A subcommand is
+    /// named after its container: `client|id`.
     #[must_use]
     pub fn of_command(name: &str) -> Option<Self> {
         static BY_NAME: LazyLock<BTreeMap<&str, Categories>> = LazyLock::new(|| {
@@ -93,7 +93,7 @@ impl Categories {
         Self::of_command(&format!("{name}|help")).is_some()
     }
 
-    /// Those with these names; others are left out.
+    /// The categories with these names; unknown names are ignored.
     pub fn of_names<'n>(names: impl IntoIterator<Item = &'n str>) -> Self {
         let known = names
             .into_iter()
@@ -134,10 +134,10 @@ impl Categories {
     }
 }
 
-/// What a command does with a key, to patterns that allow only one of both.
+/// The access that a command needs to a key, for read-only and write-only key patterns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Access {
-    /// What the key holds can be told from the answer.
+    /// The reply reveals the key's value.
     pub reads: bool,
     /// The key is changed.
     pub writes: bool,
@@ -157,7 +157,7 @@ impl Access {
         Self { reads, writes }
     }
 
-    /// What a command of Redis does with its keys, where that isn't said by whether it writes at all.
+    /// The access of a Redis command, where it does not follow from whether the command writes.
     #[must_use]
     pub fn of_command(name: &str) -> Option<Self> {
         let is_in = |names: &str| names.split(' ').any(|known| known == name);

@@ -12,7 +12,7 @@ pub enum NameError {
     /// Nothing that can be seen, or too much.
     #[error("a name has 1 to {NAME_CHARS_MAX} characters")]
     Length,
-    /// Space around it, which nobody sees.
+    /// The name has leading or trailing whitespace.
     #[error("a name begins and ends with something other than space")]
     Space,
     /// A character that moves the cursor or turns the text around it.
@@ -20,8 +20,8 @@ pub enum NameError {
     Control,
 }
 
-/// What two ways to write the same name have in common: neither case, nor the way an accent was typed, nor
-/// the width of letters, nor characters that can't be seen make a difference.
+/// The canonical form of a name: independent of case, Unicode normalization, character width and
+/// invisible characters.
 ///
 /// # Errors
 ///

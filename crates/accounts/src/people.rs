@@ -12,12 +12,12 @@ const VERSION: u8 = 1;
 /// Changes whenever a password does: what was begun with an earlier one ends.
 pub type Stamp = [u8; 16];
 
-/// Somebody with an account, as it is stored.
+/// An account, as it is stored.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Account {
     /// The name as it was given.
     pub name: String,
-    /// What the person is to the service.
+    /// The roles that the service has assigned.
     pub roles: Vec<String>,
     /// See [`crate::password`].
     pub password: String,
@@ -56,7 +56,7 @@ impl Account {
     }
 }
 
-/// What is kept of a token: enough to know it again.
+/// The stored digest of a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Known {
     /// The SHA-256 of its secret.
@@ -82,7 +82,7 @@ impl Known {
     }
 }
 
-/// What a token is for.
+/// The purpose of a token.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Use {
     /// To say who asks. It ends soon.
@@ -94,11 +94,11 @@ pub enum Use {
 /// A token as it is shown: `a.SESSION.SECRET.NAME`, the last three in base64.
 #[derive(Clone, Eq, PartialEq)]
 pub struct Token {
-    /// What it is for.
+    /// Its purpose.
     pub use_: Use,
-    /// Which session it belongs to.
+    /// Its session.
     pub session: [u8; 16],
-    /// What only its owner knows.
+    /// Its secret.
     pub secret: [u8; 32],
     /// Whose it is, see [`crate::name::fold`].
     pub owner: String,

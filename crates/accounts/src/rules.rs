@@ -62,7 +62,7 @@ pub enum RuleError {
     TooMany,
 }
 
-/// Why somebody may not do something.
+/// Why a command was denied.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Denied {
     /// The command itself.
@@ -71,18 +71,18 @@ pub enum Denied {
     Key(usize),
 }
 
-/// What somebody wants to do.
+/// A command to authorize.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// By its place in the [`Catalogue`].
     pub command: usize,
-    /// What follows its name.
+    /// Its first argument, if any.
     pub first_argument: Option<&'a [u8]>,
     /// Place among the arguments, name, and what the command does with it.
     pub keys: &'a [(usize, &'a [u8], Access)],
 }
 
-/// Somebody who uses the database.
+/// A database user.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct User {
     /// Whether it may sign in.
@@ -120,7 +120,7 @@ struct KeyPattern {
 }
 
 impl User {
-    /// Somebody who may nothing yet, not even sign in.
+    /// A new user: disabled, and with no permissions.
     #[must_use]
     pub fn new(catalogue: &Catalogue) -> Self {
         Self {
@@ -132,7 +132,7 @@ impl User {
         }
     }
 
-    /// Whoever comes without a name, as long as nobody decided otherwise: may everything.
+    /// The default user before any rule changes it: no password, and all permissions.
     #[must_use]
     pub fn anybody(catalogue: &Catalogue) -> Self {
         let mut user = Self::new(catalogue);

@@ -32,7 +32,7 @@ pub struct Guess {
     pub password: Tag,
 }
 
-/// What to do with a guess.
+/// The treatment of a login attempt.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verdict {
     /// The password is already known to be right.

@@ -181,7 +181,7 @@ fn write(
     about: &About,
     mut received: mpsc::Receiver<Option<Bytes>>,
 ) -> Result<Copied> {
-    // Of the calling thread alone (see setpriority(2)). It is refused to whoever is nicer already.
+    // Affects only the calling thread (see setpriority(2)). Refused if the thread is already nicer.
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!(%error, "the priority stays as it is");
     }

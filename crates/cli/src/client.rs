@@ -1,4 +1,4 @@
-//! Flags for connecting to a cluster, and what a failed call means to whoever typed it.
+//! The flags for connecting to a cluster, and the error messages of failed calls.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -73,7 +73,7 @@ impl ClientArgs {
     }
 
     fn credentials(&self) -> Result<Option<Credentials>> {
-        // `kontiki status` connects to each node: nobody wants to type as often.
+        // Cached, because `kontiki status` connects to each node and must prompt only once.
         static KNOWN: Mutex<Option<Credentials>> = Mutex::new(None);
         let Some(user) = &self.user else {
             return Ok(None);
@@ -139,7 +139,7 @@ fn refused(failed: &Failed) -> anyhow::Error {
     anyhow!(Hint::new(failed.to_string(), hint))
 }
 
-/// An error about a question that nobody answered.
+/// The error for a request that got no answer.
 pub(crate) fn unanswered(failed: &Failed) -> anyhow::Error {
     anyhow!(Hint::new(failed.to_string(), advice(failed)))
 }

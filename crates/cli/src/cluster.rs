@@ -66,9 +66,9 @@ struct LeaseFlags {
 /// Who may answer reads alone.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Policy {
-    /// Followers promise to elect nobody else for a while
+    /// Followers promise not to elect another leader for a while
     Promised,
-    /// Nobody: a majority is asked
+    /// No lease: every read asks a majority
     Off,
     /// A new leader waits until every old lease is over
     WaitOut,
@@ -181,7 +181,7 @@ async fn show_lease(client: &ClientArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the newest leader says, or else whoever is in the newest term.
+/// The status of the newest leader, or else of a node in the newest term.
 async fn newest_status(client: &ClientArgs) -> Result<StatusResponse> {
     let mut newest = None;
     let mut failure = None;

@@ -1,4 +1,4 @@
-//! What a node can be told: by flag, by environment variable, by file. One definition for all.
+//! A node's settings, defined once for flags, environment variables and the file.
 //!
 //! A flag wins over `KONTIKI_*`, that over the file, that over the default. The keys of the
 //! file are the long flags.
@@ -159,7 +159,7 @@ pub(crate) struct Settings {
     log_keep: Option<ByteSize>,
 }
 
-/// A member: its id and the address of its gRPC door.
+/// A member: its id and its gRPC address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Peer {
     id: NodeId,
@@ -276,7 +276,7 @@ where
 pub(crate) struct Node {
     pub(crate) config: Config,
     pub(crate) resp: resp_server::Options,
-    /// `None`: the line door stays closed.
+    /// `None` disables the line frontend.
     pub(crate) line: Option<line_server::Options>,
     pub(crate) http_listen: String,
 }

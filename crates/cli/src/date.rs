@@ -1,4 +1,4 @@
-//! Dates for people.
+//! Human-readable dates.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! What a user sees when something fails: the chain of causes, then what to do.
+//! Error output: the chain of causes, then a hint.
 
 use std::fmt;
 use std::io;
@@ -92,7 +92,7 @@ fn advice<'a>(cause: &'a (dyn std::error::Error + 'static)) -> Option<&'a str> {
     cause.downcast_ref::<listen::Error>()?.hint()
 }
 
-/// Whether somebody stopped reading what we print.
+/// Whether the reader of our output has closed the pipe.
 pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
     error.chain().any(|cause| {
         cause

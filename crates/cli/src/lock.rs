@@ -39,24 +39,24 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 /// Run a command while holding a lock.
 ///
-/// Whoever asks for the lock first has it first. It is renewed while the command runs and free when it
-/// ends, or TTL after this process died. If the lock is lost meanwhile, because the process was frozen or
-/// cut off for so long, the command is ended.
+/// The lock is granted in request order. It is renewed while the command runs, and released when
+/// the command ends or TTL after this process dies. If the lock is lost, because this process was
+/// paused or partitioned for that long, the command is terminated.
 ///
 /// The command finds the lock's token in `KONTIKI_LOCK_TOKEN` and, as NAME:TOKEN, in `KONTIKI_FENCE`, which
 /// `kontiki put` and the other commands that write take from there: the store refuses them once the lock
 /// is lost.
 ///
-/// The exit code is the command's; 124 if the lock was not free in time, 125 if it was lost or there is
-/// other trouble, 126 and 127 if the command can't be run or found. Without a command, tells who holds the
-/// lock; the exit code is 1 if nobody does.
+/// The exit code is the command's; 124 if the lock was not free in time, 125 if it was lost or on
+/// another error, 126 or 127 if the command cannot be run or found. Without a command, prints the
+/// lock's holder; the exit code is 1 if it is free.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Example:
   kontiki lock nightly --wait 0s -- sh -c 'make report && kontiki put report/date \"$(date +%F)\"'")]
 pub(crate) struct LockArgs {
     /// The lock; it is no key
     name: String,
-    /// How long the lock outlives this process if that dies or is cut off
+    /// How long the lock outlives this process after a crash or partition
     #[arg(long, value_name = "SPAN", default_value = "10s")]
     ttl: Span,
     /// How long to wait for the lock; 0s tries once
@@ -65,7 +65,7 @@ pub(crate) struct LockArgs {
     /// How long a command whose lock is lost may take to end before it is killed
     #[arg(long, value_name = "SPAN", default_value = "5s")]
     grace: Span,
-    /// Free the lock that is held under this token, whoever holds it
+    /// Release the lock held with this token, whichever client holds it
     #[arg(long, value_name = "TOKEN", conflicts_with = "command")]
     free: Option<u64>,
     /// The command and its arguments
@@ -117,7 +117,7 @@ async fn show(client: &Client, name: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether a program can be found. Nobody should wait for a lock to learn of a misspelt name.
+/// Whether a program exists, so that a misspelt name is reported before the wait for the lock.
 fn is_there(program: &OsStr) -> bool {
     if program.as_encoded_bytes().contains(&b'/') {
         return Path::new(program).exists();
@@ -261,7 +261,7 @@ impl Running {
         }
     }
 
-    /// Passes on what somebody asked of this process.
+    /// Forwards a signal to the command.
     fn pass_on(&self, signal: Signal) {
         if self.group == Group::Shared && signal == Signal::INT {
             // The terminal told it.
@@ -284,7 +284,7 @@ impl Running {
     }
 }
 
-/// This process, for people and unlike all others.
+/// A unique, human-readable id of this process.
 fn owner() -> String {
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();

@@ -4,8 +4,8 @@
 //! which `--help`, completions and the environment variables come too) is turned into what
 //! it means before anything happens, so that a wrong flag costs nothing.
 //!
-//! Exit codes are grep's: 0 is yes, 1 is no (an absent key, a comparison that failed), 2 is
-//! trouble. A closed pipe is success: whoever read had enough.
+//! Exit codes follow grep: 0 is yes, 1 is no (an absent key, a failed comparison), 2 is an error. A
+//! closed output pipe is success.
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
@@ -158,7 +158,7 @@ fn run(args: Args) -> Result<ExitCode> {
             log::start(&args.log, None)?;
             let runtime = runtime()?;
             let code = runtime.block_on(kmeans::run(kmeans));
-            // What a worker still computes has nobody to report to.
+            // Results of tasks that still run would not be reported.
             runtime.shutdown_background();
             code
         }

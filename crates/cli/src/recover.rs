@@ -163,7 +163,7 @@ fn describe(survivor: &Survivor) -> String {
     }
 }
 
-/// What nobody may overlook.
+/// The warning about data loss.
 fn warning(revived: &Revived, lost: &str) -> String {
     let (revision, committed) = (revived.revision.get(), revived.committed.get());
     let mut text = "WARNING: WRITES MAY BE MISSING.\n".to_owned();

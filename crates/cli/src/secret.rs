@@ -12,7 +12,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 
 use crate::error::Hint;
 
-/// The password in a variable, a file's first line, or what somebody types.
+/// The password from a variable, a file's first line, or a prompt.
 pub(crate) fn password(variable: &str, file: Option<&PathBuf>, question: &str) -> Result<String> {
     if let Some(file) = file {
         return Ok(Credentials::read(file.clone())?);

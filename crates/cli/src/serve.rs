@@ -145,7 +145,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
             "its data is in order up to that point"
         ));
     }
-    // Leadership is handed over while the doors still answer.
+    // Leadership is transferred while the frontends still answer.
     tokio::select! {
         () = stop(handle, doors, together) => Ok(ExitCode::SUCCESS),
         () = signals.asked() => {
@@ -154,7 +154,8 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     }
 }
 
-/// Refuses a certificate that the node's peers would reject, and warns if TLS authenticates nobody.
+/// Refuses a certificate that the node's peers would reject, and warns if TLS authenticates no
+/// client.
 fn check_security(config: &Config) -> Result<()> {
     let Some(tls) = &config.tls else {
         return Ok(());

@@ -30,7 +30,7 @@ use crate::error::Hint;
 pub(crate) use progress::Leaving;
 pub(crate) use sizing::{ShownSizing, spread};
 
-/// How often it is looked how many slots are on their way.
+/// The polling interval for the number of migrating slots.
 const PERIOD: Duration = Duration::from_millis(25);
 
 /// Spread the data over several groups of nodes
@@ -93,7 +93,7 @@ enum Command {
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Give slots to a group; they are spread anew when groups come or go.
+    /// Assign slots to a group; they are rebalanced when groups are added or removed.
     Move {
         #[command(flatten)]
         to: MoveArgs,
@@ -114,7 +114,7 @@ enum Command {
         #[command(flatten)]
         way: WayArgs,
     },
-    /// Leave all slots where they are, also those that are on their way.
+    /// Leave all slots where they are, including those that are migrating.
     Stay {
         #[command(flatten)]
         client: ClientArgs,

@@ -56,7 +56,7 @@ struct Cluster {
     nodes: Vec<Node>,
     /// Group 0, if there is one.
     controller: Option<shard::ShownController>,
-    /// Who has which hash slots; empty if nobody could say.
+    /// The hash slots of each group; empty if no node could report them.
     groups: Vec<shard::ShownGroup>,
     /// What slots are spread by, if not by their number.
     #[serde(skip)]
@@ -104,13 +104,13 @@ struct Node {
     uptime_ms: u64,
     /// By how much its time of day is ahead of the cluster's, if that is known.
     clock_ahead_ms: Option<i64>,
-    /// The clients of each door.
+    /// The connection counts of each frontend.
     clients: BTreeMap<String, Clients>,
-    /// The door for lines, if it is open.
+    /// The line frontend, if it is enabled.
     line: Option<Line>,
 }
 
-/// The clients of a door.
+/// The connection counts of a frontend.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Clients {
     active: u64,
@@ -530,7 +530,7 @@ impl Cluster {
         }
     }
 
-    /// Who sends lines; nothing where that door is closed.
+    /// The line protocol's clients; empty if that frontend is disabled.
     fn lines(&self) -> String {
         let doors = self.nodes.iter().filter_map(|node| {
             let line = node.line.as_ref()?;

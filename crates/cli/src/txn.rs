@@ -16,10 +16,9 @@ use crate::fence::WriterArgs;
 
 /// Compare what keys hold, then run one list of operations or the other.
 ///
-/// The script is the one that `etcdctl txn` takes: comparisons, an empty line, what to do if all
-/// of them hold, an empty line, what to do else. No other write comes in between, and nobody sees
-/// half of it. Prints SUCCESS or FAILURE and what each operation answered; the exit code is 0 or 1
-/// accordingly.
+/// The script has the format of `etcdctl txn`: comparisons, an empty line, the operations to run if
+/// all hold, an empty line, the operations to run otherwise. It runs atomically. Prints SUCCESS or
+/// FAILURE and each operation's reply; the exit code is 0 or 1 accordingly.
 ///
 /// Comparisons: value("KEY") = "TEXT", version("KEY") > "3", exists("KEY"), missing("KEY"), with = !=
 /// < or >; mod("KEY") and create("KEY") compare with "0" only, which means that the key does not exist.

@@ -164,7 +164,7 @@ impl Cluster {
                 () = wait_for(straggler), if straggler.is_some() && !announced => is_late = true,
                 event = events.recv() => match event {
                     Some(Event::Line { node, text }) if text.starts_with(READY) => {
-                        // A node that repairs itself begins anew.
+                        // A node that repairs itself restarts.
                         self.ready.retain(|(ready, _)| *ready != node);
                         self.ready.push((node, text));
                         straggler.get_or_insert_with(|| Instant::now() + STRAGGLER);

@@ -19,7 +19,7 @@ const USUAL: [&str; 6] = [
     "-@dangerous",
     "+info",
 ];
-/// Whoever comes without a name.
+/// The user that an unauthenticated client acts as.
 const ANYBODY: &str = "default";
 
 /// Manages the users of a cluster, which apply to Redis clients, gRPC, HTTP and the line protocol.
@@ -192,7 +192,7 @@ fn bytes(rules: Vec<String>) -> Vec<bytes::Bytes> {
     rules.into_iter().map(Into::into).collect()
 }
 
-/// A line for people: name, how it signs in, rights.
+/// One line of output: name, login method and permissions.
 fn describe(user: &User) -> String {
     let how = match (user.on, user.needs_no_password, user.passwords) {
         (false, ..) => "off".to_owned(),

@@ -13,7 +13,7 @@ use crate::limits::{DRIFT_PPM_MAX, ENTRY_BYTES_LIMIT, SNAPSHOT_CHUNK_BYTES_LIMIT
 #[cfg(feature = "planted")]
 use crate::planted::PlantedBug;
 
-/// How a node behaves; see each field.
+/// The configuration of a Raft member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
     /// The shortest time without a leader after which a follower campaigns, and how
@@ -29,38 +29,38 @@ pub struct Config {
     ///
     /// Default 2 s. Too close to the minimum, votes split again and again.
     pub election_timeout_max: Duration,
-    /// How often a leader tells every follower that it is there.
+    /// The interval between a leader's heartbeats.
     ///
     /// Default 100 ms. Must be at most a third of `election_timeout_min`. Shorter
     /// costs messages when idle; longer costs false alarms when messages are lost.
     pub heartbeat_interval: Duration,
-    /// How long a leader waits for more entries to tell followers with them what is committed, before it
-    /// does so in a message of its own. Whoever reads at a follower doesn't wait for it.
+    /// The time for which a leader waits to piggyback its commit index on further entries, before
+    /// it sends a separate message. Follower reads do not wait for it.
     ///
     /// Default zero: at once, which is a message more to each follower for each entry.
     pub commit_notice_delay: Duration,
     /// Lets the leader answer reads on its own while a quorum promised not to elect
     /// another. `None`: every read costs a round of heartbeats.
     pub lease: Option<Lease>,
-    /// How long one disk write may take before the node counts its disk as stalled,
-    /// hands leadership over and doesn't campaign.
+    /// The duration of a disk write after which the node counts its disk as stalled, transfers
+    /// leadership and stops campaigning.
     ///
     /// Default 4 s. A leader that can't write is worse than none: it keeps others
     /// from being elected (trap 17).
     pub disk_stall_timeout: Duration,
-    /// How long a leader may have written nothing before it writes its vote once more, to see whether
-    /// its disk still answers. `None`: a disk that died is noticed with the next proposal.
+    /// The idle time after which a leader rewrites its vote, to check that its disk still responds.
+    /// `None`: a dead disk is noticed at the next proposal.
     ///
     /// Default 10 s, which costs an idle group one small write in that time. What it finds is
     /// subject to `disk_stall_timeout`.
     pub disk_probe_interval: Option<Duration>,
-    /// Appends that may be under way to one follower.
+    /// The limit on appends in flight to one follower.
     ///
     /// Default 256. One means stop and wait; more than the link's bandwidth times its
     /// delay only adds latency when it is slow.
     pub inflight_messages_max: usize,
-    /// Bytes of entries that may be under way to one follower. At least one message
-    /// always may be, whatever its size.
+    /// The limit on bytes of entries in flight to one follower. One message is always allowed,
+    /// whatever its size.
     ///
     /// Default 16 MiB: what 1 Gbit/s carries in 130 ms. Less than the link's bandwidth times
     /// its delay leaves it idle; more makes a slow follower's backlog the network's.
@@ -93,7 +93,7 @@ pub struct Config {
     pub log_cache_bytes: usize,
     /// Bytes of one piece of a snapshot.
     ///
-    /// Default 1 MiB. One piece is under way to a follower at a time.
+    /// Default 1 MiB. One chunk is in flight to a follower at a time.
     pub snapshot_chunk_bytes: usize,
     /// Entries a learner may lack and still be promoted.
     ///
@@ -104,7 +104,7 @@ pub struct Config {
     pub planted: Option<PlantedBug>,
 }
 
-/// How long a leader may answer reads alone.
+/// The lease within which a leader serves reads locally.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Lease {
     /// Counted from the moment a round of heartbeats was *sent*.
@@ -112,9 +112,8 @@ pub struct Lease {
     /// Default 900 ms. Must be shorter than `election_timeout_min` by the drift on
     /// both sides, so that it ends before any voter's promise.
     pub duration: Duration,
-    /// How far a clock's rate may be off, in millionths. Default 500, ten times what
-    /// a bad quartz does. Clocks needn't agree about the time of day; they must not
-    /// stop while the process runs.
+    /// The maximum clock drift, in parts per million. Default 500, ten times that of a bad quartz.
+    /// Clocks need not agree on the time of day, but must not stop while the process runs.
     pub drift_ppm: u32,
 }
 
@@ -168,7 +167,7 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Says which relation doesn't hold.
+    /// The constraint that is violated.
     pub fn validate(self) -> Result<Valid<Self>, ConfigError> {
         let third = self.election_timeout_min / 3;
         if self.heartbeat_interval.is_zero() || self.heartbeat_interval > third {
@@ -224,7 +223,7 @@ impl Config {
         Self {
             election_timeout_min: timeout,
             election_timeout_max: timeout.saturating_mul(2),
-            // Nobody is helped by fewer, however long elections may take.
+            // Less frequent heartbeats gain nothing, however long elections take.
             heartbeat_interval: self.heartbeat_interval.min(timeout / 5),
             disk_stall_timeout: self.disk_stall_timeout.max(timeout.saturating_mul(4)),
             lease,
@@ -306,7 +305,7 @@ impl<T> Deref for Valid<T> {
     }
 }
 
-/// Which relation between the fields of a [`Config`] doesn't hold.
+/// A violated constraint between the fields of a [`Config`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ConfigError {
     /// See [`Config::heartbeat_interval`].

@@ -20,7 +20,7 @@ const LAG_MAX: u64 = 1_000;
 /// What is wrong with this node's disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskHealth {
-    /// A write has been under way for too long.
+    /// A write has been in flight for too long.
     pub(crate) stalled: bool,
     /// The driver says that this node shouldn't lead.
     pub(crate) unfit: bool,
@@ -37,7 +37,7 @@ enum Manners {
 }
 
 impl DiskHealth {
-    /// Somebody leads.
+    /// Called once a leader is known.
     pub(crate) const fn forget_chances(&mut self) {
         self.chances = 0;
     }
@@ -55,8 +55,8 @@ impl DiskHealth {
 }
 
 impl Raft {
-    /// Says whether this node's disk is in a state to lead with. If not, it leaves elections to others
-    /// while they can win, and leaders don't hand over to it while they can choose.
+    /// Sets whether this node's disk is fit for a leader. If not, the node leaves elections to
+    /// members that can win them, and leaders prefer other targets for a transfer.
     pub const fn set_disk_fit(&mut self, fit: bool) {
         self.disk.unfit = !fit;
         if fit {
@@ -100,13 +100,13 @@ impl Raft {
         }
     }
 
-    /// Whether a write has been under way for too long.
+    /// Whether a write has been in flight for too long.
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let since = self.persister.waiting_since();
         since.is_some_and(|since| self.now.since(since) >= self.config.disk_stall_timeout)
     }
 
-    /// Notices a disk that doesn't answer (trap 17): better somebody else leads.
+    /// Detects an unresponsive disk (trap 17), so that another member can lead.
     pub(crate) fn check_disk(&mut self) {
         let Some(since) = self.persister.waiting_since() else {
             return;
@@ -121,7 +121,7 @@ impl Raft {
         }
     }
 
-    /// A leader with a dead disk must not lead on only because nobody writes.
+    /// An idle leader must also notice a dead disk.
     pub(crate) fn probe_disk(&mut self) {
         let interval = self.config.disk_probe_interval;
         if interval.is_some_and(|interval| self.persister.idle(self.now) >= interval) {

@@ -1,8 +1,8 @@
 //! Quiescence: an idle group sends no messages.
 //!
-//! A quiesced (*dozing*) leader gives up its lease and starts no heartbeat rounds. Its node lists
-//! the group in its [`crate::Pulse`]. While a follower's node receives that, the follower neither
-//! campaigns nor votes.
+//! A quiesced leader gives up its lease and starts no heartbeat rounds. Its node lists the group in
+//! its node heartbeat ([`crate::Pulse`]). While a follower's node receives that, the follower
+//! neither campaigns nor votes.
 //!
 //! Only timers stop, so safety does not depend on this module: a quiesced leader is just a slow
 //! one. Liveness requires that some member wakes up:
@@ -24,17 +24,17 @@ use crate::message::Round;
 use crate::progress::Peer;
 use crate::raft::{Raft, Role};
 
-/// What a node has found out about another one, for one of its groups: see [`crate::Pulses`].
+/// A liveness event about another node, for one group: see [`crate::Pulses`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tiding {
-    /// The group's leader is there, and dozes.
+    /// The group's leader is alive and quiesced.
     Vouched {
         /// Who leads.
         leader: NodeId,
         /// In which term.
         term: Term,
     },
-    /// Nobody says so any more.
+    /// Its node heartbeat no longer says so.
     Lapsed {
         /// Who did.
         leader: NodeId,
@@ -45,14 +45,14 @@ pub enum Tiding {
     Changed(NodeId),
 }
 
-/// How near a leader is to dozing.
+/// A leader's progress toward quiescing.
 #[derive(Clone, Debug)]
 pub(crate) struct Drowsiness {
-    /// When somebody last wanted something.
+    /// The time of the last activity.
     stirred: Instant,
     /// The round in which something last changed: who answers a later one knows what is committed.
     pub(crate) changed: Round,
-    /// While it dozes: the followers that are there.
+    /// While it is quiesced: the followers that are alive.
     company: Option<Vec<NodeId>>,
 }
 
@@ -67,7 +67,7 @@ impl Drowsiness {
 }
 
 impl Raft {
-    /// Whether this member waits for nothing: it leads and dozes, or its leader does.
+    /// Whether this member is quiesced: it is a quiesced leader, or follows one.
     #[must_use]
     pub fn dozes(&self) -> bool {
         match &self.role {
@@ -79,7 +79,8 @@ impl Raft {
         }
     }
 
-    /// Somebody uses this leader in a way that it can't see, as by reading under its lease: it wakes, or stays awake.
+    /// Reports activity that the core cannot see, such as a lease read. The leader wakes or stays
+    /// awake.
     pub fn stir(&mut self, now: Instant) {
         self.now = self.now.max(now);
         let Role::Leader(leader) = &mut self.role else {
@@ -130,7 +131,7 @@ impl Raft {
         }
     }
 
-    /// Has a leader doze if nothing was wanted of it for long, and all who are there have everything.
+    /// Quiesces a leader that has been idle for long, if all live followers have caught up.
     pub(crate) fn doze(&mut self, is_there: impl Fn(NodeId) -> bool) {
         let idle = self.config.election_timeout_max * DOZE_ELECTION_TIMEOUTS;
         let last = self.log.last_index();

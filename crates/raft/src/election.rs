@@ -81,8 +81,8 @@ impl Raft {
     pub(crate) fn first_election_deadline(&mut self, fresh: bool) -> Instant {
         let voters = &self.memberships.current().voters;
         if self.is_only_voter() && (fresh || self.hard_state.vote == Some(self.id)) {
-            // Nobody else to collide with, and nobody else was promised to be left alone:
-            // whoever voted for itself in the newest term followed no other leader in it.
+            // There is no other candidate to collide with, and no promise to keep: a member that
+            // voted for itself in the newest term followed no other leader in it.
             return self.now;
         }
         if fresh && voters.contains(&self.id) {

@@ -16,11 +16,11 @@ use crate::wire;
 /// One position of the replicated log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Entry {
-    /// Where it stands in the log; the first entry ever is 1.
+    /// Its log index; the first entry ever is 1.
     pub index: LogIndex,
     /// The term of the leader that created it.
     pub term: Term,
-    /// What it carries.
+    /// Its payload.
     pub payload: Payload,
 }
 
@@ -174,7 +174,7 @@ impl<'a> IntoIterator for &'a Entries {
 pub struct HardState {
     /// The newest term this node has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// Its vote in that term.
     pub vote: Option<NodeId>,
 }
 
@@ -205,15 +205,15 @@ impl LogBase {
     }
 }
 
-/// What storage hands back when a node starts.
+/// The state that storage returns when a node starts.
 ///
-/// No entry bodies: they stay on disk and are fetched when somebody needs them, so
-/// that a restart with a 1 GB log doesn't read 1 GB.
+/// It has no entry bodies: they stay on disk and are fetched on demand, so a restart with a 1 GB
+/// log does not read 1 GB.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
     /// The last persisted term and vote.
     pub hard_state: HardState,
-    /// Where the log begins.
+    /// The start of the log.
     pub base: LogBase,
     /// The last entry on disk; `base.index` if there is none.
     pub last_index: LogIndex,
@@ -221,7 +221,7 @@ pub struct Restored {
     pub terms: Vec<(LogIndex, Term)>,
     /// The membership entries after `base`, in order.
     pub memberships: Vec<(LogIndex, Arc<Membership>)>,
-    /// What the state machine has applied; from `base.index` to `last_index`.
+    /// The state machine's applied index, between `base.index` and `last_index`.
     ///
     /// A state machine may be ahead of the log after a crash between the installation
     /// of a snapshot and the persist of its base; the driver then first gives the log

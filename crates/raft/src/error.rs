@@ -94,7 +94,7 @@ pub enum TransferError {
     /// There is no other voter that answers.
     #[error("no other voter answers")]
     NoTarget,
-    /// A transfer is under way.
+    /// A transfer is in progress.
     #[error("leadership is being handed to {to} already")]
     InProgress {
         /// To whom.
@@ -105,7 +105,7 @@ pub enum TransferError {
 /// Why a read wasn't taken.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody is known to lead.
+    /// No leader is known.
     #[error("no leader is known: try again")]
     NoLeader,
     /// Too many reads wait.

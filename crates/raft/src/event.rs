@@ -9,7 +9,7 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 
 use crate::membership::Membership;
 
-/// A read that somebody waits for; chosen by the caller, unique while it waits.
+/// Identifies a pending read; chosen by the caller, and unique while it is pending.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ReadToken(pub u64);
 
@@ -18,7 +18,7 @@ pub struct ReadToken(pub u64);
 pub enum RoleKind {
     /// Takes entries from a leader, or waits for one.
     Follower,
-    /// Asks whether an election could be won, without disturbing anybody.
+    /// Runs a pre-vote: asks whether an election could be won, without raising any term.
     PreCandidate,
     /// Asks for votes.
     Candidate,
@@ -35,10 +35,10 @@ pub enum ReadFailure {
     TimedOut,
 }
 
-/// How a leadership transfer ended at the leader that started it.
+/// The outcome of a leadership transfer, at the leader that started it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum TransferOutcome {
-    /// Somebody else leads a newer term, or is about to.
+    /// Another member leads a newer term, or is about to.
     SteppedDown,
     /// The target didn't take over in time; this node leads on and accepts proposals.
     TimedOut,
@@ -60,7 +60,7 @@ pub enum Event {
         /// What made it happen.
         reason: RoleReason,
     },
-    /// Another node is believed to lead; `None` while nobody is known to.
+    /// The presumed leader has changed; `None` while none is known.
     LeaderChanged {
         /// The leader, possibly this node.
         leader: Option<NodeId>,
@@ -142,8 +142,8 @@ pub enum Event {
         /// By this node's clock.
         until: Instant,
     },
-    /// The oldest disk write has been under way for too long: the node hands
-    /// leadership over or steps down, and doesn't campaign until the disk answers.
+    /// The oldest disk write has been in flight for too long: the node transfers leadership or
+    /// steps down, and does not campaign until the disk responds.
     DiskStalled {
         /// When that write was handed out.
         since: Instant,
@@ -157,7 +157,7 @@ pub enum Event {
     },
 }
 
-/// What made a node play another part.
+/// The reason for a role change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RoleReason {
     /// No leader was heard for an election timeout.
@@ -168,7 +168,7 @@ pub enum RoleReason {
     Elected,
     /// A quorum refused.
     Refused,
-    /// Somebody is in a newer term.
+    /// A peer is in a newer term.
     NewerTerm,
     /// Another node leads this term.
     LeaderFound,
@@ -184,7 +184,7 @@ pub enum RoleReason {
     DiskStalled,
 }
 
-/// What a peer did that no correct peer does.
+/// A peer's protocol violation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Misbehaviour {
     /// Two leaders in one term.

@@ -32,7 +32,7 @@ pub struct Fetch {
 /// Answers a [`Fetch`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Fetched {
-    /// Which one.
+    /// The fetch's id.
     pub id: FetchId,
     /// The entries from `from` on, in order, at least one; `None` if they are compacted
     /// or couldn't be read.
@@ -98,7 +98,7 @@ impl Raft {
         self.fetches.fetched = fetched.entries.filter(fits);
     }
 
-    /// What to apply next: committed, durable here, and each entry exactly once.
+    /// The next entries to apply: committed, durable here, and each returned exactly once.
     ///
     /// # Panics
     ///

@@ -62,7 +62,7 @@ impl Promise {
         }
     }
 
-    /// The leader of a term was heard. Each leader counts its tickets anew.
+    /// The leader of a term was heard. Each leader's tickets start from the beginning.
     pub(crate) fn renew(&mut self, now: Instant, span: Duration, term: Term, revoked: u32) {
         self.until = self.until.max(now.after(span));
         if term > self.term {
@@ -201,7 +201,7 @@ impl Raft {
         self.refresh_lease();
     }
 
-    /// Works out anew until when this leader may serve.
+    /// Recomputes the expiry of this leader's lease.
     pub(crate) fn refresh_lease(&mut self) {
         let policy = self.settled_policy();
         let until = self.log_lease_until(policy);
@@ -261,7 +261,7 @@ impl Raft {
         (leader.commit_from > self.now).then_some(leader.commit_from)
     }
 
-    /// How this group's leaders serve reads, by the newest of the policies in the log.
+    /// The group's lease policy: the newest one in the log.
     #[must_use]
     pub fn lease_policy(&self) -> LeasePolicy {
         self.memberships.current().lease
@@ -270,7 +270,7 @@ impl Raft {
     /// This node's clock leapt, stood still or was changed: nothing measured with it until
     /// now is worth anything. To be called before any other input that comes after it.
     ///
-    /// A lease is given up, and regained in the normal way. Waiting for others begins anew.
+    /// The lease is dropped and regained in the normal way. Any wait for old leases restarts.
     pub fn on_clock_disrupted(&mut self, now: Instant) {
         self.stir(now);
         if planted!(self.config, ClockJumpUnnoticed) {
@@ -299,8 +299,8 @@ impl Raft {
         self.refresh_grants();
     }
 
-    /// What the driver knows of the true time; `None` when its system isn't sure. Counts only
-    /// for [`LeaseClock::Interval`].
+    /// The driver's bounds on the true time; `None` if its clock is unsynchronised. Used only with
+    /// [`LeaseClock::Interval`].
     pub fn on_true_time(&mut self, now: Instant, reading: Option<TrueTime>) {
         self.now = self.now.max(now);
         let lease = self.memberships.current().lease.lease();

@@ -23,7 +23,7 @@ pub struct Inherited {
     pub until: Instant,
     /// The state to serve from stands here or later; the limbo begins after it.
     pub committed: LogIndex,
-    /// Where the limbo ends: the last entry of an earlier term.
+    /// The end of the limbo: the last entry of an earlier term.
     pub through: LogIndex,
 }
 
@@ -58,7 +58,7 @@ impl LimboIndex {
         }
     }
 
-    /// An entry may touch anything: it clears all keys, or nobody knows what it does.
+    /// An entry may touch any key: it clears all keys, or its effect is unknown.
     pub fn add_everything(&mut self) {
         *self = Self {
             everything: true,

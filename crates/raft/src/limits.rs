@@ -26,18 +26,17 @@ pub const READS_PENDING_MAX: usize = 1 << 16;
 /// round counts for nothing, which only delays a lease.
 pub const ROUNDS_REMEMBERED_MAX: usize = 64;
 
-/// Batches of forwarded reads that one follower has under way, and that a leader
-/// keeps for one follower.
+/// The limit on batches of forwarded reads that a follower has in flight, and that a leader keeps
+/// for one follower.
 pub const FORWARDED_BATCHES_MAX: usize = 64;
 
-/// How far a clock's rate may be configured to be off, in millionths: at a fifth nobody
-/// would call it a clock.
+/// The largest configurable clock drift, in parts per million: 20 %.
 pub const DRIFT_PPM_MAX: u32 = 200_000;
 
 /// The shortest lease a group may have: below it, renewals are all there is.
 pub const LEASE_MIN: Duration = Duration::from_millis(10);
 
-/// The longest lease a group may have: as long may nobody be able to write after a crash.
+/// The longest lease of a group. Writes can be unavailable for this long after a crash.
 pub const LEASE_MAX: Duration = Duration::from_secs(60);
 
 /// A leader renews a lease in the log when this part of it has passed since its newest
@@ -57,6 +56,6 @@ const _: () = assert!(
     "lengths on the wire are 32 bits"
 );
 
-/// A leader may doze when nothing was wanted of it for so many of the longest election timeouts. By then it has stepped down
-/// if no quorum answers, and has given up a hand-over that failed.
+/// A leader may quiesce after being idle for this many maximum election timeouts. By then it has
+/// stepped down if no quorum answers, and has abandoned a failed leadership transfer.
 pub const DOZE_ELECTION_TIMEOUTS: u32 = 2;

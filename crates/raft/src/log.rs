@@ -28,7 +28,7 @@ pub(crate) struct Log {
     /// The newest entries, in batches that follow each other.
     // Invariant: together with `open` a suffix of the log, without gaps; none is empty.
     batches: VecDeque<Batch>,
-    /// A leader's entries that nobody has asked for yet.
+    /// A leader's entries that have not been polled yet.
     open: Vec<Entry>,
     open_bytes: usize,
     /// Bytes of all entries in memory.

@@ -94,8 +94,8 @@ impl LogLease {
 }
 
 impl Raft {
-    /// The log grew by entries that somebody appended before now, and by a true time if that
-    /// isn't zero.
+    /// The log grew by entries that were appended before now, and before the true time `by` unless
+    /// that is zero.
     pub(crate) fn note_appended(&mut self, by: u64) {
         self.appended_at = self.now;
         self.appended_by = (by != 0).then_some(by);

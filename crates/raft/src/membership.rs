@@ -20,19 +20,19 @@ use crate::zones::{ZoneChange, Zones};
 /// The lease policy lives here because it needs the same care: in effect from when it is
 /// appended, gone when truncated, kept beside snapshots, changed one step at a time.
 ///
-/// Joint when `outgoing` isn't empty. A node may be in `outgoing` and in `learners`
-/// at once: that is a voter on its way to becoming a learner.
+/// Joint when `outgoing` is not empty. A node in both `outgoing` and `learners` is a voter that is
+/// being demoted.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Membership {
-    /// Who votes; the incoming half of a joint configuration.
+    /// The voters; the incoming half of a joint configuration.
     pub voters: BTreeSet<NodeId>,
     /// The outgoing half of a joint configuration; else empty.
     pub outgoing: BTreeSet<NodeId>,
-    /// Who gets entries without a vote.
+    /// The members that receive entries without voting.
     pub learners: BTreeSet<NodeId>,
-    /// How linearizable reads without a round trip are made possible.
+    /// The lease policy for linearizable reads without a round trip.
     pub lease: LeasePolicy,
-    /// Where the members are, and what follows from it.
+    /// The members' zones, and the rules for them.
     pub zones: Zones,
 }
 
@@ -79,7 +79,7 @@ impl Membership {
         members
     }
 
-    /// What follows a joint configuration once it is committed.
+    /// The configuration that follows this joint one once it is committed.
     #[must_use]
     pub fn leave_joint(&self) -> Self {
         let mut next = Self {
@@ -184,7 +184,7 @@ pub enum MembershipChange {
     },
     /// Serve reads another way from now on; the members stay.
     Lease(LeasePolicy),
-    /// Change something about zones; the members stay, and so does a change that is under way.
+    /// Changes the zone settings. The members, and any change in progress, stay as they are.
     Zones(ZoneChange),
 }
 
@@ -215,7 +215,7 @@ pub enum ChangeError {
         /// The node.
         id: NodeId,
     },
-    /// Nobody would be left to vote.
+    /// No voter would remain.
     #[error("a group needs at least one voter")]
     NoVoters,
     /// Zero is no node.

@@ -20,11 +20,11 @@ use crate::entry::{Entries, LogBase};
 pub struct Envelope {
     /// The member it is for.
     pub to: NodeId,
-    /// What to tell it.
+    /// The message.
     pub message: Message,
 }
 
-/// Tells one stay of a member in the group from its next one.
+/// Distinguishes a member's successive memberships in the group.
 ///
 /// A node that was removed and added again within one term must not be credited with
 /// acknowledgements of its former stay (trap 6). The session is the index of the
@@ -109,17 +109,18 @@ pub struct RequestVote {
     pub last_term: Term,
     /// The old leader's permission to campaign although it was heard just now.
     pub transfer: Option<TransferTicket>,
-    /// What the sender knows of leases, and would claim.
+    /// The sender's knowledge of leases, and the lease that it would claim.
     pub lease: LeaseClaim,
 }
 
-/// What a candidate says about leases.
+/// A candidate's statement about leases.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LeaseClaim {
-    /// The longest lease that anybody may have, as far as the sender knows: what a voter that
-    /// forgot everything has to reckon with.
+    /// The longest lease that any member may hold, as far as the sender knows. A voter that has
+    /// lost its state must assume it.
     pub longest: Duration,
-    /// How long, from when this was made, the sender would serve inherited reads if elected.
+    /// The time, from this message's creation, for which the sender would serve inherited reads if
+    /// elected.
     pub inherit: Duration,
 }
 
@@ -130,7 +131,7 @@ pub struct RequestVoteReply {
     pub term: Term,
     /// Whether it voted for the sender.
     pub granted: bool,
-    /// What may be left of old leases, as far as the voter knows: counted from receipt.
+    /// The remaining time of old leases, as far as the voter knows; counted from receipt.
     pub old_lease: Duration,
 }
 
@@ -143,17 +144,17 @@ pub struct RequestVoteReply {
 pub struct TransferTicket {
     /// The term of the leader that hands over.
     pub term: Term,
-    /// Which of its attempts this is, from 1.
+    /// The attempt's number, from 1.
     pub number: u32,
-    /// Nobody needs to wait for that leader's lease, or for one before it.
+    /// No member needs to wait for that leader's lease, or for an earlier one.
     pub void: bool,
 }
 
-/// What a leader's message says about its lease.
+/// The lease information in a leader's message.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LeaseGrant {
-    /// How long the leader counts on whoever hears this, from when it was sent; zero in other
-    /// modes than waiting out, and while there is no lease to be had.
+    /// The time, from sending, for which the leader relies on the receiver. Zero unless leases are
+    /// waited out and one can be acquired.
     pub duration: Duration,
     /// A true time by which the last entry of the sender's log was appended; zero if it can't
     /// tell.
@@ -165,19 +166,19 @@ pub struct LeaseGrant {
 pub struct AppendEntries {
     /// The leader's term.
     pub term: Term,
-    /// Which stay of the follower this is meant for.
+    /// The follower's membership session.
     pub session: Session,
     /// The entry before the first one here; zero means "nothing claimed".
     pub prev_index: LogIndex,
     /// The term of that entry.
     pub prev_term: Term,
-    /// What the leader knows to be committed.
+    /// The leader's commit index.
     pub commit: LogIndex,
     /// The newest round when this was sent.
     pub round: Round,
     /// Transfer tickets up to this number are void.
     pub revoked: u32,
-    /// What it says about the sender's lease.
+    /// The sender's lease.
     pub lease: LeaseGrant,
     /// The entries, in order, without gaps.
     pub entries: Entries,
@@ -229,19 +230,19 @@ pub enum AppendOutcome {
 pub struct InstallSnapshot {
     /// The leader's term.
     pub term: Term,
-    /// Which stay of the follower this is meant for.
+    /// The follower's membership session.
     pub session: Session,
     /// The newest round when this was sent.
     pub round: Round,
     /// Transfer tickets up to this number are void.
     pub revoked: u32,
-    /// What it says about the sender's lease.
+    /// The sender's lease.
     pub lease: LeaseGrant,
-    /// What the snapshot stands for.
+    /// The log position and membership of the snapshot.
     pub base: LogBase,
-    /// Which snapshot it is a piece of.
+    /// The snapshot that this chunk belongs to.
     pub snapshot: SnapshotId,
-    /// Where in the snapshot the piece begins.
+    /// The chunk's offset in the snapshot.
     pub offset: u64,
     /// CRC32C of `data`.
     pub crc: u32,
@@ -264,11 +265,11 @@ pub struct InstallSnapshotReply {
     pub promise: Duration,
     /// As in the request.
     pub snapshot: SnapshotId,
-    /// How far it is.
+    /// The follower's progress.
     pub outcome: SnapshotOutcome,
 }
 
-/// How far a follower is with a snapshot.
+/// A follower's progress with a snapshot.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SnapshotOutcome {
     /// It holds the first `offset` bytes: go on from there.
@@ -283,14 +284,14 @@ pub enum SnapshotOutcome {
     },
 }
 
-/// Tells a follower to get a snapshot from another member than its leader.
+/// Directs a follower to fetch a snapshot from a member other than its leader.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct SnapshotOffer {
     /// The leader's term.
     pub term: Term,
-    /// Which stay of the follower this is meant for.
+    /// The follower's membership session.
     pub session: Session,
-    /// Who has one.
+    /// The member to fetch from.
     pub source: NodeId,
     /// A snapshot of a state before this index is of no use.
     pub floor: LogIndex,
@@ -301,9 +302,9 @@ pub struct SnapshotOffer {
 pub struct PullSnapshot {
     /// The sender's term.
     pub term: Term,
-    /// Which snapshot; `None`: any that will do.
+    /// The snapshot; `None` for any that is recent enough.
     pub snapshot: Option<SnapshotId>,
-    /// Where the piece begins.
+    /// The chunk's offset.
     pub offset: u64,
     /// A snapshot of a state before this index is of no use.
     pub floor: LogIndex,
@@ -314,11 +315,11 @@ pub struct PullSnapshot {
 pub struct SnapshotPiece {
     /// The sender's term.
     pub term: Term,
-    /// What the snapshot stands for.
+    /// The log position and membership of the snapshot.
     pub base: LogBase,
-    /// Which snapshot it is a piece of.
+    /// The snapshot that this chunk belongs to.
     pub snapshot: SnapshotId,
-    /// Where in the snapshot the piece begins.
+    /// The chunk's offset in the snapshot.
     pub offset: u64,
     /// CRC32C of `data`.
     pub crc: u32,
@@ -335,8 +336,8 @@ pub struct TimeoutNow {
     pub term: Term,
     /// The number for the [`TransferTicket`].
     pub number: u32,
-    /// Where the sender's log ended when it gave its lease up, if whoever leads with just that
-    /// log needs to wait for nobody; else zero.
+    /// The end of the sender's log when it gave up its lease, if a leader with exactly that log
+    /// need not wait for any lease; otherwise zero.
     pub void_at: LogIndex,
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct Pulling {
     floor: LogIndex,
 }
 
-/// A snapshot that somebody pulls, at its source.
+/// A snapshot that a follower pulls, at its source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pulled {
     by: NodeId,
@@ -100,8 +100,8 @@ impl Raft {
         }
     }
 
-    /// Looks after snapshots under way: repeats what seems to be lost, and sends a snapshot of
-    /// this node's own where a source doesn't deliver.
+    /// Supervises snapshot transfers: resends what seems lost, and sends this node's own snapshot
+    /// if a source does not deliver.
     pub(crate) fn tend_snapshots(&mut self) {
         let floor = self.log.base().index;
         let patience = self.config.election_timeout_min;
@@ -173,7 +173,7 @@ impl Raft {
         self.outbox.send(pulling.source, question);
     }
 
-    /// Somebody pulls a snapshot from this node.
+    /// A follower pulls a snapshot from this node.
     pub(crate) fn on_pull_snapshot(&mut self, from: NodeId, question: PullSnapshot) {
         let member = self.memberships.current().contains(from);
         let installing = |it: &Receiving| it.installing;
@@ -207,7 +207,7 @@ impl Raft {
         });
     }
 
-    /// The driver read a piece for somebody who pulls.
+    /// The driver has read a chunk for a pulling follower.
     pub(crate) fn answer_pull(&mut self, chunk: ChunkRead) {
         let base = self.base_at(chunk.index);
         let term = self.hard_state.term;
@@ -248,7 +248,7 @@ impl Raft {
         self.read_for(pulled);
     }
 
-    /// Forgets pulls that nobody continues; all of them when this node leads.
+    /// Drops abandoned pulls; all pulls if this node leads.
     pub(crate) fn expire_pulls(&mut self) {
         if self.pulled.is_empty() {
             return;

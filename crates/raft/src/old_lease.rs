@@ -53,7 +53,7 @@ impl OldLeases {
         self.term = self.term.max(term);
     }
 
-    /// What may be left. `longest` is the longest lease that somebody knows of.
+    /// The remaining time. `longest` is the longest lease that any member knows of.
     fn remaining(&self, now: Instant, longest: Duration) -> Duration {
         let forgotten = self
             .started
@@ -84,7 +84,7 @@ impl Raft {
         self.policies().fold(newest, LeasePolicy::both)
     }
 
-    /// The longest lease that anybody may have under any of them.
+    /// The longest lease that any member may hold under any of them.
     pub(crate) fn longest_lease(&self) -> Duration {
         let longest = self.policies().map(LeasePolicy::longest).max();
         self.own_length(longest.unwrap_or_default())
@@ -160,7 +160,7 @@ impl Raft {
                 inherit: Duration::ZERO,
             };
         };
-        // As long as it might have to wait; nobody after it has to wait for longer.
+        // Its own longest possible wait; no later leader waits longer.
         let own = self.old.remaining(self.now, longest);
         let wait = self.log_lease_end().since(self.now).max(own);
         let inherit = if void {
@@ -191,7 +191,7 @@ impl Raft {
         if !bounded {
             return by_drift;
         }
-        // Nobody holds a lease longer than either clock says.
+        // No member holds a lease for longer than either clock says.
         self.appended_by
             .and_then(|by| self.true_clock.passes(by, longest, self.now))
             .map_or(by_drift, |by_interval| by_drift.min(by_interval))

@@ -27,7 +27,7 @@ use crate::message::{
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct WriteNumber(u64);
 
-/// What must reach the disk before anything that depends on it may be sent.
+/// The state that must be durable before anything that depends on it is sent.
 #[derive(Debug)]
 #[must_use = "a lost Persist blocks the node for ever"]
 pub struct Persist {
@@ -135,7 +135,7 @@ impl Persister {
         self.hard_state_dirty = true;
     }
 
-    /// The log was cut: no write under way counts beyond the cut, whatever it wrote.
+    /// The log was truncated: no write in flight counts beyond that point.
     pub(crate) fn truncated(&mut self, from: LogIndex, keep_completions: bool) {
         let last = from.previous();
         self.handed = self.handed.min(last);
@@ -263,7 +263,7 @@ impl Persister {
         number <= self.completed
     }
 
-    /// Since when the oldest write has been under way.
+    /// The start of the oldest write in flight.
     pub(crate) fn waiting_since(&self) -> Option<Instant> {
         self.under_way.front().map(|write| write.since)
     }
@@ -365,7 +365,7 @@ impl Promising for RequestVoteReply {}
 impl Promising for AppendEntriesReply {}
 impl Promising for InstallSnapshotReply {}
 
-/// Messages on their way out, and promises that wait for the disk.
+/// Outgoing messages, including acknowledgements that wait for the disk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     ready: VecDeque<Envelope>,

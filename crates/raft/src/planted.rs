@@ -68,7 +68,7 @@ pub enum PlantedBug {
     MixedLeaseLengths,
     /// A successor trusts that a lease was given up although the log went on since.
     VoidLeaseAnywhere,
-    /// Nobody tells the core that its clock leapt.
+    /// The core is not told that its clock jumped.
     ClockJumpUnnoticed,
 }
 

@@ -13,14 +13,16 @@ use core::time::Duration;
 use crate::config::Lease;
 use crate::limits::{DRIFT_PPM_MAX, LEASE_MAX, LEASE_MIN};
 
-/// Who may answer a linearizable read without asking anybody, and who waits for whom.
+/// The policy by which a leader serves linearizable reads without a round trip, and by which its
+/// successor waits.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LeasePolicy {
-    /// Followers promise to elect nobody else for a while, as each is configured
-    /// ([`crate::Config::lease`]); they tell how long (thesis, section 6.4.1). Elections wait.
+    /// Followers promise not to elect another leader for their configured time
+    /// ([`crate::Config::lease`]), and report that time (Raft thesis, section 6.4.1). Elections
+    /// wait.
     #[default]
     Promised,
-    /// Nobody: each batch of reads costs a round of heartbeats. Needs no clock.
+    /// No lease: each batch of reads costs a round of heartbeats. Needs no clock.
     Off,
     /// Heartbeats carry the lease. Voters tell candidates what they know of old leases, and a
     /// new leader neither serves nor takes writes until those are over.
@@ -31,7 +33,7 @@ pub enum LeasePolicy {
     Log(Lease, LeaseClock),
 }
 
-/// What a lease in the log is measured with.
+/// The clock that measures a lease in the log.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum LeaseClock {
     /// Each node's own clock, which runs at about the right rate.
@@ -47,7 +49,7 @@ impl LeasePolicy {
     ///
     /// # Errors
     ///
-    /// Says what no group should have.
+    /// A policy that no group should have.
     pub fn validate(self) -> Result<(), LeasePolicyError> {
         let Some(lease) = self.lease() else {
             return Ok(());

@@ -15,7 +15,7 @@ use crate::progress::{PeerProgress, ProgressState};
 /// Entries that a successor may lack: it gets them before it takes over.
 const LAG_MAX: u64 = 1_000;
 
-/// What a leader has seen of better placed voters. To be made anew when it leads no more.
+/// A leader's observations of voters in more preferred zones. Must be reset when it stops leading.
 #[derive(Clone, Debug, Default)]
 pub struct Preference {
     /// Since when each was fit to lead at every look.
@@ -23,11 +23,12 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// Looks at the followers of the leader `own`: who should take over now, if anybody.
+    /// Checks the followers of the leader `own`, and returns the one that should take over now, if
+    /// any.
     ///
-    /// `silence_max` is how long a voter may not have been heard and still count as there, and
-    /// `patience` how long it must have been fit without a break. A voter that is named has to
-    /// prove itself anew, so one that doesn't take over isn't asked again at once.
+    /// A voter counts as alive if it was heard within `silence_max`, and must have been fit without
+    /// a break for `patience`. A returned voter must qualify again, so one that does not take over
+    /// is not asked again at once.
     pub fn look(
         &mut self,
         now: Instant,

@@ -14,7 +14,7 @@ use crate::entry::LogBase;
 use crate::fetch::FetchId;
 use crate::message::{Round, Session, SnapshotId};
 
-/// How a leader treats a follower at the moment.
+/// The replication state of a follower.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ProgressState {
     /// One message at a time, to find where the logs agree.
@@ -38,7 +38,7 @@ pub struct PeerProgress {
     pub matched: LogIndex,
     /// The next entry to send.
     pub next: LogIndex,
-    /// How it is treated.
+    /// Its replication state.
     pub state: ProgressState,
     /// Entries of the leader that it isn't known to have.
     pub lag: u64,
@@ -91,7 +91,7 @@ pub(crate) struct Peer {
     pub(crate) heartbeat_due: bool,
 }
 
-/// What is under way to a follower.
+/// The data in flight to a follower.
 #[derive(Clone, Debug)]
 pub(crate) enum Flow {
     /// One message at a time; `waiting` for its answer.
@@ -131,7 +131,7 @@ impl Inflight {
     }
 }
 
-/// A snapshot on its way to a follower.
+/// A snapshot being sent to a follower.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sending {
     /// Which one; chosen by the driver with its first piece.
@@ -142,7 +142,7 @@ pub(crate) struct Sending {
     pub(crate) reading: bool,
     /// When the last piece was sent or asked for.
     pub(crate) since: Instant,
-    /// Nobody has decided yet who sends it.
+    /// Its sender has not been chosen yet.
     pub(crate) undecided: bool,
     /// The member that the follower gets it from, if not from here.
     pub(crate) source: Option<NodeId>,

@@ -11,7 +11,7 @@ use stdx::LogIndex;
 use crate::entry::Entry;
 use crate::raft::Proposed;
 
-/// What became of a proposal whose place in the log is about to be applied, and who waits for it.
+/// The outcome of a proposal whose index is about to be applied, with its waiter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Fate<W> {
     /// This is its entry.
@@ -20,7 +20,7 @@ pub enum Fate<W> {
     Displaced(W),
 }
 
-/// The proposals of one member that aren't applied yet, each with whoever waits.
+/// One member's unapplied proposals, each with its waiter.
 #[derive(Clone, Debug)]
 pub struct Proposals<W> {
     /// By index.
@@ -76,12 +76,12 @@ impl<W> Proposals<W> {
         }
     }
 
-    /// Who has to be told that the outcome is unknown.
+    /// The next waiter whose outcome is unknown.
     pub fn poll_unknown(&mut self) -> Option<W> {
         self.unknown.pop_front()
     }
 
-    /// Who has been waiting longest, if anybody waits.
+    /// The oldest waiter, if any.
     #[must_use]
     pub fn oldest(&self) -> Option<&W> {
         self.waiting.front().map(|(_, waiter)| waiter)

@@ -22,7 +22,7 @@ use crate::wire::DecodeError;
 
 const WORD_BYTES: usize = 8;
 
-/// "This node is there, and dozes as the leader of these groups."
+/// A node heartbeat: the node is alive, and is the quiesced leader of these groups.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Pulse(
     // Invariant: an odd number of words.
@@ -72,17 +72,18 @@ impl Pulse {
     }
 }
 
-/// The pulses of one node: its own, and those that it hears. Without them no group dozes.
+/// One node's sent and received node heartbeats. Groups cannot quiesce without them.
 ///
-/// Whoever drives the node's groups calls [`Self::look_at`] when one has done something, sends what [`Self::on_timeout`] returns
-/// to all other nodes, and passes [`Self::poll_tiding`] on to [`Raft::on_tiding`].
+/// The driver calls [`Self::look_at`] after a group has acted, sends the result of
+/// [`Self::on_timeout`] to all other nodes, and passes [`Self::poll_tiding`] on to
+/// [`Raft::on_tiding`].
 #[derive(Clone, Debug)]
 pub struct Pulses {
     life: u64,
     interval: Duration,
     silence_max: Duration,
     due: Instant,
-    /// The groups that this node leads and that doze.
+    /// The quiesced groups that this node leads.
     dozing: BTreeMap<GroupId, Term>,
     /// The same as it was last sent, unless it has changed.
     own: Option<Pulse>,
@@ -107,7 +108,7 @@ impl Pulses {
         }
     }
 
-    /// Lets a group doze if it can, and notes whether it does.
+    /// Quiesces a group if possible, and records its state.
     pub fn look_at(&mut self, group: GroupId, raft: &mut Raft) {
         raft.doze(|node| self.heard.contains_key(&node));
         if !(raft.is_leader() && raft.dozes()) {
@@ -156,12 +157,12 @@ impl Pulses {
         self.due
     }
 
-    /// What a group has to be told, if it is here.
+    /// The next liveness event, with its group, which may not be on this node.
     pub fn poll_tiding(&mut self) -> Option<(GroupId, Tiding)> {
         self.tidings.pop_front()
     }
 
-    /// Makes tidings of the difference between two pulses of a node; `None` is silence.
+    /// Derives liveness events from two successive heartbeats of a node; `None` is silence.
     fn tell(&mut self, node: NodeId, heard: Instant, old: Option<&Pulse>, new: Option<&Pulse>) {
         if old.map(Pulse::life) != new.map(Pulse::life) {
             for group in self.dozing.keys() {

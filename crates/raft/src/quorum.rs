@@ -40,8 +40,8 @@ pub fn majority_value(values: impl Iterator<Item = u64>) -> u64 {
     value
 }
 
-/// The highest value that somebody in each of `count` zones has reached; zero if there are
-/// fewer zones. Who is in no zone doesn't count.
+/// The highest value that a member in each of `count` zones has reached; zero if there are fewer
+/// zones. Members without a zone do not count.
 pub(crate) fn zones_value<'a>(
     values: impl Iterator<Item = (Option<&'a Zone>, u64)>,
     count: u8,
@@ -75,7 +75,7 @@ pub fn majority_value_naive(values: &[u64]) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-/// How an election stands.
+/// The state of an election.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Tally {
     /// A quorum said yes.

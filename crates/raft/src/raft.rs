@@ -31,7 +31,7 @@ use crate::replication::Leader;
 use crate::snapshot::{Receiving, SnapshotAction};
 use crate::true_time::TrueClock;
 
-/// Where a proposal stands in the log, if its term lasts.
+/// A proposal's position in the log, provided that its term lasts.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Proposed {
     /// The term it was appended in. An entry of another term at `index` means that it
@@ -79,7 +79,7 @@ pub struct Raft {
     pub(crate) pulled: Vec<Pulled>,
     pub(crate) events: VecDeque<Event>,
     pub(crate) disk: DiskHealth,
-    /// The newest leader whose node says that it dozes.
+    /// The newest leader whose node reports it as quiesced.
     pub(crate) vouched: Option<(Term, NodeId)>,
 }
 
@@ -176,7 +176,7 @@ impl Raft {
         raft
     }
 
-    /// Says that this node had a log of this group before, which ended there, and gave it up when it left.
+    /// Records where this node's earlier log of this group ended, which it discarded when it left.
     ///
     /// It goes on voting as if it still had it. Who left and came back with nothing would else vote for a candidate that
     /// missed both, and several of them could make it lead although it lacks committed entries.
@@ -184,7 +184,7 @@ impl Raft {
         self.given_up = self.given_up.max((last_term, last_index));
     }
 
-    /// What [`Self::remember_end`] has to be told if this node leaves now and comes back.
+    /// The arguments for [`Self::remember_end`] if this node leaves now and rejoins.
     #[must_use]
     pub fn end_to_remember(&self) -> (Term, LogIndex) {
         let end = (self.log.last_term(), self.log.last_index());
@@ -307,13 +307,13 @@ impl Raft {
         Ok(self.append_own(Payload::Data(data)))
     }
 
-    /// What to write to disk next.
+    /// The next write to disk.
     pub fn poll_persist(&mut self) -> Option<Persist> {
         self.persister
             .next_write(self.now, self.hard_state, &mut self.log)
     }
 
-    /// What to send next.
+    /// The next message to send.
     pub fn poll_transmit(&mut self) -> Option<Envelope> {
         if let Some(envelope) = self.outbox.pop() {
             return Some(envelope);
@@ -323,17 +323,17 @@ impl Raft {
         self.outbox.pop()
     }
 
-    /// Which entries to read from disk next.
+    /// The next entries to read from disk.
     pub fn poll_fetch(&mut self) -> Option<Fetch> {
         self.fetches.pop()
     }
 
-    /// What to do about snapshots next.
+    /// The next snapshot action.
     pub fn poll_snapshot(&mut self) -> Option<SnapshotAction> {
         self.snapshot_actions.pop_front()
     }
 
-    /// What happened.
+    /// The next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -369,7 +369,7 @@ impl Raft {
         self.hard_state.term
     }
 
-    /// Whom this node voted for in [`Self::term`].
+    /// This node's vote in [`Self::term`].
     #[must_use]
     pub const fn vote(&self) -> Option<NodeId> {
         self.hard_state.vote
@@ -386,7 +386,7 @@ impl Raft {
         }
     }
 
-    /// Who leads this term, as far as known; possibly this node.
+    /// The leader of this term, if known; possibly this node.
     #[must_use]
     pub const fn leader(&self) -> Option<NodeId> {
         match &self.role {
@@ -396,7 +396,7 @@ impl Raft {
         }
     }
 
-    /// Where the log begins.
+    /// The start of the log.
     #[must_use]
     pub const fn base(&self) -> &LogBase {
         self.log.base()
@@ -426,13 +426,13 @@ impl Raft {
         self.persister.durable()
     }
 
-    /// What is known to be committed.
+    /// The commit index.
     #[must_use]
     pub const fn committed(&self) -> LogIndex {
         self.commit
     }
 
-    /// What the state machine has applied.
+    /// The state machine's applied index.
     #[must_use]
     pub const fn applied(&self) -> LogIndex {
         self.applied

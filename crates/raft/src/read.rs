@@ -27,7 +27,7 @@ use crate::planted::planted;
 use crate::raft::{Raft, Role};
 use crate::replication::Leader;
 
-/// Rounds for reads that a leader has under way at once; heartbeats come on top.
+/// The limit on a leader's read rounds in flight, not counting heartbeats.
 const READ_ROUNDS_MAX: usize = 8;
 
 /// Who waits for a read.
@@ -121,9 +121,9 @@ impl Raft {
         Ok(())
     }
 
-    /// The index that must be applied before a leader's lease counts for reads: everything
-    /// it has committed, since followers told of it may have shown it to somebody already.
-    /// `None` unless this node leads and its term's first entry is committed.
+    /// The index that must be applied before a leader's lease covers reads: its commit index, since
+    /// followers may already have served those entries. `None` unless this node leads and has
+    /// committed an entry of its term.
     #[must_use]
     pub fn read_floor(&self) -> Option<LogIndex> {
         let Role::Leader(leader) = &self.role else {
@@ -288,7 +288,7 @@ impl Raft {
         }
     }
 
-    /// Sends what has gathered to the leader, in one question.
+    /// Forwards the batched reads to the leader in one request.
     pub(crate) fn forward_reads(&mut self) {
         let full = self.readers.forwarded.len() >= FORWARDED_BATCHES_MAX;
         let (false, false, Some(to)) = (self.readers.forming.is_empty(), full, self.leader())
@@ -315,7 +315,7 @@ impl Raft {
 }
 
 impl Leader {
-    /// Gives the reads that have gathered a round of their own.
+    /// Starts a round for the batched reads.
     pub(crate) fn start_read_round(&mut self, now: Instant, commit: LogIndex, config: &Config) {
         let known = commit >= self.term_start || planted!(config, ReadBeforeNoop);
         if self.reads.forming.is_empty() || !known || self.reads.asked.len() >= READ_ROUNDS_MAX {

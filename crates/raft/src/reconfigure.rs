@@ -98,8 +98,8 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        // Whoever was here when the term began belongs to it; whoever comes later belongs
-        // to the entry that added it.
+        // A member from the start of the term has the term's session; a later one has the session
+        // of the entry that added it.
         let session = Session(index.max(leader.term_start).get());
         let mut old = core::mem::take(&mut leader.peers);
         leader.seat = seat(self.id);

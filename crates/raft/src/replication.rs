@@ -225,7 +225,7 @@ impl Raft {
         self.probe_disk();
     }
 
-    /// Sends whatever may be sent to anybody.
+    /// Sends all that may be sent to each follower.
     pub(crate) fn replicate(&mut self) {
         self.refresh_grants();
         let lease = self.lease_grant();
@@ -354,7 +354,7 @@ impl Raft {
         true
     }
 
-    /// Somebody reads at a follower, and waits until it has applied this.
+    /// A read at a follower is waiting for this index to be applied.
     pub(crate) fn hurry_commit(&mut self, follower: NodeId, index: LogIndex) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer_mut(follower)
@@ -416,8 +416,8 @@ impl Raft {
         self.trim_cache();
     }
 
-    /// Keeps fewer entries in memory than [`Config::log_cache_bytes`] allows: `bytes_max` of those that followers lack, and
-    /// `spare_bytes` of those that nobody is known to need.
+    /// Shrinks the entry cache below [`Config::log_cache_bytes`]: to `bytes_max` of entries that
+    /// followers lack, and `spare_bytes` of entries that no member is known to need.
     pub fn shrink_cache(&mut self, bytes_max: usize, spare_bytes: usize) {
         let peers = self.leading().into_iter().flat_map(|it| &it.peers);
         let everywhere = peers.fold(self.applied, |least, peer| least.min(peer.matched));

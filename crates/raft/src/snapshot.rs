@@ -22,7 +22,7 @@ use crate::planted::planted;
 use crate::progress::{Flow, Peer, Sending};
 use crate::raft::{Raft, Role};
 
-/// What the driver has to do about snapshots.
+/// A snapshot action for the driver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum SnapshotAction {
     /// At the sender: read a piece and answer with
@@ -94,7 +94,7 @@ pub struct ChunkRead {
     pub done: bool,
 }
 
-/// What the driver couldn't do.
+/// A snapshot action that failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum SnapshotFailure {
     /// Reading for this follower; the transfer starts over later.
@@ -109,7 +109,7 @@ pub enum SnapshotFailure {
     },
 }
 
-/// A snapshot on its way in.
+/// A snapshot being received.
 #[derive(Clone, Debug)]
 pub(crate) struct Receiving {
     /// The leader, who is told how far it is.
@@ -133,7 +133,7 @@ impl Receiving {
     }
 }
 
-/// A piece of a snapshot, whoever sent it; its checksum is right.
+/// A snapshot chunk from any sender, with a verified checksum.
 #[derive(Clone, Debug)]
 pub(crate) struct Piece {
     pub(crate) base: LogBase,
@@ -361,8 +361,8 @@ impl Raft {
             return;
         }
         if piece.offset != receiving.held {
-            // Whoever pulls asks again when the leader repeats its offer: asking for each
-            // piece that came twice would double them for good.
+            // A pulling follower asks again when the leader repeats its offer. Asking after every
+            // duplicate chunk would duplicate all later chunks.
             if self.pulling.is_none() {
                 let outcome = SnapshotOutcome::Received {
                     offset: receiving.held,

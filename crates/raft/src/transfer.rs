@@ -68,7 +68,7 @@ impl Raft {
         if let Some(to) = leader.transfer_target() {
             return Err(TransferError::InProgress { to });
         }
-        // Only voters of the newest configuration: one on its way out can't stay.
+        // Only voters of the newest configuration: one that is being removed cannot stay leader.
         let to = match to {
             Some(to) if leader.peer(to).is_some_and(|peer| peer.seat.incoming) => to,
             Some(to) => return Err(TransferError::NotVoter { to }),
@@ -121,8 +121,9 @@ impl Raft {
             && leader.peer(from).is_some_and(|peer| peer.matched == last);
         if ready {
             let number = leader.transfers.number;
-            // Whoever was before this leader has no lease: it has committed something. Nothing is
-            // said where there is nothing to wait for, so that nodes without leases understand it.
+            // No earlier leader has a lease, because this one has committed an entry. The field is
+            // omitted when there is nothing to wait for, so that nodes without leases understand
+            // the message.
             let leases = !self.longest_lease().is_zero();
             let void_at = if leases && self.commit >= leader.term_start {
                 last
@@ -176,8 +177,8 @@ impl Raft {
             return;
         };
         leader.transfers.revoked = leader.transfers.number;
-        // A lease in the log begins anew with what is appended from now on: whoever still
-        // uses the ticket has a log that ends before.
+        // A lease in the log restarts with the next appended entry: a member that still uses the
+        // ticket has a log that ends earlier.
         if !planted!(self.config, LeaseKeptOnTransfer) {
             leader.log_lease.void();
         }
@@ -201,7 +202,7 @@ impl Raft {
     }
 
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, request: TimeoutNow) {
-        // A request that was delayed into another term is nobody's wish any more.
+        // A request that was delayed into another term is obsolete.
         if request.term != self.hard_state.term || self.leader() != Some(from) {
             return;
         }

@@ -58,7 +58,7 @@ pub struct ZoneError;
 pub struct Zones {
     /// The zone of each member; who isn't here is in none.
     pub homes: BTreeMap<NodeId, Zone>,
-    /// Where leaders should be, the best first; all other places are equally good, and worse.
+    /// The preferred zones for leaders, best first; all others rank equally, below them.
     pub preferred: Vec<Zone>,
     /// In how many zones voters must have an entry before it is committed. Up to 1, a majority
     /// is enough wherever it is. Voters without a zone don't count.
@@ -84,7 +84,7 @@ impl Zones {
         zones.len()
     }
 
-    /// How well placed a member is to lead: the less the better.
+    /// A member's rank as a leader; lower is better.
     #[must_use]
     pub fn rank(&self, id: NodeId) -> usize {
         let home = self.home(id);
@@ -141,7 +141,7 @@ pub enum ZoneChange {
 }
 
 impl Membership {
-    /// The same members, and the same step of a change that is under way, with other zones.
+    /// The same members, at the same step of any change in progress, with changed zones.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! Where a backup goes, and where it is read from: a file, an object, standard output.
+//! A backup's destination or source: a file, an object, or standard output.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, IsTerminal as _, Read, Write};

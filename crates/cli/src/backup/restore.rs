@@ -29,7 +29,7 @@ use crate::serve::Signals;
 
 /// Bytes of records in a step: as much as nodes put into an entry.
 const STEP_BYTES: usize = 1 << 20;
-/// Steps that are on their way at once.
+/// The number of steps in flight.
 const STEPS_AT_ONCE: usize = 4;
 /// A step may take so long, elections included; the cluster itself gives up after a minute.
 const STEP_TIMEOUT: Duration = Duration::from_secs(50);
@@ -124,7 +124,7 @@ fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
         let records = contents.next().map_err(unreadable)?;
         let length = records.map_or(usize::MAX / 2, <[u8]>::len);
         if !piece.is_empty() && piece.len() + length > STEP_BYTES {
-            // Whoever doesn't take it says why.
+            // If the receiver has stopped, it reports why.
             if pieces.blocking_send(piece.split().freeze()).is_err() {
                 return Ok(());
             }

@@ -27,7 +27,7 @@ const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Who makes certificates.
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate, which everybody gets.
+    /// The CA's certificate, which every node and client gets.
     certificate: String,
     /// The certificate has a subject key identifier that issued certificates can refer to.
     has_key_id: bool,
@@ -230,7 +230,7 @@ fn write_secret(path: &Path, text: &str) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// A number that is another one each time; nobody has to be unable to guess it.
+/// A varying number; it need not be unpredictable.
 fn rand() -> u32 {
     use std::hash::{BuildHasher as _, Hasher as _};
     let number = std::hash::RandomState::new().build_hasher().finish();

@@ -85,8 +85,8 @@ impl Doors {
         )
     }
 
-    /// Finishes what is under way and closes. A client that keeps its connection is left behind:
-    /// the node has stopped, so there is nothing more to get.
+    /// Finishes the requests in flight and closes. Idle connections are not waited for, because the
+    /// node has stopped.
     pub(crate) async fn close(self) {
         self.stop.send_replace(true);
         self.resp.shutdown().await;
@@ -109,6 +109,6 @@ impl Doors {
 }
 
 async fn stopped(mut stopping: watch::Receiver<bool>) {
-    // An error means that the doors were dropped: time to stop as well.
+    // An error means that the frontends were dropped, which also means stop.
     let _gone = stopping.wait_for(|stop| *stop).await;
 }

@@ -1,4 +1,4 @@
-//! How far slots are: a bar on a terminal, now and then a line elsewhere, and what it came to.
+//! Migration progress: a bar on a terminal, occasional lines elsewhere, and a summary.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ const LINE_EVERY: Duration = Duration::from_secs(2);
 /// When nothing has moved for so long, something is in the way.
 const STALLED: Duration = Duration::from_secs(10);
 
-/// Slots that leave a group, or have left it, for people and for programs.
+/// The slots that leave a group, for text and JSON output.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Leaving {
     group: u64,
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(Leaving::from(&one).line().as_deref(), Some(line));
         let end = "2,000 slots with 20.00 MiB moved in 5s; writes to them waited 3 ms at most";
         assert_eq!(moved(&configuration).as_deref(), Some(end));
-        // Nobody takes what the second one gives.
+        // The second group's slots have no destination.
         configuration.departures[1].left_ms = None;
         configuration.departures[1].bytes_per_second = 0;
         let words = Leaving::all(&configuration).words();

@@ -1,4 +1,4 @@
-//! How the number of groups follows the load, as people say it and read it.
+//! Parses and formats the settings by which the number of groups follows the load.
 
 use std::str::FromStr;
 

@@ -25,7 +25,7 @@ pub(crate) enum Event {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum End {
     InOrder,
-    /// In another way, for people.
+    /// Any other exit, described for the user.
     Otherwise(String),
 }
 
@@ -159,7 +159,7 @@ async fn watch(
         Ok(status) => describe(status),
         Err(error) => End::Otherwise(format!("its end could not be observed ({error})")),
     };
-    // Nobody listens any longer when the parent itself is ending.
+    // The receiver is gone when the parent itself is exiting.
     let _ended = events.send(Event::Ended { node, how }).await;
 }
 

@@ -1,4 +1,4 @@
-//! What `kontiki up` says first: where the nodes are, and how to talk to them.
+//! The banner of `kontiki up`: the nodes' addresses, and how to connect.
 
 use std::fmt::Write as _;
 use std::path::Path;

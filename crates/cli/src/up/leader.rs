@@ -1,5 +1,5 @@
-//! The first node leads, when all are well: most people connect to its port, and whoever leads answers
-//! without asking another node.
+//! Makes the first node the leader when all are healthy: most clients connect to its port, and a
+//! leader answers without forwarding.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::client::committed;
 
-/// It is a convenience: nobody waits for it for longer.
+/// Short, because this is only a convenience.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Entries that the first node may lack and still take over at once.
 const LAG_MAX: u64 = 1_000;
@@ -21,7 +21,7 @@ pub(crate) struct Led {
     pub(crate) cluster: String,
 }
 
-/// Has the first node lead if nothing speaks against it. `None` if nobody can say who leads.
+/// Transfers leadership to the first node if possible. `None` if the leader is unknown.
 pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<Led> {
     match timeout(PATIENCE, transfer(options)).await {
         Ok(Ok(led)) => led,

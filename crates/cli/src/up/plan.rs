@@ -1,4 +1,4 @@
-//! What `kontiki up` is going to start: checked against the ports and the directory first.
+//! The cluster that `kontiki up` will start, checked against the ports and the directory first.
 
 use std::collections::hash_map::RandomState;
 use std::fs;
@@ -20,13 +20,13 @@ use crate::up::lock::{Claim, LOCK_FILES};
 /// The file that makes a directory a cluster's.
 pub(crate) const SHAPE_FILE: &str = "cluster.toml";
 const SHAPE_VERSION: u32 = 1;
-/// More on one machine helps nobody.
+/// More nodes on one machine are of no use.
 const NODES_MAX: u16 = 9;
 
 /// The cluster's authority, and the certificate that all nodes share, below the data directory.
 const TLS_DIR: &str = "tls";
 pub(crate) const NODE_TLS_DIR: &str = "node";
-/// As long as anybody will try it.
+/// Long enough for any local experiment.
 const CERTIFICATE_DAYS: u32 = 3_650;
 
 /// What a directory holds; written once.
@@ -40,7 +40,7 @@ struct Shape {
     cluster_name: String,
 }
 
-/// A cluster that can be started, by nobody else as long as this lives.
+/// A cluster that can be started. Its directory stays locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) claim: Claim,
@@ -66,7 +66,7 @@ pub(crate) struct NodePlan {
     pub(crate) resp: SocketAddr,
     pub(crate) grpc: SocketAddr,
     pub(crate) http: SocketAddr,
-    /// `None`: the line door stays closed.
+    /// `None` disables the line frontend.
     pub(crate) line: Option<SocketAddr>,
 }
 
@@ -99,7 +99,7 @@ impl Plan {
             );
         }
         let (claim, shape) = if let Some(shape) = old {
-            // First, because whoever runs this cluster probably has the ports too.
+            // First, because a process that runs this cluster probably holds the ports too.
             let claim = Claim::new(&args.data_dir)?;
             check_ports(args, shape.nodes)?;
             (claim, shape)
@@ -232,7 +232,7 @@ fn check_ports(args: &UpArgs, count: u16) -> Result<()> {
     Ok(())
 }
 
-/// Makes a certificate for the nodes, anew at each start, and the authority if there is none.
+/// Issues a new certificate for the nodes at each start, and creates the CA if there is none.
 fn make_certificates(dir: &Path) -> Result<()> {
     let authority = if dir.exists() {
         Authority::open(dir)
