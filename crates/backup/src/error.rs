@@ -19,7 +19,7 @@ pub enum BackupError {
         known: u32,
     },
     /// Its end is missing.
-    #[error("the backup is cut off: it ends at byte {at}, and more should follow")]
+    #[error("the backup is truncated: it ends at byte {at}, and more should follow")]
     Cut {
         /// How long it is.
         at: u64,

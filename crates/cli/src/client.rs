@@ -162,7 +162,7 @@ fn advice(failed: &Failed) -> &'static str {
         Code::Unauthenticated => {
             "name a user with --user; the password is in KONTIKI_PASSWORD, or asked for"
         }
-        Code::PermissionDenied => "`kontiki user allow` gives rights",
+        Code::PermissionDenied => "`kontiki user allow` grants permissions",
         Code::Unimplemented => {
             "name a node's gRPC port with --endpoint, such as 127.0.0.1:7379; with --tls-dir if it encrypts"
         }

@@ -35,7 +35,7 @@ const SIGNALLED: i32 = 128;
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// How long a place in the queue is given back before this process ends anyway.
-const FAREWELL: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Run a command while holding a lock.
 ///
@@ -165,7 +165,7 @@ async fn hold(args: &LockArgs, client: &Client, mut command: Command) -> Result<
         signal = signals.next() => {
             let left = client.leave_lock(args.name.clone(), owner.clone());
             // If it fails, the place in the queue ends by itself.
-            drop(timeout(FAREWELL, left).await);
+            drop(timeout(GRACE_PERIOD, left).await);
             return Ok(code_of_signal(signal.as_raw()));
         }
         never = tell_who_holds(client, &args.name) => match never {},

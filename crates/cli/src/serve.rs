@@ -20,9 +20,9 @@ use crate::config::{self, Settings};
 use crate::error::Hint;
 use crate::up::SHAPE_FILE;
 
-mod doors;
+mod frontends;
 
-use doors::Doors;
+use frontends::Frontends;
 
 /// What a line begins with when a node, or a cluster, serves.
 pub(crate) const READY: &str = "ready";
@@ -107,8 +107,8 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let mut node = Node::start(config)
         .await
         .with_context(|| format!("cannot start node {id}"))?;
-    let doors = Doors::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
-    println!("listening: {}", doors.addresses());
+    let frontends = Frontends::open(&mut node, recorder, &resp, line.as_ref(), &http_listen)?;
+    println!("listening: {}", frontends.addresses());
     let mut failed = node.failed();
     let handle = node.handle();
     let parent = parent_gone(serve.as_child);
@@ -147,7 +147,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     }
     // Leadership is transferred while the frontends still answer.
     tokio::select! {
-        () = stop(handle, doors, together) => Ok(ExitCode::SUCCESS),
+        () = stop(handle, frontends, together) => Ok(ExitCode::SUCCESS),
         () = signals.asked() => {
             bail!(Hint::new("asked twice to stop: ended at once", "nothing is lost, as after a crash"));
         }
@@ -189,13 +189,13 @@ fn allow_many_files() {
 }
 
 /// Ends the node. `together`: the parent ends the whole cluster.
-async fn stop(handle: kv::node::Handle, doors: Doors, together: bool) {
+async fn stop(handle: kv::node::Handle, frontends: Frontends, together: bool) {
     if together {
         handle.shutdown_together().await;
     } else {
         handle.shutdown().await;
     }
-    doors.close().await;
+    frontends.close().await;
 }
 
 /// The signals that ask a program to stop.

@@ -394,7 +394,10 @@ async fn watch(client: &Client, next: &Configuration) -> Result<Configuration> {
         if present.number > next.number {
             display.end();
             bail!(Hint::new(
-                format!("somebody made configuration {} meanwhile", present.number),
+                format!(
+                    "another client has made configuration {} meanwhile",
+                    present.number
+                ),
                 "`kontiki shard query` shows where the slots are"
             ));
         }

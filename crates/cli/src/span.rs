@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A span: `2s`, `500ms`, `1.5s`, `10m`, `1h`.
+/// A duration: `2s`, `500ms`, `1.5s`, `10m`, `1h`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Span(pub(crate) Duration);
 
@@ -12,15 +12,7 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let refused = || format!("not a span of time: {text:?} (write 500ms, 2s, 10m or 1h)");
-        let units = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
-        let mut parts = units
-            .iter()
-            .filter_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)));
-        let (number, unit) = parts.next().ok_or_else(refused)?;
-        let number: f64 = number.trim().parse().map_err(|_| refused())?;
-        let span = Duration::try_from_secs_f64(number * unit).map_err(|_| refused())?;
-        Ok(Self(span))
+        stdx::duration::parse(text).map(Self)
     }
 }
 

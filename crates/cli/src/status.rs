@@ -425,7 +425,7 @@ impl Cluster {
         for id in &self.cut_off {
             let leader = self.leader;
             text.push_str(&format!(
-                "\nnode {id} is cut off from the leader: look at the network between it and node {leader}\n"
+                "\nnode {id} is partitioned from the leader: check the network between it and node {leader}\n"
             ));
         }
         for (id, reason) in &self.unreachable {
@@ -660,7 +660,7 @@ mod tests {
         assert!(
             cluster
                 .table()
-                .contains("node 1 is cut off from the leader")
+                .contains("node 1 is partitioned from the leader")
         );
     }
 

@@ -20,7 +20,7 @@ const USUAL: [&str; 6] = [
     "+info",
 ];
 /// The user that an unauthenticated client acts as.
-const ANYBODY: &str = "default";
+const DEFAULT_USER: &str = "default";
 
 /// Manages the users of a cluster, which apply to Redis clients, gRPC, HTTP and the line protocol.
 ///
@@ -167,7 +167,7 @@ async fn add(
     let added = connection.set_user(name, bytes(rules), UserScope::New);
     println!("{}", describe(&committed(added.await)?));
     let users = connection.users().await.committed().unwrap_or_default();
-    let is_open = |user: &User| user.name == ANYBODY && user.on && user.needs_no_password;
+    let is_open = |user: &User| user.name == DEFAULT_USER && user.on && user.needs_no_password;
     if users.iter().any(is_open) {
         eprintln!(
             "note: clients on a node's own machine still need no password; \

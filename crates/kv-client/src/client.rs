@@ -9,12 +9,12 @@
 mod backup;
 mod channels;
 mod credentials;
+mod diagnosis;
 mod lock;
 mod options;
 mod outcome;
 pub(crate) mod session;
 mod shards;
-mod stranger;
 mod users;
 mod watch;
 
@@ -36,6 +36,7 @@ pub use backup::{Backup, RestoreAbandon, RestoreOutcome, RestoreResponse, Restor
 pub use channels::AddressError;
 use channels::{Channels, Target};
 pub use credentials::{Credentials, CredentialsError, Signature, Signed};
+use diagnosis::Search;
 pub use kv_proto::admin::v1::{LeaseClock, LeaseMode, LeasePolicy, StatusResponse};
 pub use kv_proto::kv::v1::{
     Change, Compare, Consistency, Operation, OperationResult, TxnRequest, TxnResponse, Value,
@@ -47,7 +48,6 @@ pub use kv_proto::shard::v1::{
 pub use options::{EnvironmentError, Options};
 pub use outcome::{Failed, Outcome};
 use session::{Sessions, Write};
-use stranger::Search;
 pub use users::{User, UserScope};
 pub use watch::Watch;
 
@@ -391,8 +391,8 @@ impl Client {
             let result = match call.await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
-                    let stranger = self.channels.search().explain(&target, &status).await;
-                    Err(stranger.unwrap_or_else(|| Failed::at(&target.address, &status)))
+                    let diagnosis = self.channels.search().explain(&target, &status).await;
+                    Err(diagnosis.unwrap_or_else(|| Failed::at(&target.address, &status)))
                 }
                 Err(_) => Err(Failed::new(&Status::deadline_exceeded("no answer"))),
             };
@@ -547,12 +547,12 @@ impl Client {
                 }
                 Err(status) => status,
             };
-            let stranger = search.explain(&target, &status).await;
+            let diagnosis = search.explain(&target, &status).await;
             // Who is no node has executed nothing.
-            let executed_nothing = stranger.is_some() || outcome::was_not_executed(&status);
+            let executed_nothing = diagnosis.is_some() || outcome::was_not_executed(&status);
             may_arrive_again |= !executed_nothing;
             let may_repeat = if executed_nothing {
-                stranger.is_some() || outcome::may_work_later(&status)
+                diagnosis.is_some() || outcome::may_work_later(&status)
             } else {
                 repeat == Repeat::Always && status.code() != Code::AlreadyExists
             };
@@ -562,9 +562,9 @@ impl Client {
             let end = search.end(addresses);
             // An attempt that is cut short would leave the outcome unknown.
             if end.is_some() || !may_repeat || Instant::now() + pause * 2 > deadline {
-                let failed = stranger.or_else(|| end.cloned());
+                let failed = diagnosis.or_else(|| end.cloned());
                 let failed = failed.unwrap_or_else(|| Failed::at(&target.address, &status));
-                let outcome = if open && !search.is_among_strangers(addresses) {
+                let outcome = if open && !search.has_found_no_node(addresses) {
                     self.channels.avoid(&target);
                     Outcome::Unknown(failed)
                 } else {
@@ -649,10 +649,10 @@ impl Client {
         hopeless: bool,
         is_late: bool,
     ) -> Option<Failed> {
-        let stranger = search.explain(target, status).await;
+        let diagnosis = search.explain(target, status).await;
         let end = search.end(self.channels.count());
-        if end.is_some() || is_late || hopeless && stranger.is_none() {
-            let failed = stranger.or_else(|| end.cloned());
+        if end.is_some() || is_late || hopeless && diagnosis.is_none() {
+            let failed = diagnosis.or_else(|| end.cloned());
             return Some(failed.unwrap_or_else(|| Failed::at(&target.address, status)));
         }
         None

@@ -147,7 +147,7 @@ impl Lock {
     pub async fn lost(&mut self) -> Arc<str> {
         let lost = self.lost.wait_for(Option::is_some).await;
         let why = lost.ok().and_then(|why| why.clone());
-        why.unwrap_or_else(|| "nobody renews it any more".into())
+        why.unwrap_or_else(|| "its renewal task has stopped".into())
     }
 
     /// Frees the lock, so that the next one needn't wait until it ends.

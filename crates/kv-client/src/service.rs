@@ -193,7 +193,7 @@ fn refusal(peer: &Peer) -> Status {
             name = String::from_utf8_lossy(name)
         )),
         _ => Status::unauthenticated(
-            "say who you are: a certificate belongs into --tls-dir, `kontiki cert client` makes one",
+            "authentication required: put a certificate in --tls-dir; `kontiki cert client` makes one",
         ),
     }
 }

@@ -136,7 +136,7 @@ impl AccountsService {
             }
             UserError::Exists => Code::AlreadyExists,
             UserError::Missing => Code::NotFound,
-            UserError::Anybody | UserError::NoAdministrator => Code::FailedPrecondition,
+            UserError::DefaultUser | UserError::NoAdministrator => Code::FailedPrecondition,
             UserError::Full => Code::ResourceExhausted,
             UserError::Busy(_) | UserError::Contended => Code::Unavailable,
         };

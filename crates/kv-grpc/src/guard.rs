@@ -172,7 +172,7 @@ pub(super) fn caller(handle: &Handle) -> Result<Option<Arc<Known>>, Status> {
     }
     let who = caller.who().cloned();
     who.map(Some).ok_or_else(|| {
-        let text = "your password or your rights have changed";
+        let text = "your password or your permissions have changed";
         rejected(failed(Code::Unauthenticated, text, "NOT_SIGNED_IN"))
     })
 }

@@ -70,7 +70,7 @@ pub enum GrpcError {
     #[error("the reflection service could not be made")]
     Reflection(#[source] tonic_reflection::server::Error),
     /// Serving failed.
-    #[error("the gRPC door failed")]
+    #[error("the gRPC listener failed")]
     Serve(#[source] tonic::transport::Error),
 }
 

@@ -33,7 +33,7 @@ pub enum HttpError {
     #[error("no port for metrics and health")]
     Listen(#[source] listen::Error),
     /// Serving failed.
-    #[error("the HTTP door failed")]
+    #[error("the HTTP listener failed")]
     Serve(#[source] io::Error),
 }
 
@@ -220,7 +220,7 @@ async fn check(
             return (StatusCode::SERVICE_UNAVAILABLE, format!("{denied}\n")).into_response();
         }
         let ask = (header::WWW_AUTHENTICATE, "Basic realm=\"kontiki\"");
-        let text = "say who you are, as with `curl -u NAME:PASSWORD`\n";
+        let text = "authentication required: use `curl -u NAME:PASSWORD`\n";
         (StatusCode::UNAUTHORIZED, [ask], text).into_response()
     })?;
     let allowed = caller.who().is_some_and(|known| {
@@ -232,7 +232,7 @@ async fn check(
     if allowed {
         return Ok(());
     }
-    let text = "this user has no right to 'info'\n";
+    let text = "this user has no permission to run 'info'\n";
     Err((StatusCode::FORBIDDEN, text).into_response())
 }
 

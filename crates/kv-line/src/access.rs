@@ -24,11 +24,11 @@ pub(super) enum Failure {
     Read(#[from] ReadError),
     #[error(transparent)]
     Refused(#[from] ReplyError),
-    #[error("say who you are first, with Auth, your name and your password")]
+    #[error("authentication required: send Auth with your name and password")]
     NotSignedIn,
-    #[error("no such user, or another password")]
+    #[error("invalid user name or password")]
     WrongPassword,
-    #[error("this node can't make sure that your rights are still the same, try another one")]
+    #[error("this node cannot confirm that your permissions are current: try another node")]
     Blind,
     #[error(transparent)]
     Forbidden(#[from] Forbidden),

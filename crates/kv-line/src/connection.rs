@@ -35,7 +35,7 @@ pub(super) enum End {
     HungUp,
     #[error("it speaks HTTP")]
     Http,
-    #[error("this node closes its doors")]
+    #[error("this node is shutting down")]
     Closing,
     #[error(transparent)]
     TooMuch(#[from] TooMuch),

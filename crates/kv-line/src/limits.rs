@@ -21,7 +21,7 @@ pub(super) const UNSENT_BYTES_MAX: u32 = 128 << 10;
 
 /// A client for which [`ANSWERS_MAX`] answers wait, and which has taken nothing for so long, isn't
 /// reading: what is beyond is dropped. Until then its requests wait.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Requests of one client that run together.
 pub(super) const BATCH_REQUESTS_MAX: usize = 4_096;

@@ -18,7 +18,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::limits::{ANSWERS_MAX, PATIENCE};
+use super::limits::{ANSWERS_MAX, STALL_TIMEOUT};
 use super::queue::Queue;
 
 /// Sends answers to one client.
@@ -120,7 +120,7 @@ impl Outlet {
         let Self { pipe, stopping, .. } = self;
         while !pipe.queue.has_room(bytes) {
             let stuck = pipe.stuck_since.map(|since| since.elapsed());
-            let patience = PATIENCE.saturating_sub(stuck.unwrap_or_default());
+            let patience = STALL_TIMEOUT.saturating_sub(stuck.unwrap_or_default());
             let sending = poll_fn(|context| match pipe.poll_send(context) {
                 Poll::Pending if patience == Duration::ZERO => Poll::Ready(false),
                 sending => sending,

@@ -99,7 +99,7 @@ impl LineServer {
     pub async fn shutdown(self) {
         self.stop.send_replace(true);
         if let Err(error) = self.serving.await {
-            tracing::error!("the line door panicked: {error}");
+            tracing::error!("the line frontend panicked: {error}");
         }
     }
 }
@@ -174,7 +174,7 @@ async fn refuse(mut stream: TcpStream) -> io::Result<()> {
 
 fn check(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        tracing::error!("a connection of the line door panicked: {error}");
+        tracing::error!("a line protocol connection panicked: {error}");
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::guests::Guest;
+use crate::quotas::Guest;
 use crate::{
     Connection, Demand, Guests, Handshakes, Listener, Reach, Speech, Stream, Tls, is_here,
 };

@@ -20,31 +20,31 @@
 //! ```
 
 mod address;
+mod certificates;
 mod entrance;
 mod error;
 pub mod grpc;
-mod guests;
 mod handshakes;
 mod identity;
 mod listener;
 mod nodes;
-mod papers;
 mod probe;
+mod quotas;
 mod serving;
 mod stream;
 mod tls;
 mod x509;
 
 pub use address::{Reach, allowed, host_of, is_here, resolve};
+pub use certificates::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
 pub use entrance::{Arrivals, Entrance, HTTP_REFUSAL};
 pub use error::Error;
-pub use guests::{Allowance, Guests, Held, TooMuch, client_of};
 pub use handshakes::{Handshake, Handshakes};
 pub use identity::{Identity, name_in};
 pub use listener::{Connection, KEEPALIVE, Listener, Socket, bind};
 pub use nodes::{LOOPBACK_NAMES, NODES_FILE, OWN_AUTHORITY_PREFIX};
-pub use papers::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE, TlsError, check_issued};
 pub use probe::{Door, probe};
+pub use quotas::{Allowance, Guests, Held, TooMuch, client_of};
 pub use serving::{Boxed, serve_until};
 pub use stream::{ReadHalf, Stream, WriteHalf};
 pub use tls::{Demand, Speech, Tls};

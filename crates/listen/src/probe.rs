@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// A server that is there answers at once.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A harmless request that each frontend answers differently.
 const QUESTION: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
@@ -31,7 +31,7 @@ pub enum Door {
 
 /// Sends a plaintext probe to `host:port`. `None` if nothing listens, or the protocol is unknown.
 pub async fn probe(address: &str) -> Option<Door> {
-    let first = timeout(PATIENCE, ask(address)).await.ok()?.ok()?;
+    let first = timeout(TIMEOUT, ask(address)).await.ok()?.ok()?;
     match &first {
         [b'-', ..] => Some(Door::Redis),
         b"HTTP/1.1 426" => Some(Door::Encrypted),

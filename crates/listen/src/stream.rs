@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsStream;
 
 use crate::Identity;
-use crate::guests::Guest;
+use crate::quotas::Guest;
 
 /// How long a goodbye may take.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);

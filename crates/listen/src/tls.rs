@@ -12,8 +12,8 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::certificates::{Certificates, Files, Role, TlsError};
 use crate::nodes::{NodeNames, is_valid_for, server_name};
-use crate::papers::{Files, Papers, Role, TlsError};
 use crate::{Stream, host_of};
 
 /// The interval at which the files are checked for changes. Copying them is not atomic, so an error
@@ -58,7 +58,7 @@ pub struct Tls(Arc<Shared>);
 struct Shared {
     dir: PathBuf,
     demand: Demand,
-    papers: RwLock<Arc<Papers>>,
+    certificates: RwLock<Arc<Certificates>>,
     /// What a renewed certificate must be valid for.
     role: RwLock<Role>,
     members: RwLock<NodeNames>,
@@ -71,11 +71,11 @@ impl Tls {
     ///
     /// When a file can't be read, or they don't fit together.
     pub fn open(dir: &Path, demand: Demand) -> Result<Self, TlsError> {
-        let papers = Papers::new(dir, &Files::read(dir)?)?;
+        let certificates = Certificates::new(dir, &Files::read(dir)?)?;
         let shared = Arc::new(Shared {
             dir: dir.to_path_buf(),
             demand,
-            papers: RwLock::new(Arc::new(papers)),
+            certificates: RwLock::new(Arc::new(certificates)),
             role: RwLock::new(Role::Client),
             members: RwLock::default(),
         });
@@ -109,7 +109,7 @@ impl Tls {
     }
 
     fn require(&self, role: Role) -> Result<(), TlsError> {
-        self.papers().check_role(&self.0.dir, &role)?;
+        self.certificates().check_role(&self.0.dir, &role)?;
         *self.0.role.write() = role;
         Ok(())
     }
@@ -130,8 +130,8 @@ impl Tls {
     /// that the own certificate is valid for, or else one of its DNS names.
     #[must_use]
     pub fn certified_host(&self, preferred: &[&str]) -> Option<String> {
-        let papers = self.papers();
-        let own = papers.own()?;
+        let certificates = self.certificates();
+        let own = certificates.own()?;
         let found = preferred.iter().find(|host| is_valid_for(&own, host));
         let mut names = own.valid_dns_names();
         let other = names.find(|name| !name.starts_with('*') && *name != "localhost");
@@ -153,7 +153,7 @@ impl Tls {
     /// When the own certificate ends, in seconds since 1970, if there is one.
     #[must_use]
     pub fn ends_at(&self) -> Option<u64> {
-        self.papers().until
+        self.certificates().until
     }
 
     /// Connects to a server at `host:port`, whose certificate must be for that host.
@@ -175,30 +175,31 @@ impl Tls {
     pub async fn encrypt(&self, stream: TcpStream, address: &str) -> io::Result<Stream> {
         let invalid = || io::Error::other(format!("{address} has no valid host name"));
         let name = server_name(host_of(address)).ok_or_else(invalid)?;
-        let papers = self.papers();
-        let connector = TlsConnector::from(Arc::clone(&papers.client));
+        let certificates = self.certificates();
+        let connector = TlsConnector::from(Arc::clone(&certificates.client));
         let stream = connector.connect(name, stream).await.map_err(explain)?;
         let chain = stream.get_ref().1.peer_certificates();
         // The handshake has verified that this is the host that the caller chose.
-        let identity = chain.and_then(|chain| papers.identify(chain, |_| true));
+        let identity = chain.and_then(|chain| certificates.identify(chain, |_| true));
         Ok(Stream::encrypted(stream.into(), identity))
     }
 
     /// Does the server's part on a new connection.
     pub(crate) async fn accept(&self, stream: TcpStream, speech: Speech) -> io::Result<Stream> {
-        let papers = self.papers();
-        let servers = papers.server.as_ref();
+        let certificates = self.certificates();
+        let servers = certificates.server.as_ref();
         let servers = servers.ok_or_else(|| io::Error::other("there is no certificate"))?;
         let acceptor = TlsAcceptor::from(Arc::clone(&servers[speech as usize]));
         let stream = acceptor.accept(stream).await.map_err(explain)?;
         let chain = stream.get_ref().1.peer_certificates();
         let members = &self.0.members;
-        let identity = chain.and_then(|it| papers.identify(it, |peer| members.read().cover(peer)));
+        let identity =
+            chain.and_then(|it| certificates.identify(it, |peer| members.read().cover(peer)));
         Ok(Stream::encrypted(stream.into(), identity))
     }
 
-    fn papers(&self) -> Arc<Papers> {
-        Arc::clone(&self.0.papers.read())
+    fn certificates(&self) -> Arc<Certificates> {
+        Arc::clone(&self.0.certificates.read())
     }
 }
 
@@ -225,32 +226,32 @@ fn watch(shared: &Weak<Shared>) {
 
 impl Shared {
     fn look(&self, doubts: &mut Doubts) {
-        let present = Arc::clone(&self.papers.read());
+        let present = Arc::clone(&self.certificates.read());
         let dir = self.dir.display();
         let renewed = Files::read(&self.dir).and_then(|files| {
             if files.mark() == present.mark {
                 return Ok(None);
             }
-            let papers = Papers::new(&self.dir, &files)?;
-            papers.check_role(&self.dir, &self.role.read())?;
-            Ok(Some(papers))
+            let certificates = Certificates::new(&self.dir, &files)?;
+            certificates.check_role(&self.dir, &self.role.read())?;
+            Ok(Some(certificates))
         });
         match renewed {
             Ok(None) => (doubts.trouble, doubts.is_told) = (None, false),
             // Clients alone do without a certificate of their own.
-            Ok(Some(papers)) if papers.server.is_none() && present.server.is_some() => {
+            Ok(Some(certificates)) if certificates.server.is_none() && present.server.is_some() => {
                 doubts.note(&self.dir, "the certificate is gone".to_owned());
             }
-            Ok(Some(papers)) => {
-                let left = papers.until.map(days_left);
+            Ok(Some(certificates)) => {
+                let left = certificates.until.map(days_left);
                 let good = left.map_or_else(String::new, |days| format!(", valid for {days} days"));
                 tracing::info!("new certificates in {dir}{good}: they are used from now on");
-                *self.papers.write() = Arc::new(papers);
+                *self.certificates.write() = Arc::new(certificates);
                 *doubts = Doubts::default();
             }
             Err(error) => doubts.note(&self.dir, error.to_string()),
         }
-        let until = self.papers.read().until;
+        let until = self.certificates.read().until;
         if let Some(until) = until {
             doubts.remind(&self.dir, seconds_left(until));
         }

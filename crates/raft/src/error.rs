@@ -59,7 +59,7 @@ pub enum MembershipError {
     #[error("the leader has not committed an entry of its term yet: try again")]
     TermNotCommitted,
     /// An earlier change isn't through.
-    #[error("an earlier change of members is still under way: try again")]
+    #[error("an earlier membership change is still in progress: try again")]
     InProgress,
     /// The learner lacks too much to be given a vote.
     #[error("{id} lacks {lag} entries, {lag_max} are allowed: try again when it has caught up")]

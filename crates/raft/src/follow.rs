@@ -79,7 +79,7 @@ impl Raft {
         }
         let (deadline, span, commit) = (self.election_deadline(), self.promise_span(), self.commit);
         let Role::Follower(follower) = &mut self.role else {
-            unreachable!("whoever isn't leader follows by now");
+            unreachable!("a member that does not lead is a follower by now");
         };
         if follower.leader.is_some_and(|leader| leader != from) {
             self.misbehaved(from, Misbehaviour::SecondLeader);

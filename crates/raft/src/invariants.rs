@@ -45,7 +45,7 @@ impl Raft {
         if self.hard_state.term == Term::ZERO {
             assert!(
                 self.hard_state.vote.is_none(),
-                "nobody votes before the first term"
+                "there is no vote before the first term"
             );
         }
         match &self.role {
@@ -53,7 +53,7 @@ impl Raft {
                 assert_ne!(
                     follower.leader,
                     Some(self.id),
-                    "a follower follows somebody else"
+                    "a follower follows another member"
                 );
                 if follower.leader.is_some() {
                     assert!(

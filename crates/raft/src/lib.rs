@@ -96,7 +96,7 @@
 //! | `transfer.rs` | leadership transfer and ticket revocation |
 //! | `snapshot.rs`, `nearest.rs` | chunked snapshot transfer, and choosing its source |
 //! | `zones.rs`, `preference.rs` | failure domains and leader placement |
-//! | `doze.rs`, `pulse.rs` | quiescence of idle groups, and the node heartbeat |
+//! | `quiesce.rs`, `pulse.rs` | quiescence of idle groups, and the node heartbeat |
 //! | `proposals.rs` | for drivers: pending proposals and their outcomes |
 //! | `message.rs`, `wire.rs` | messages and their encoding |
 //! | `event.rs`, `error.rs`, `config.rs`, `limits.rs` | events, errors, configuration, limits |
@@ -113,7 +113,6 @@
 
 mod config;
 mod disk;
-mod doze;
 mod election;
 mod entry;
 mod error;
@@ -137,6 +136,7 @@ mod preference;
 mod progress;
 mod proposals;
 mod pulse;
+mod quiesce;
 pub mod quorum;
 mod raft;
 mod read;
@@ -150,7 +150,6 @@ pub mod wire;
 mod zones;
 
 pub use config::{Config, ConfigError, Lease, Valid};
-pub use doze::Tiding;
 pub use entry::{Entries, EntriesIntoIter, Entry, HardState, LogBase, Payload, Restored};
 pub use error::{MembershipError, ProposeError, ReadError, TransferError};
 pub use event::{
@@ -173,6 +172,7 @@ pub use preference::Preference;
 pub use progress::{PeerProgress, ProgressState};
 pub use proposals::{Fate, Proposals};
 pub use pulse::{Pulse, Pulses};
+pub use quiesce::Tiding;
 pub use raft::{Proposed, Raft};
 pub use snapshot::{ChunkRead, SnapshotAction, SnapshotFailure};
 pub use true_time::TrueTime;

@@ -293,7 +293,7 @@ impl Persister {
         for write in &self.under_way {
             assert!(
                 write.number > self.completed,
-                "what is under way isn't complete"
+                "a write in flight is not complete"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The node heartbeat: one message between two nodes for all quiesced groups (`doze.rs`).
+//! The node heartbeat: one message between two nodes for all quiesced groups (`quiesce.rs`).
 //!
 //! Every heartbeat lists all such groups, so any may be lost. It is usually identical to the
 //! previous one, and then costs the sender one copy and the receiver one comparison, regardless of
@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use stdx::{GroupId, Instant, NodeId, Term};
 
 use crate::config::Config;
-use crate::doze::Tiding;
+use crate::quiesce::Tiding;
 use crate::raft::Raft;
 use crate::rounds::next_heartbeat;
 use crate::wire::DecodeError;
@@ -84,7 +84,7 @@ pub struct Pulses {
     silence_max: Duration,
     due: Instant,
     /// The quiesced groups that this node leads.
-    dozing: BTreeMap<GroupId, Term>,
+    quiesced: BTreeMap<GroupId, Term>,
     /// The same as it was last sent, unless it has changed.
     own: Option<Pulse>,
     /// The last pulse of every node that isn't silent.
@@ -101,7 +101,7 @@ impl Pulses {
             interval: config.heartbeat_interval,
             silence_max: config.election_timeout_min,
             due: now,
-            dozing: BTreeMap::new(),
+            quiesced: BTreeMap::new(),
             own: None,
             heard: BTreeMap::new(),
             tidings: VecDeque::new(),
@@ -110,17 +110,17 @@ impl Pulses {
 
     /// Quiesces a group if possible, and records its state.
     pub fn look_at(&mut self, group: GroupId, raft: &mut Raft) {
-        raft.doze(|node| self.heard.contains_key(&node));
+        raft.quiesce(|node| self.heard.contains_key(&node));
         if !(raft.is_leader() && raft.dozes()) {
             self.forget(group);
-        } else if self.dozing.insert(group, raft.term()) != Some(raft.term()) {
+        } else if self.quiesced.insert(group, raft.term()) != Some(raft.term()) {
             self.own = None;
         }
     }
 
     /// A group isn't driven any more.
     pub fn forget(&mut self, group: GroupId) {
-        if self.dozing.remove(&group).is_some() {
+        if self.quiesced.remove(&group).is_some() {
             self.own = None;
         }
     }
@@ -147,7 +147,7 @@ impl Pulses {
         for (node, (heard, pulse)) in silent.collect::<Vec<_>>() {
             self.tell(node, heard, Some(&pulse), None);
         }
-        let new = || Pulse::new(self.life, &self.dozing);
+        let new = || Pulse::new(self.life, &self.quiesced);
         Some(self.own.get_or_insert_with(new).clone())
     }
 
@@ -165,7 +165,7 @@ impl Pulses {
     /// Derives liveness events from two successive heartbeats of a node; `None` is silence.
     fn tell(&mut self, node: NodeId, heard: Instant, old: Option<&Pulse>, new: Option<&Pulse>) {
         if old.map(Pulse::life) != new.map(Pulse::life) {
-            for group in self.dozing.keys() {
+            for group in self.quiesced.keys() {
                 self.tidings.push_back((*group, Tiding::Changed(node)));
             }
         }

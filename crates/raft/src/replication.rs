@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use stdx::{Instant, LogIndex, NodeId, Term};
 
 use crate::config::Config;
-use crate::doze::Drowsiness;
 use crate::entry::{Entries, Payload};
 use crate::event::{Event, Misbehaviour, RoleReason};
 use crate::fetch::{Fetched, Fetches};
@@ -26,6 +25,7 @@ use crate::message::{
 use crate::persist::Outbox;
 use crate::planted::planted;
 use crate::progress::{Flow, Peer, Seat, Sending};
+use crate::quiesce::Idleness;
 use crate::quorum::{majority_value, zones_value};
 use crate::raft::{Raft, Role};
 use crate::read::LeaderReads;
@@ -61,7 +61,7 @@ pub(crate) struct Leader {
     pub(crate) inherit_until: Instant,
     pub(crate) transfers: Transfers,
     pub(crate) reads: LeaderReads,
-    pub(crate) drowsiness: Drowsiness,
+    pub(crate) idleness: Idleness,
 }
 
 impl Leader {
@@ -83,7 +83,7 @@ impl Leader {
             inherit_until: Instant::EPOCH,
             transfers: Transfers::default(),
             reads: LeaderReads::default(),
-            drowsiness: Drowsiness::new(now),
+            idleness: Idleness::new(now),
         }
     }
 
@@ -370,7 +370,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        leader.drowsiness.changed = leader.rounds.current();
+        leader.idleness.changed = leader.rounds.current();
         let own = self.persister.durable().get();
         let quorum = leader
             .quorum(&self.config, own, |peer| peer.matched.get())

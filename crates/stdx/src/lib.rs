@@ -21,6 +21,7 @@
 //! ```
 
 mod bytesize;
+pub mod duration;
 mod fingerprint;
 mod id;
 mod instant;

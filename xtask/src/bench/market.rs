@@ -211,7 +211,10 @@ fn times(value: &Value) -> Result<[f64; 3]> {
 
 fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
     let nodes = programs.start(System::Kontiki3)?;
-    let store = nodes.grpc.clone().context("the nodes have gRPC doors")?;
+    let store = nodes
+        .grpc
+        .clone()
+        .context("the nodes have gRPC listeners")?;
     let mut serve = Command::new(&programs.kontiki);
     serve.args(["market", "serve", "--web", WEB, "--listen", MARKET]);
     serve.args(["--store", &store]);

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::client::committed;
 
 /// Short, because this is only a convenience.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Entries that the first node may lack and still take over at once.
 const LAG_MAX: u64 = 1_000;
 
@@ -23,7 +23,7 @@ pub(crate) struct Led {
 
 /// Transfers leadership to the first node if possible. `None` if the leader is unknown.
 pub(crate) async fn lead_from_first(options: Result<Options>) -> Option<Led> {
-    match timeout(PATIENCE, transfer(options)).await {
+    match timeout(TIMEOUT, transfer(options)).await {
         Ok(Ok(led)) => led,
         Ok(Err(error)) => {
             tracing::info!("the first node does not lead: {error:#}");
@@ -37,7 +37,7 @@ async fn transfer(options: Result<Options>) -> Result<Option<Led>> {
     let options = options?;
     let count = options.addresses.len();
     let client = Client::new(&Options {
-        timeout: PATIENCE,
+        timeout: TIMEOUT,
         ..options
     })?;
     let answers = client.status_of_all().await;

@@ -19,9 +19,9 @@ const NODES_FILE: &str = "nodes.lock";
 pub(crate) const LOCK_FILES: [&str; 2] = [PARENT_FILE, NODES_FILE];
 
 /// What was just killed lets go a moment later.
-const PARENT_PATIENCE: Duration = Duration::from_millis(500);
+const PARENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Nodes whose parent was killed notice it and stop in order.
-const NODES_PATIENCE: Duration = Duration::from_secs(10);
+const NODES_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The right to run the cluster in a directory.
@@ -47,7 +47,7 @@ impl Claim {
         };
         let parent = open(PARENT_FILE)?;
         ensure!(
-            lock(&parent, PARENT_PATIENCE).with_context(failed)?,
+            lock(&parent, PARENT_TIMEOUT).with_context(failed)?,
             Hint::new(
                 format!(
                     "another `kontiki up` is running the cluster in {}",
@@ -60,7 +60,7 @@ impl Claim {
         if !lock(&nodes, Duration::ZERO).with_context(failed)? {
             eprintln!("waiting for the nodes of a `kontiki up` that was killed: they are stopping");
             ensure!(
-                lock(&nodes, NODES_PATIENCE).with_context(failed)?,
+                lock(&nodes, NODES_TIMEOUT).with_context(failed)?,
                 Hint::new(
                     format!(
                         "nodes of a `kontiki up` that was killed still run in {}",

@@ -322,7 +322,7 @@ fn bad_places_and_bad_backups_are_refused_with_what_to_do() {
         (write("damaged", &damaged), "the backup is damaged at byte "),
         (
             write("cut", &good[..middle]),
-            "the backup is cut off: it ends at byte ",
+            "the backup is truncated: it ends at byte ",
         ),
         (
             write("foreign", b"PK\x03\x04 and more of that"),

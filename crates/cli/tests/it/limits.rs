@@ -66,7 +66,7 @@ fn one_client_can_not_take_all_memory() {
         !answers.is_empty()
     });
     assert!(
-        answers.starts_with("-ERR this client has too much under way"),
+        answers.starts_with("-ERR this client has too much data in flight"),
         "{answers}"
     );
     let mut other = connect();

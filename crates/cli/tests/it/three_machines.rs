@@ -142,7 +142,7 @@ fn follow_the_guide(directory: &Path) {
         "--tls-dir=kontiki-ca",
     ]);
     let refusal = said(&stranger.env("KONTIKI_NEW_PASSWORD", "x").output().unwrap());
-    assert!(refusal.contains("say who you are"), "{refusal}");
+    assert!(refusal.contains("authentication required"), "{refusal}");
 
     let first_user = block("3. Create an administrator", "sh").replace("/etc/kontiki/tls", "db1");
     sh(Some("node-1"), &first_user);

@@ -237,8 +237,8 @@ fn a_certificate_says_who_its_client_is() {
     let output = call(&root, &["user", "allow", "default", "off"]);
     assert_eq!(output.status.code(), Some(0), "{}", said(&output));
     for (dir, words, trouble) in [
-        (&nobody, vec!["list"], "say who you are"),
-        (&ann, vec!["put", "a", "b"], "no right to 'set'"),
+        (&nobody, vec!["list"], "authentication required"),
+        (&ann, vec!["put", "a", "b"], "no permission to run 'set'"),
         (&ann, vec!["user", "remove", "root"], "no right"),
     ] {
         let output = call(dir, &words);
@@ -251,7 +251,7 @@ fn a_certificate_says_who_its_client_is() {
         call(&root, &["user", "remove", "ann"]).status.code(),
         Some(0)
     );
-    assert!(said(&call(&ann, &["get", "a"])).contains("say who you are"));
+    assert!(said(&call(&ann, &["get", "a"])).contains("authentication required"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -119,8 +119,8 @@ fn who_loses_its_rights_in_the_cluster_is_out_of_the_services_that_ask_there() {
     let at = format!("--coordinator={address}");
     let list = |who: &str| said(&run(&["mr", "list", &at, who]));
     assert_eq!(list(&ann), "");
-    assert!(list(&bob).contains("no right to 'kontiki.jobs'"));
-    assert!(list(&nobody).contains("say who you are"));
+    assert!(list(&bob).contains("no permission to run 'kontiki.jobs'"));
+    assert!(list(&nobody).contains("authentication required"));
     let sign_in = |password: &str| {
         let mut command = kontiki();
         command.args(["mr", "list", &at, &nobody]);
@@ -128,7 +128,7 @@ fn who_loses_its_rights_in_the_cluster_is_out_of_the_services_that_ask_there() {
         said(&command.output().unwrap())
     };
     assert_eq!(sign_in("a password"), "");
-    assert!(sign_in("another").contains("no such user, or another password"));
+    assert!(sign_in("another").contains("invalid user name or password"));
 
     let words = ["kmeans", "worker", &node, &users];
     let (_mapper, mapper) = start(directory.path(), "mapper", &words);
@@ -140,7 +140,7 @@ fn who_loses_its_rights_in_the_cluster_is_out_of_the_services_that_ask_there() {
             &[&words[..], &[&output, "--mapper-at", &mapper, who]].concat()
         ))
     };
-    assert!(cluster_points(&bob).contains("no right to 'kontiki.jobs'"));
+    assert!(cluster_points(&bob).contains("no permission to run 'kontiki.jobs'"));
     assert!(cluster_points(&ann).contains("4 points"));
 
     // There is no worker, so she waits for her job for as long as she may.

@@ -380,7 +380,7 @@ async fn a_running_node_repairs_what_it_finds_damaged() {
             break;
         }
     }
-    is_repaired(&cluster, leader, "begins anew").await;
+    is_repaired(&cluster, leader, "restarts to resync").await;
     assert!(!cluster.has_ended(leader), "it is the same process");
     assert_eq!(all(&client).await.len(), 300);
 }

@@ -12,7 +12,7 @@ use thiserror::Error;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 
-use super::stranger::Search;
+use super::diagnosis::Search;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection whose peer is gone without a word is found out after these two together.
@@ -30,10 +30,10 @@ const NODES_MAX: usize = 64;
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum AddressError {
     /// None was given.
-    #[error("no address was given; write host:port of a node's gRPC door")]
+    #[error("no address was given; write host:port of a node's gRPC listener")]
     Missing,
     /// Not an address.
-    #[error("{0:?} is not an address; write host:port of a node's gRPC door")]
+    #[error("{0:?} is not an address; write host:port of a node's gRPC listener")]
     Malformed(Box<str>),
 }
 

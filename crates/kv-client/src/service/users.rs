@@ -29,7 +29,7 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After this long without an answer from the cluster, admissions end, because permissions may have
 /// changed.
-const PATIENCE: Duration = Duration::from_secs(3);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(3);
 
 /// The users of a cluster, for a service. Clones share what they know.
 #[derive(Clone, Debug)]
@@ -64,11 +64,11 @@ impl Users {
             passes: Mutex::default(),
         }));
         // A probe: any answer shows that the cluster is reachable.
-        let anybody = AdmitRequest {
+        let probe = AdmitRequest {
             command: JOBS.to_owned(),
             ..AdmitRequest::default()
         };
-        users.ask(&anybody, false).await?;
+        users.ask(&probe, false).await?;
         Ok(users)
     }
 
@@ -114,7 +114,7 @@ impl Users {
                     return;
                 }
             }
-            match timeout(PATIENCE, self.ask(&question, false)).await {
+            match timeout(UNREACHABLE_MAX, self.ask(&question, false)).await {
                 Ok(Ok(None)) => {}
                 Ok(Ok(Some(refusal))) => break refusal,
                 Ok(Err(failed)) => break unknown(&failed),
@@ -136,7 +136,7 @@ impl Users {
         let says_nothing = question.authorization.is_empty();
         let text = match str::from_utf8(&question.certificate) {
             Ok("") if code == Code::Unauthenticated && says_nothing => {
-                "say who you are: with a certificate in --tls-dir, or KONTIKI_USER and its password"
+                "authentication required: use a certificate in --tls-dir, or KONTIKI_USER and its password"
                     .to_owned()
             }
             Ok(name) if code == Code::Unauthenticated && says_nothing => {

@@ -297,8 +297,8 @@ impl Permissions {
             proof: Proof::None,
             early: self.is_early().then_some(Early(None)),
         };
-        let anybody = self.users().get(DEFAULT_USER).cloned();
-        caller.who = anybody.filter(|known| caller.is_let_in_as(known));
+        let default_user = self.users().get(DEFAULT_USER).cloned();
+        caller.who = default_user.filter(|known| caller.is_let_in_as(known));
         caller
     }
 

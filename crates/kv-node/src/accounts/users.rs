@@ -49,9 +49,9 @@ pub enum UserError {
     },
     /// The default user was to be removed.
     #[error("The 'default' user cannot be removed")]
-    Anybody,
+    DefaultUser,
     /// The change would leave no administrator.
-    #[error("nobody would be left who may change users")]
+    #[error("the change would leave no administrator")]
     NoAdministrator,
     /// The user was to be new.
     #[error("a user with this name already exists")]
@@ -144,7 +144,7 @@ pub async fn set(
 /// See [`UserError`].
 pub async fn remove(handle: &Handle, names: &[&[u8]]) -> Result<usize, UserError> {
     if names.contains(&DEFAULT_USER) {
-        return Err(UserError::Anybody);
+        return Err(UserError::DefaultUser);
     }
     for _ in 0..ATTEMPTS {
         let records = present(handle).await?;

@@ -111,7 +111,7 @@ impl Checkpointer {
 
 /// The background thread.
 pub(crate) struct CheckpointThread {
-    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) shared: Arc<Shared>,
     pub(crate) transport: Transport,
 }
@@ -146,7 +146,7 @@ impl CheckpointThread {
         let (mut pasts, mut reclaimer) = (BTreeMap::new(), Reclaimer::default());
         self.watch_disk();
         loop {
-            let end = self.keeper.wait();
+            let end = self.checkpointer.wait();
             self.watch_disk();
             self.measure();
             if let Some(finish) = end {
@@ -344,9 +344,9 @@ impl CheckpointThread {
         let replicas = self.shared.replicas.all();
         let with_data = || replicas.iter().filter(|it| it.group != CONTROLLER);
         let led = || with_data().filter(|it| it.published.is_leading());
-        let dozing = led().filter(|it| it.published.leadership().dozes);
+        let quiesced = led().filter(|it| it.published.leadership().dozes);
         metrics::gauge!("kontiki_groups_led").set(led().count() as f64);
-        metrics::gauge!("kontiki_groups_dozing").set(dozing.count() as f64);
+        metrics::gauge!("kontiki_groups_dozing").set(quiesced.count() as f64);
         for (peer, bytes, dropped) in self.transport.measure() {
             let peer = peer.get().to_string();
             metrics::gauge!("kontiki_peer_queue_bytes", "peer" => peer.clone()).set(bytes as f64);

@@ -51,7 +51,7 @@ impl Clocks {
         let quiet = |since: Instant| now.since(since) < REPORT_PAUSE;
         if !self.reported.is_some_and(quiet) {
             self.reported = Some(now);
-            tracing::warn!("{disruption}: leases and waits begin anew");
+            tracing::warn!("{disruption}: leases and waits restart");
         }
         true
     }

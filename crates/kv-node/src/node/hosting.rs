@@ -193,7 +193,7 @@ impl ReplicaHandle {
         let begun = spawn_blocking(move || begin(&shared, group, &voters)).await;
         let begun = begun.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
-            Err(_) => unreachable!("nobody aborts it"),
+            Err(_) => unreachable!("the task is never aborted"),
         })?;
         tracing::info!("{} takes part in {group}", self.node().identity.node);
         self.node().replicas.add(Arc::clone(&begun.host.replica));

@@ -66,7 +66,7 @@ impl ReplicaHandle {
         let mut is_told = false;
         loop {
             match self.renew_once(group, &mut is_told).await {
-                Ok(()) => return tracing::info!("{own} begins {group} anew"),
+                Ok(()) => return tracing::info!("{own} resyncs {group} from its peers"),
                 Err(RenewError::Ending) => return,
                 Err(error) => tracing::debug!("{group}: {}", describe(&error)),
             }

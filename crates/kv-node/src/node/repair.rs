@@ -65,7 +65,7 @@ pub(crate) fn is_possible(shared: &Shared) -> bool {
 }
 
 /// Re-executes the program with the same arguments. Returns only on failure.
-pub(crate) fn begin_anew() -> io::Error {
+pub(crate) fn restart() -> io::Error {
     let mut words = env::args_os();
     let name = words.next().unwrap_or_default();
     match env::current_exe() {

@@ -52,8 +52,8 @@ fn fail(shared: &Shared, reason: &str) {
         let line = format!("fatal: {node} can't go on: {reason}\n");
         let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
         if shared.damaged.load(Ordering::Acquire) && repair::is_possible(shared) {
-            tracing::warn!("{node} begins anew, to get from the others what it can't read");
-            let error = repair::begin_anew();
+            tracing::warn!("{node} restarts to resync its unreadable data from its peers");
+            let error = repair::restart();
             tracing::error!("it could not: {error}");
         }
         std::process::abort();
@@ -68,7 +68,7 @@ fn fail(shared: &Shared, reason: &str) {
 pub(crate) struct Running {
     pub(crate) worker: JoinHandle<()>,
     pub(crate) writer: JoinHandle<()>,
-    pub(crate) keeper: JoinHandle<()>,
+    pub(crate) checkpointer: JoinHandle<()>,
     pub(crate) fetcher: JoinHandle<()>,
     pub(crate) snapshots: JoinHandle<()>,
     pub(crate) tasks: Vec<AbortHandle>,
@@ -82,7 +82,7 @@ pub(crate) struct Queues {
     pub(crate) log: Arc<LogQueue>,
     pub(crate) fetches: Arc<fetcher::Queue>,
     pub(crate) snapshots: Arc<snapshot::Queue>,
-    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) checkpointer: Arc<Checkpointer>,
 }
 
 /// A node's threads, until they are ended in one way or the other.
@@ -103,7 +103,7 @@ impl Runner {
         self.home.node.halted.store(true, Ordering::Release);
         self.home.node.inbox.close();
         self.queues.log.close(false);
-        self.queues.keeper.close(false);
+        self.queues.checkpointer.close(false);
         self.end(running);
         self.home.node.stopped.send_replace(true);
     }
@@ -148,7 +148,7 @@ impl Runner {
         let Running {
             worker,
             writer,
-            keeper,
+            checkpointer,
             fetcher,
             snapshots,
             tasks,
@@ -158,8 +158,8 @@ impl Runner {
         join(worker);
         self.queues.log.close(true);
         join(writer);
-        self.queues.keeper.close(true);
-        join(keeper);
+        self.queues.checkpointer.close(true);
+        join(checkpointer);
         self.finish(fetcher, snapshots, &tasks);
         drop(data);
     }
@@ -168,7 +168,7 @@ impl Runner {
         let Running {
             worker,
             writer,
-            keeper,
+            checkpointer,
             fetcher,
             snapshots,
             tasks,
@@ -176,7 +176,7 @@ impl Runner {
         } = running;
         join(worker);
         join(writer);
-        join(keeper);
+        join(checkpointer);
         self.finish(fetcher, snapshots, &tasks);
         drop(data);
     }

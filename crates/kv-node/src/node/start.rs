@@ -105,7 +105,7 @@ pub(crate) fn start(config: Valid<Config>) -> Boxed<'static, Result<Node, StartE
         let assembly = Assembly {
             config,
             identity: identity_of(&found),
-            data: Arc::into_inner(data).expect("whoever worked in it has ended"),
+            data: Arc::into_inner(data).expect("the blocking task has ended"),
             book,
             stores,
             features,
@@ -258,7 +258,7 @@ async fn new_identity(
             (cluster_of(name), voters, Levels::founding(newest))
         }
         Cluster::Join { members } => {
-            let own_address = own_address.expect("whoever joins listens");
+            let own_address = own_address.expect("a joining node has a listener");
             let (cluster, known, level) = join(config, members, own_address).await?;
             book.merge(&known);
             book.save(&data.join("PEERS"))
@@ -450,7 +450,7 @@ fn start_threads(
         log: Arc::new(LogQueue::default()),
         fetches: Arc::new(fetcher::Queue::default()),
         snapshots: Arc::new(snapshot::Queue::default()),
-        keeper: Arc::new(Checkpointer::new(step.max(1))),
+        checkpointer: Arc::new(Checkpointer::new(step.max(1))),
     };
     let reader = log.reader();
     // From here on the runner ends what holds each other.
@@ -473,11 +473,11 @@ fn start_threads(
         log: Arc::clone(&queues.log),
         fetches: Arc::clone(&queues.fetches),
         snapshots: Arc::clone(&queues.snapshots),
-        keeper: Arc::clone(&queues.keeper),
+        checkpointer: Arc::clone(&queues.checkpointer),
         groups,
     });
-    let keeper = CheckpointThread {
-        keeper: Arc::clone(&queues.keeper),
+    let checkpointer = CheckpointThread {
+        checkpointer: Arc::clone(&queues.checkpointer),
         shared: Arc::clone(shared),
         transport: transport.clone(),
     };
@@ -490,7 +490,7 @@ fn start_threads(
     let fetcher_shared = Arc::clone(shared);
     let running = Running {
         writer: spawn(shared, "log", move || writer.run())?,
-        keeper: spawn(shared, "keeper", move || keeper.run())?,
+        checkpointer: spawn(shared, "checkpointer", move || checkpointer.run())?,
         fetcher: spawn(shared, "fetch", move || {
             fetcher::run(&fetches, &reader, &fetcher_shared)
         })?,

@@ -64,7 +64,7 @@ pub(crate) struct Worker {
     pub(crate) log: Arc<LogQueue>,
     pub(crate) fetches: Arc<fetcher::Queue>,
     pub(crate) snapshots: Arc<snapshot::Queue>,
-    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) checkpointer: Arc<Checkpointer>,
     pub(super) groups: Groups,
     /// Groups that this node is about to leave: they get and do nothing.
     pub(super) resting: Vec<Group>,
@@ -94,7 +94,7 @@ pub(crate) struct Parts {
     pub(crate) log: Arc<LogQueue>,
     pub(crate) fetches: Arc<fetcher::Queue>,
     pub(crate) snapshots: Arc<snapshot::Queue>,
-    pub(crate) keeper: Arc<Checkpointer>,
+    pub(crate) checkpointer: Arc<Checkpointer>,
     pub(crate) groups: Vec<Group>,
 }
 
@@ -106,7 +106,7 @@ impl Worker {
             log,
             fetches,
             snapshots,
-            keeper,
+            checkpointer,
             groups,
         } = parts;
         Self {
@@ -118,7 +118,7 @@ impl Worker {
             log,
             fetches,
             snapshots,
-            keeper,
+            checkpointer,
             groups: Groups::new(groups),
             resting: Vec::new(),
             writes: Vec::new(),
@@ -484,7 +484,7 @@ impl Worker {
         }
         if busy {
             self.applied_bytes += group.applied_bytes() - before;
-            self.keeper.applied(self.applied_bytes);
+            self.checkpointer.applied(self.applied_bytes);
         }
         Ok(busy)
     }

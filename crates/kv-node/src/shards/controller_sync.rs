@@ -34,7 +34,7 @@ enum Next {
 }
 
 /// Takes part in group 0, and looks after it whenever this node leads it.
-pub(super) async fn escort(home: ReplicaHandle) {
+pub(super) async fn sync_controller(home: ReplicaHandle) {
     let controller = take_part(&home).await;
     let mut role = controller.replica.published.watch_leadership();
     let mut home_role = home.replica.published.watch_leadership();

@@ -16,8 +16,8 @@ use super::members::ready;
 use crate::node::handle::ReplicaHandle;
 use crate::shards::state::RECORD;
 
-/// What all have told is looked at after so many times that nodes told it: loads last longer than that, or aren't worth a move.
-const PATIENCE: u32 = 3;
+/// Reported loads are evaluated after this many report periods: a shorter load is not worth a move.
+const PERIODS: u32 = 3;
 
 /// Counts, tells, and changes what follows the load, for as long as the node runs.
 pub(super) async fn spread_by_load(handle: ReplicaHandle) {
@@ -38,7 +38,7 @@ pub(super) async fn spread_by_load(handle: ReplicaHandle) {
             tell(&handle, &requests).await?;
             if !handle.replica.published.is_leading() {
                 watch.trend = Trend::default();
-            } else if round.is_multiple_of(PATIENCE) {
+            } else if round.is_multiple_of(PERIODS) {
                 watch.look(&handle).await?;
             }
             Ok::<_, ShardError>(())

@@ -144,7 +144,10 @@ impl ReplicaHandle {
             writes: vec![(&name, Some(&record))],
         };
         if let Err(error) = self.change_records(CONTROLLER, change).await {
-            tracing::debug!("nobody hears how far {} is: {error}", handover.from);
+            tracing::debug!(
+                "cannot record the migration progress of {}: {error}",
+                handover.from
+            );
         }
     }
 }

@@ -86,8 +86,7 @@ fn send(
         Waiting::Still => !pieces.is_closed() && began.elapsed() < HALT_MAX,
     };
     let Some(mut snapshot) = engine.snapshot_of_halt(halt, &mut wait)? else {
-        let text =
-            "the groups did not stand still in time, or all keys were deleted right behind it";
+        let text = "the write barrier was not reached in time, or a flush followed it";
         drop(pieces.blocking_send(Err(text.into())));
         return Ok(());
     };
@@ -187,7 +186,7 @@ pub enum SupplyError {
     #[error("{0}")]
     Failed(Box<str>),
     /// The write barrier did not hold in all groups at once.
-    #[error("the groups did not stand still at one moment: try again")]
+    #[error("the write barrier did not hold in all groups at once: try again")]
     Restless,
 }
 

@@ -21,7 +21,7 @@ use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
 use crate::node::watches::watch::tell_watches;
 use crate::shards::backoff::PERIOD;
-use crate::shards::controller_sync::escort;
+use crate::shards::controller_sync::sync_controller;
 use crate::shards::migration_source::MigrationSource;
 
 /// Looks after the groups of a node for as long as it runs.
@@ -34,7 +34,7 @@ pub(crate) async fn tend_groups(handle: ReplicaHandle) {
     let mut controller = JoinSet::new();
     loop {
         if handle.was_sharded() && controller.is_empty() {
-            controller.spawn(escort(handle.clone()));
+            controller.spawn(sync_controller(handle.clone()));
         }
         if let Some(known) = handle.node().shards.known() {
             let own = handle.node().identity.node;
@@ -132,7 +132,7 @@ async fn tend(handle: ReplicaHandle, home: ReplicaHandle) {
             if handle.is_sharded()
                 && let Err(error) = handle.declare_resp_address().await
             {
-                tracing::debug!("others don't know this node's door: {error}");
+                tracing::debug!("cannot record this node's RESP address: {error}");
             }
         }
         let cares = role.serves || group == HOME_GROUP;
@@ -180,7 +180,7 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
-    let gives = known.givers.contains(&group);
+    let gives = known.sources.contains(&group);
     lead(&MigrationSource(handle), &known.configuration, gives).await
 }
 

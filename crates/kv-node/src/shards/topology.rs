@@ -95,11 +95,11 @@ impl ReplicaHandle {
     /// Records this node's RESP address, unless it is recorded already.
     pub(super) async fn declare_resp_address(&self) -> Result<(), ShardError> {
         let own = self.node().identity.node;
-        let Some(door) = self.node().resp_address.get() else {
+        let Some(listener) = self.node().resp_address.get() else {
             return Ok(());
         };
-        let host = self.client_host(door.ip());
-        let (name, address) = (name_of(own), format!("{host}:{}", door.port()));
+        let host = self.client_host(listener.ip());
+        let (name, address) = (name_of(own), format!("{host}:{}", listener.port()));
         let known = self.view().system().get(&name).cloned();
         if known.is_some_and(|known| known.value == address.as_bytes()) {
             return Ok(());

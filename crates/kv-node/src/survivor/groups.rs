@@ -249,7 +249,7 @@ fn nobody(dir: &Path, slots: SlotSet) -> Result<Left, SurvivorError> {
 
 fn shift(engine: &FjallEngine, id: u64, step: ShiftStep<'_>) -> Result<(), SurvivorError> {
     let reply = run(engine, &Command::Shift(Box::new(Shift { id, step })))?;
-    assert_eq!(reply, Reply::Ok, "nobody else does anything here");
+    assert_eq!(reply, Reply::Ok, "there is no concurrent writer");
     Ok(())
 }
 

@@ -121,7 +121,7 @@ pub enum PeopleError {
     #[error("not signed in, or not any more")]
     SignedOut,
     /// No account has this name.
-    #[error("nobody has this name")]
+    #[error("no account has this name")]
     Unknown,
     /// Others change the same account again and again, or too many sign in.
     #[error(transparent)]

@@ -21,7 +21,7 @@ use crate::store::remote::refused;
 use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
 
 /// How long an operation may try, and the pauses between two attempts.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
@@ -70,7 +70,7 @@ impl Embedded {
             node: Arc::new(running),
             fence: None,
         };
-        if timeout(PATIENCE, handle.monitor().wait_ready())
+        if timeout(READY_TIMEOUT, handle.monitor().wait_ready())
             .await
             .is_err()
         {
@@ -261,7 +261,7 @@ impl Embedded {
                 }
                 Err(error) => error,
             };
-            if error != ExecuteError::Overloaded || waited >= PATIENCE {
+            if error != ExecuteError::Overloaded || waited >= READY_TIMEOUT {
                 return Err(self.refusal(error));
             }
             sleep(pause).await;

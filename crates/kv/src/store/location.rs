@@ -22,11 +22,11 @@ pub enum Location {
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum LocationError {
     /// Nothing.
-    #[error("a location is a directory, or host:port of a node's gRPC door")]
+    #[error("a location is a directory, or host:port of a node's gRPC listener")]
     Empty,
     /// Neither an address nor clearly a directory.
     #[error(
-        "{part:?} is not an address: write host:port[,host:port..] of gRPC doors, or ./{text} for a \
+        "{part:?} is not an address: write host:port[,host:port..] of gRPC listeners, or ./{text} for a \
          directory of that name"
     )]
     Ambiguous {

@@ -13,7 +13,7 @@ use crate::store::{Conflict, Done, Expected, Found, List, StoreError, Txn, txn};
 const PROBE_KEY: &[u8] = b"kontiki/probe";
 
 /// How long a cluster may take to serve: longer than an ordinary election.
-const OPEN_PATIENCE: Duration = Duration::from_secs(5);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(super) struct Remote {
@@ -26,7 +26,7 @@ impl Remote {
         let store = Self {
             client: Client::new(&options)?,
         };
-        options.timeout = OPEN_PATIENCE;
+        options.timeout = OPEN_TIMEOUT;
         let probe = Self {
             client: Client::new(&options)?,
         };

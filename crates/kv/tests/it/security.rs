@@ -260,7 +260,7 @@ async fn large_requests_need_authentication_first() {
     line.send(format!("Put:l:{value}").as_bytes());
     let mut start = [0; 27];
     line.stream.read_exact(&mut start).unwrap();
-    assert_eq!(&start, b"ERR line 1, say who you are");
+    assert_eq!(&start, b"ERR line 1, authentication ");
     line.send(format!("\nAuth:default:pw\nPut:l:{value}\nGet:l\n").as_bytes());
     line.stream.shutdown(Shutdown::Write).unwrap();
     assert!(line.receive_all().ends_with(&format!(r"l:{value}\n")));

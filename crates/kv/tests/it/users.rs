@@ -104,8 +104,8 @@ async fn a_password_for_everybody_is_asked_from_everybody() {
     talk(
         &mut admin,
         r"
-        ACL SETUSER default off -> -ERR nobody would be left who may change users
-        ACL SETUSER default resetpass -> -ERR nobody would be left who may change users
+        ACL SETUSER default off -> -ERR the change would leave no administrator
+        ACL SETUSER default resetpass -> -ERR the change would leave no administrator
         ACL SETUSER default >first -> +OK
         PING -> +PONG
         SET k v -> +OK
@@ -274,7 +274,7 @@ async fn an_old_leader_gives_nobody_rights_that_may_be_gone() {
         cluster.kill(*id);
     }
     // For all it knows, the others have taken ann's rights meanwhile.
-    let refusal = "-CLUSTERDOWN this node can't make sure that your rights are still the same";
+    let refusal = "-CLUSTERDOWN this node cannot confirm that your permissions are current";
     testkit::eventually("a refusal", || ann.line("GET k").starts_with(refusal));
     assert!(ann.line("SET k w").starts_with(refusal));
     for id in others {
@@ -411,11 +411,11 @@ async fn the_same_users_ask_over_http_and_in_lines() {
     assert_eq!(
         answers.lines().collect::<Vec<_>>(),
         [
-            "ERR line 1, say who you are first, with Auth, your name and your password",
-            "ERR line 2, no such user, or another password",
-            "ERR line 5, user ann has no right to 'append' with one of these keys",
+            "ERR line 1, authentication required: send Auth with your name and password",
+            "ERR line 2, invalid user name or password",
+            "ERR line 5, user ann has no permission to run 'append' with one of these keys",
             "a1:x",
-            "ERR line 7, user ann has no right to 'del'",
+            "ERR line 7, user ann has no permission to run 'del'",
             "b1:y",
         ]
     );

@@ -151,13 +151,13 @@ fn unusable_certificates_are_refused_at_startup_and_at_reload() {
     let own = ca.issue("db1", &["db1"], BOTH);
     let running = open_server(&own).unwrap();
     running.require_node("db1:7379").unwrap();
-    let in_use = running.papers().mark;
+    let in_use = running.certificates().mark;
     let install = |dir: &TempDir| {
         for name in ["tls.crt", "tls.key"] {
             fs::copy(dir.path().join(name), own.path().join(name)).unwrap();
         }
         running.0.look(&mut Doubts::default());
-        running.papers().mark
+        running.certificates().mark
     };
     for (hosts, usages, cause) in [
         (&["db1"][..], &[ClientAuth][..], "serverAuth"),

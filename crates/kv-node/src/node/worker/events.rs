@@ -57,7 +57,7 @@ impl Worker {
                 if let Some(leader) = leader {
                     tracing::info!("{leader} leads {term}{}", of());
                 } else {
-                    tracing::info!("nobody is known to lead {term}{}", of());
+                    tracing::info!("no leader is known in {term}{}", of());
                 }
             }
             Event::TermChanged { term } if group.id == HOME_GROUP => {
@@ -73,7 +73,7 @@ impl Worker {
                 self.connect(group);
             }
             Event::TransferEnded { to, outcome } => {
-                tracing::info!("hand-over{} to {to}: {outcome:?}", of());
+                tracing::info!("leadership transfer{} to {to}: {outcome:?}", of());
             }
             Event::SnapshotStarted { .. }
             | Event::SnapshotSent { .. }

@@ -47,7 +47,7 @@ pub enum Tiding {
 
 /// A leader's progress toward quiescing.
 #[derive(Clone, Debug)]
-pub(crate) struct Drowsiness {
+pub(crate) struct Idleness {
     /// The time of the last activity.
     stirred: Instant,
     /// The round in which something last changed: who answers a later one knows what is committed.
@@ -56,7 +56,7 @@ pub(crate) struct Drowsiness {
     company: Option<Vec<NodeId>>,
 }
 
-impl Drowsiness {
+impl Idleness {
     pub(crate) const fn new(now: Instant) -> Self {
         Self {
             stirred: now,
@@ -71,7 +71,7 @@ impl Raft {
     #[must_use]
     pub fn dozes(&self) -> bool {
         match &self.role {
-            Role::Leader(leader) => leader.drowsiness.company.is_some(),
+            Role::Leader(leader) => leader.idleness.company.is_some(),
             Role::Follower(follower) => self.vouched.is_some_and(|(term, leader)| {
                 term == self.hard_state.term && follower.leader == Some(leader)
             }),
@@ -86,9 +86,9 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        leader.drowsiness.stirred = self.now;
-        leader.drowsiness.changed = leader.rounds.current();
-        let Some(company) = leader.drowsiness.company.take() else {
+        leader.idleness.stirred = self.now;
+        leader.idleness.changed = leader.rounds.current();
+        let Some(company) = leader.idleness.company.take() else {
             return;
         };
         for peer in &mut leader.peers {
@@ -121,7 +121,7 @@ impl Raft {
             }
             Tiding::Changed(node) if self.memberships.current().contains(node) => {
                 if let Role::Leader(leader) = &mut self.role
-                    && let Some(company) = &mut leader.drowsiness.company
+                    && let Some(company) = &mut leader.idleness.company
                 {
                     company.retain(|other| *other != node);
                 }
@@ -132,14 +132,14 @@ impl Raft {
     }
 
     /// Quiesces a leader that has been idle for long, if all live followers have caught up.
-    pub(crate) fn doze(&mut self, is_there: impl Fn(NodeId) -> bool) {
+    pub(crate) fn quiesce(&mut self, is_there: impl Fn(NodeId) -> bool) {
         let idle = self.config.election_timeout_max * DOZE_ELECTION_TIMEOUTS;
         let last = self.log.last_index();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let is_done = self.now.since(leader.drowsiness.stirred) >= idle
-            && leader.drowsiness.company.is_none()
+        let is_done = self.now.since(leader.idleness.stirred) >= idle
+            && leader.idleness.company.is_none()
             && self.applied == last
             && self.persister.waiting_since().is_none()
             && !self.disk.unfit
@@ -149,7 +149,7 @@ impl Raft {
         }
         let knows_all = |peer: &Peer| {
             peer.matched == last
-                && peer.acked_round > leader.drowsiness.changed
+                && peer.acked_round > leader.idleness.changed
                 && self.now.since(peer.last_heard) < self.config.election_timeout_min
         };
         let company = || leader.peers.iter().filter(|peer| is_there(peer.id));
@@ -161,7 +161,7 @@ impl Raft {
         if !is_quorum || !company().all(|peer| is_content(peer) && knows_all(peer)) {
             return;
         }
-        leader.drowsiness.company = Some(company().map(|peer| peer.id).collect());
+        leader.idleness.company = Some(company().map(|peer| peer.id).collect());
         let held = leader.lease_until > Instant::EPOCH;
         leader.void_lease();
         // A late answer must not bring back a lease that nothing would renew.

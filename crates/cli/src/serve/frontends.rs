@@ -14,11 +14,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 /// How long clients have to take their last answers.
-const FAREWELL: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Everything that clients of one node connect to.
 #[derive(Debug)]
-pub(crate) struct Doors {
+pub(crate) struct Frontends {
     resp: RespServer,
     line: Option<LineServer>,
     grpc: SocketAddr,
@@ -27,7 +27,7 @@ pub(crate) struct Doors {
     serving: Vec<JoinHandle<Result<()>>>,
 }
 
-impl Doors {
+impl Frontends {
     pub(crate) fn open(
         node: &mut Node,
         recorder: Recorder,
@@ -44,7 +44,9 @@ impl Doors {
             .grpc_incoming()
             .context("a node hands its connections out once")?;
         let (handle, metrics) = (node.handle(), GrpcMetrics::default());
-        let grpc_address = node.listen_address().context("a node with doors listens")?;
+        let grpc_address = node
+            .listen_address()
+            .context("a serving node has a listener")?;
         let http_address = http.local_addr();
         let (stop, stopping) = watch::channel(false);
         let sources = Sources::new(
@@ -93,15 +95,17 @@ impl Doors {
         if let Some(line) = self.line {
             line.shutdown().await;
         }
-        let until = Instant::now() + FAREWELL;
-        for mut door in self.serving {
-            match timeout_at(until, &mut door).await {
+        let until = Instant::now() + GRACE_PERIOD;
+        for mut frontend in self.serving {
+            match timeout_at(until, &mut frontend).await {
                 Ok(Ok(Ok(()))) => {}
-                Ok(Ok(Err(error))) => tracing::warn!(error = format!("{error:#}"), "a door failed"),
-                Ok(Err(error)) => tracing::error!(%error, "a door panicked"),
+                Ok(Ok(Err(error))) => {
+                    tracing::warn!(error = format!("{error:#}"), "a frontend failed")
+                }
+                Ok(Err(error)) => tracing::error!(%error, "a frontend panicked"),
                 Err(_) => {
-                    tracing::info!("clients that did not hang up were cut off");
-                    door.abort();
+                    tracing::info!("closed the remaining client connections");
+                    frontend.abort();
                 }
             }
         }

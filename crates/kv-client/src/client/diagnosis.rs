@@ -91,7 +91,7 @@ impl Search {
     }
 
     /// Whether none of this many addresses can have executed anything.
-    pub(super) fn is_among_strangers(&self, addresses: usize) -> bool {
+    pub(super) fn has_found_no_node(&self, addresses: usize) -> bool {
         self.vain.values().flatten().count() >= addresses
     }
 }

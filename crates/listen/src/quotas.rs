@@ -27,7 +27,7 @@ pub struct Allowance {
 /// A client takes up more memory than it may.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Error)]
 #[error(
-    "this client has too much under way: it may take up {most} bytes of memory (--client-memory)"
+    "this client has too much data in flight: its limit is {most} bytes of memory (--client-memory)"
 )]
 pub struct TooMuch {
     most: u64,

@@ -86,7 +86,7 @@ impl TlsError {
 
 /// Certificates that fit together, ready for use.
 #[derive(Debug)]
-pub(crate) struct Papers {
+pub(crate) struct Certificates {
     /// Of the files that they were read from.
     pub(crate) mark: u64,
     roots: Arc<RootCertStore>,
@@ -166,7 +166,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-impl Papers {
+impl Certificates {
     pub(crate) fn new(dir: &Path, files: &Files) -> Result<Self, TlsError> {
         let roots = Arc::new(authorities(dir, &files.authority)?);
         let allowed_nodes = NodeNames::parse(&files.nodes).map_err(|it| TlsError::Bad {

@@ -1,0 +1,82 @@
+//! Durations as users write them: `500ms`, `2s`, `1.5m`, `1h`, `7d`.
+//!
+//! Some flags also take a bare number in a unit of their own. Each has a parser here.
+
+use core::time::Duration;
+
+const UNITS: [(&str, f64); 5] = [
+    ("ms", 1e-3),
+    ("s", 1.0),
+    ("m", 60.0),
+    ("h", 3_600.0),
+    ("d", 86_400.0),
+];
+
+/// Parses a duration, which must have a unit.
+///
+/// # Errors
+///
+/// A message with examples, if the text is not a duration.
+pub fn parse(text: &str) -> Result<Duration, String> {
+    let parsed = UNITS.iter().find_map(|(unit, seconds)| {
+        let number: f64 = text.strip_suffix(unit)?.trim().parse().ok()?;
+        Duration::try_from_secs_f64(number * seconds).ok()
+    });
+    parsed.ok_or_else(|| format!("not a duration: {text:?} (write 500ms, 2s, 10m or 1h)"))
+}
+
+/// Parses a duration or a bare number of seconds. The caller checks the range of a bare number.
+///
+/// # Errors
+///
+/// As [`parse`].
+pub fn seconds(text: &str) -> Result<f64, String> {
+    text.parse()
+        .or_else(|_| parse(text).map(|it| it.as_secs_f64()))
+}
+
+/// Parses a duration, rounded up to whole seconds, or a bare number of seconds.
+///
+/// # Errors
+///
+/// As [`parse`].
+pub fn whole_seconds(text: &str) -> Result<u64, String> {
+    text.parse()
+        .or_else(|_| millis(text).map(|it| it.div_ceil(1_000)))
+}
+
+/// Parses a duration, rounded up to whole milliseconds, or a bare number of milliseconds.
+///
+/// # Errors
+///
+/// As [`parse`].
+pub fn millis(text: &str) -> Result<u64, String> {
+    text.parse().or_else(|_| {
+        let millis = parse(text)?.as_nanos().div_ceil(1_000_000);
+        Ok(u64::try_from(millis).unwrap_or(u64::MAX))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bare_number_has_the_unit_of_its_flag() {
+        assert_eq!(seconds("1.5"), Ok(1.5));
+        assert_eq!(seconds("500ms"), Ok(0.5));
+        assert_eq!(whole_seconds("7"), Ok(7));
+        assert_eq!(whole_seconds("1500ms"), Ok(2));
+        assert_eq!(millis("20"), Ok(20));
+        assert_eq!(millis("0.1s"), Ok(100));
+        assert_eq!(millis("1d"), Ok(86_400_000));
+    }
+
+    #[test]
+    fn anything_else_is_refused_with_examples() {
+        for text in ["", "s", "5", "-1s", "2 weeks", "NaNs", "1e99h"] {
+            assert!(parse(text).unwrap_err().contains("500ms"), "{text}");
+        }
+        assert!(whole_seconds("1.5").is_err());
+    }
+}
