@@ -1,4 +1,4 @@
-//! Spans of time, as people write them.
+//! A duration as a flag value and in the configuration file.
 
 use std::fmt;
 use std::str::FromStr;

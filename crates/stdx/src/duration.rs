@@ -1,16 +1,10 @@
-//! Durations as users write them: `500ms`, `2s`, `1.5m`, `1h`, `7d`.
+//! Durations as users write them: `500ms`, `2s`, `1.5m`, `1h`.
 //!
 //! Some flags also take a bare number in a unit of their own. Each has a parser here.
 
 use core::time::Duration;
 
-const UNITS: [(&str, f64); 5] = [
-    ("ms", 1e-3),
-    ("s", 1.0),
-    ("m", 60.0),
-    ("h", 3_600.0),
-    ("d", 86_400.0),
-];
+const UNITS: [(&str, f64); 4] = [("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
 
 /// Parses a duration, which must have a unit.
 ///
@@ -69,7 +63,7 @@ mod tests {
         assert_eq!(whole_seconds("1500ms"), Ok(2));
         assert_eq!(millis("20"), Ok(20));
         assert_eq!(millis("0.1s"), Ok(100));
-        assert_eq!(millis("1d"), Ok(86_400_000));
+        assert_eq!(millis("1h"), Ok(3_600_000));
     }
 
     #[test]
