@@ -1,4 +1,7 @@
-//! docs/reference/cli.md: every `--help` of the binary, in one page.
+//! The generated pages of `docs/reference/`: every `--help`, a node's settings, and the gRPC API.
+
+mod configuration;
+mod grpc;
 
 use std::fs;
 use std::process::Command;
@@ -9,9 +12,8 @@ use crate::sh;
 
 /// The options of every command, which the page lists only under `kontiki` itself.
 const GLOBAL_OPTIONS: [&str; 2] = ["--log-level", "-h, --help"];
-const PAGE: &str = "docs/reference/cli.md";
 
-/// Writes the page, or fails if it is stale.
+/// Writes the pages, or fails if one is stale.
 pub(crate) fn run(check: bool) -> Result<()> {
     // With the features of the whole workspace, as the tests build it.
     let build = ["build", "--quiet", "--workspace", "--bin", "kontiki"];
@@ -34,6 +36,9 @@ pub(crate) fn run(check: bool) -> Result<()> {
             bail!("kontiki {}: {}", words.join(" "), output.status);
         }
         let help = String::from_utf8(output.stdout)?;
+        if command == " serve" {
+            write("configuration", &configuration::page(&help), check)?;
+        }
         let subcommands: Vec<_> = commands(&help).collect();
         pending.extend(subcommands.iter().rev().map(|it| format!("{command} {it}")));
         let lines = match command.as_str() {
@@ -46,17 +51,27 @@ pub(crate) fn run(check: bool) -> Result<()> {
             lines.join("\n").trim()
         ));
     }
-    let path = sh::root().join(PAGE);
-    let old = fs::read_to_string(&path).unwrap_or_default();
-    if check && old != page {
-        bail!("{PAGE} is stale: run `cargo xtask docs`");
+    write("cli", &page, check)?;
+    write("grpc", &grpc::page(&sh::root())?, check)
+}
+
+fn write(name: &str, page: &str, check: bool) -> Result<()> {
+    let file = format!("docs/reference/{name}.md");
+    let path = sh::root().join(&file);
+    if fs::read_to_string(&path).is_ok_and(|old| old == page) {
+        return Ok(());
     }
-    if old != page {
-        fs::create_dir_all(path.parent().context("the page is in a directory")?)?;
-        fs::write(&path, page)?;
-        println!("written: {PAGE}");
+    if check {
+        bail!("{file} is stale: run `cargo xtask docs`");
     }
+    fs::write(&path, page).context(file.clone())?;
+    println!("written: {file}");
     Ok(())
+}
+
+/// Makes text safe for a table cell.
+fn cell(text: &str) -> String {
+    text.trim().replace('|', "\\|")
 }
 
 /// The lines of a help text without the entries of [`GLOBAL_OPTIONS`].

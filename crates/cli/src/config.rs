@@ -19,7 +19,7 @@ use stdx::{ByteSize, NodeId};
 use crate::error::Hint;
 use crate::span::Span;
 
-/// Everything that may be chosen; what is absent here and in the file has its default.
+/// All settings. One that is absent here and in the file has its default.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Settings {
@@ -29,8 +29,8 @@ pub(crate) struct Settings {
     /// Data directory; created if missing [default: ./kontiki-data]
     #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The first members of a new cluster, this node included, the same list on all of them: id
-    /// and gRPC address of each, as `1=host:port,2=host:port`
+    /// The founding members of a new cluster, including this node, and the same on all of them:
+    /// each one's id and gRPC address, as `1=host:port,2=host:port`
     #[arg(
         long,
         env = "KONTIKI_PEERS",
@@ -50,14 +50,14 @@ pub(crate) struct Settings {
     /// level to keep an upgrade reversible [default: the newest]
     #[arg(long, env = "KONTIKI_MAX_FEATURE_LEVEL", value_name = "LEVEL")]
     max_feature_level: Option<u32>,
-    /// The cluster's name, the same on all its first members: nodes of clusters with different
+    /// The cluster's name, the same on all founding members: nodes of clusters with different
     /// names refuse each other [default: kontiki]
     #[arg(long, env = "KONTIKI_CLUSTER_NAME", value_name = "NAME")]
     cluster_name: Option<String>,
-    /// Where Redis clients connect [default: 127.0.0.1:6379]
+    /// Listen address for Redis clients [default: 127.0.0.1:6379]
     #[arg(long, env = "KONTIKI_RESP_LISTEN", value_name = "ADDR")]
     resp_listen: Option<String>,
-    /// Where gRPC clients and the other nodes connect [default: 127.0.0.1:7379]
+    /// Listen address for gRPC clients and the other nodes [default: 127.0.0.1:7379]
     #[arg(long, env = "KONTIKI_GRPC_LISTEN", value_name = "ADDR")]
     grpc_listen: Option<String>,
     /// Read consistency of Redis clients until they send READONLY or READWRITE
@@ -71,14 +71,14 @@ pub(crate) struct Settings {
     /// Which pipelined Redis commands keep their order across shards [default: per-key]
     #[arg(long, env = "KONTIKI_PIPELINE_ORDER", value_name = "ORDER")]
     pipeline_order: Option<PipelineOrder>,
-    /// How old bounded reads of Redis clients may be, such as 500ms [default: 1s]
-    #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "SPAN")]
+    /// Maximum staleness of Redis clients' bounded reads, such as 500ms [default: 1s]
+    #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "DURATION")]
     #[serde(deserialize_with = "text")]
     max_staleness: Option<Span>,
     /// Listen address of the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_LISTEN", value_name = "ADDR")]
     line_listen: Option<String>,
-    /// Where metrics and health are served [default: 127.0.0.1:8379]
+    /// Listen address for metrics and health checks [default: 127.0.0.1:8379]
     #[arg(long, env = "KONTIKI_HTTP_LISTEN", value_name = "ADDR")]
     http_listen: Option<String>,
     /// Address at which the other nodes reach this one [default: its entry in --peers, or
@@ -109,17 +109,15 @@ pub(crate) struct Settings {
     /// they need no password while the user `default` has none
     #[arg(long, env = "KONTIKI_INSECURE_LISTEN", num_args = 0..=1, default_missing_value = "true", value_name = "BOOL")]
     insecure_listen: Option<bool>,
-    /// The zone that this node is in, such as a region or a data centre: whatever may fail as a whole.
-    /// The cluster remembers it
+    /// This node's failure domain, such as a region or a data centre. The cluster records it
     #[arg(long, env = "KONTIKI_ZONE", value_name = "NAME")]
     zone: Option<String>,
-    /// After so long without a leader another one is elected, at twice that at the latest. Several
-    /// round trips between the nodes that are the farthest apart; the same on every node
-    /// [default: 1s]
-    #[arg(long, env = "KONTIKI_ELECTION_TIMEOUT", value_name = "TIME")]
+    /// An election starts after one to two times this long without a leader. Use several round
+    /// trips between the most distant nodes, and the same value on every node [default: 1s]
+    #[arg(long, env = "KONTIKI_ELECTION_TIMEOUT", value_name = "DURATION")]
     #[serde(deserialize_with = "text")]
     election_timeout: Option<Span>,
-    /// How the log is kept on disk; a directory keeps the format it was made with [default: binary]
+    /// The log's format on disk; a directory keeps the one it was created with [default: binary]
     #[arg(long, env = "KONTIKI_LOG_FORMAT", value_name = "FORMAT")]
     log_format: Option<Format>,
     /// Write a human-readable trace of what this node does to this file in its data directory, such
@@ -128,19 +126,19 @@ pub(crate) struct Settings {
     trace_file: Option<PathBuf>,
     /// Exit when a disk operation takes longer than this; leadership moves much earlier
     /// [default: 60s]
-    #[arg(long, env = "KONTIKI_DISK_HANG_TIMEOUT", value_name = "SPAN")]
+    #[arg(long, env = "KONTIKI_DISK_HANG_TIMEOUT", value_name = "DURATION")]
     #[serde(deserialize_with = "text")]
     disk_hang_timeout: Option<Span>,
     /// Interval of the load reports for automatic rebalancing; the same on every node
     /// [default: 10s]
-    #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "SPAN")]
+    #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "DURATION")]
     #[serde(deserialize_with = "text")]
     load_period: Option<Span>,
-    /// Memory for values that are on disk too, such as 4GiB [default: 4 GiB]
+    /// Memory budget for caching values that are on disk, such as 4GiB [default: 4 GiB]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     engine_memory: Option<ByteSize>,
-    /// Memory for the latest changes, from which watches can go on [default: 64 MiB]
+    /// Memory for the recent changes from which watches can resume [default: 64 MiB]
     #[arg(long, env = "KONTIKI_WATCH_HISTORY", value_name = "SIZE")]
     #[serde(deserialize_with = "text")]
     watch_history: Option<ByteSize>,
@@ -184,13 +182,13 @@ impl FromStr for Peer {
     }
 }
 
-/// How the log is kept on disk.
+/// The log's format on disk.
 #[derive(Clone, Copy, Debug, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum Format {
     /// Checksummed binary records: fast
     Binary,
-    /// Lines that a person can read: for learning and for small data
+    /// Human-readable lines, for learning and for small data
     Text,
 }
 
@@ -209,15 +207,15 @@ fn redis_options(
     }
 }
 
-/// What clients for clusters hear.
+/// The topology shown to Redis cluster clients.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum ClusterView {
-    /// The node that they ask has all slots; it sends on what others have
+    /// This node appears to have all slots, and forwards requests
     One,
-    /// The leader of each group of slots; what looks at all keys is of the asked node's groups
+    /// The leader of each slot; keyspace commands cover only the groups that this node leads
     Leaders,
-    /// The same; and a command whose keys another node leads is answered with MOVED, as Redis Cluster does
+    /// As `leaders`, and a command for another node's slot gets MOVED, as in Redis Cluster
     Redirects,
 }
 
@@ -240,13 +238,13 @@ impl From<PipelineOrder> for kv::shards::Order {
     }
 }
 
-/// What a read of a Redis client shows.
+/// The default consistency of Redis clients' reads.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 enum ReadMode {
-    /// Every write that was acknowledged before
+    /// A read sees every write acknowledged before it
     Linearizable,
-    /// All but the last ones, see --max-staleness: any node answers alone
+    /// Any node answers locally, at most --max-staleness behind
     Bounded,
 }
 
