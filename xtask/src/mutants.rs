@@ -17,6 +17,7 @@ use clap::Args;
 use serde::Deserialize;
 
 use crate::sh;
+use crate::tidy::Tree;
 
 /// The least part of the changes that must be caught, in percent.
 const CAUGHT_PERCENT_MIN: f64 = 95.0;
@@ -72,16 +73,16 @@ pub(crate) fn run(args: &MutantsArgs) -> Result<()> {
         bail!("cargo-mutants is not installed: cargo install --locked cargo-mutants");
     }
     let root = sh::root();
-    let core = root.join("crates").join(&args.core);
-    if !core.join("Cargo.toml").is_file() {
+    let tree = Tree::read(&root)?;
+    let Some(core) = tree.crates().get(&*args.core).map(|it| root.join(it)) else {
         bail!("there is no crate {}: see crates/", args.core);
-    }
+    };
     let mut chosen: Vec<&str> = args.file.iter().flat_map(|glob| ["--file", glob]).collect();
     if let Some(shard) = &args.shard {
         chosen.extend(["--shard", shard, "--sharding", "round-robin"]);
     }
     let mut outcome = try_changes(&args.core, &chosen)?;
-    if let Some(simulator) = simulator(&root, &args.core)
+    if let Some(simulator) = simulator(&tree, &args.core)
         && !outcome.missed.is_empty()
     {
         eprintln!("{} to try with {simulator}", outcome.missed.len());
@@ -106,9 +107,9 @@ pub(crate) fn run(args: &MutantsArgs) -> Result<()> {
 }
 
 /// The crate that simulates a core, if there is one: `raft-sim`, `mapreduce-sim`.
-fn simulator(root: &Path, core: &str) -> Option<String> {
+fn simulator(tree: &Tree, core: &str) -> Option<String> {
     let name = format!("{}-sim", core.trim_end_matches("-core"));
-    root.join("crates").join(&name).is_dir().then_some(name)
+    tree.crates().contains_key(&*name).then_some(name)
 }
 
 /// A regular expression for this text and no other.
@@ -216,12 +217,12 @@ fn report(
     let (listed, unknown): (Vec<_>, Vec<_>) =
         missed.iter().partition(|change| known.contains(change));
     if !unknown.is_empty() {
-        println!("missed: write a test, or a reason in crates/{core}/mutants.toml");
+        println!("missed: write a test, or a reason in {core}'s mutants.toml");
         unknown.iter().for_each(|change| println!("  {change}"));
     }
     if whole {
         for change in known.iter().filter(|change| !missed.contains(change)) {
-            println!("caught, or gone: take it out of crates/{core}/mutants.toml\n  {change}");
+            println!("caught, or gone: take it out of {core}'s mutants.toml\n  {change}");
         }
     }
     let caught = outcome.caught + outcome.hung;
@@ -286,9 +287,9 @@ mod tests {
 
     #[test]
     fn every_list_of_harmless_changes_can_be_read() {
-        let crates = fs::read_dir(sh::root().join("crates")).unwrap();
-        for entry in crates {
-            let list = read_harmless(&entry.unwrap().path().join("mutants.toml")).unwrap();
+        let root = sh::root();
+        for directory in Tree::read(&root).unwrap().crates().values() {
+            let list = read_harmless(&root.join(directory).join("mutants.toml")).unwrap();
             assert!(list.harmless.iter().all(|reason| !reason.why.is_empty()));
         }
     }

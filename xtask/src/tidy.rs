@@ -19,6 +19,7 @@ mod layers;
 mod manifests;
 mod markdown;
 mod sources;
+mod wording;
 
 pub(crate) use manifests::CORES;
 
@@ -59,6 +60,12 @@ impl Source {
         Path::new(&self.path)
             .extension()
             .is_some_and(|found| found == extension)
+    }
+
+    /// The name of the crate whose `src` directory holds this file.
+    fn source_of(&self) -> Option<&str> {
+        let (directory, _) = self.path.strip_prefix("crates/")?.split_once("/src/")?;
+        directory.rsplit('/').next()
     }
 
     fn text(&self) -> &str {
@@ -105,14 +112,13 @@ impl Tree {
         self.files.iter().find(|file| file.path == path)
     }
 
-    /// The directories right under `crates/`, sorted.
-    fn crates(&self) -> Vec<&str> {
-        let manifests = self.files.iter().filter_map(|file| {
-            file.path
-                .strip_prefix("crates/")
-                .and_then(|path| path.strip_suffix("/Cargo.toml"))
-        });
-        manifests.filter(|name| !name.contains('/')).collect()
+    /// The directory of each crate under `crates/`, by the directory's name.
+    pub(crate) fn crates(&self) -> BTreeMap<&str, &str> {
+        let paths = self.files.iter().map(|file| &*file.path);
+        let manifests = paths.filter(|path| path.starts_with("crates/"));
+        let directories = manifests.filter_map(|path| path.strip_suffix("/Cargo.toml"));
+        let named = directories.filter_map(|path| Some((path.rsplit_once('/')?.1, path)));
+        named.collect()
     }
 
     #[cfg(test)]
@@ -189,6 +195,7 @@ const CHECKS: &[fn(&Tree, &mut Report)] = &[
     sources::check_module_docs,
     sources::check_ascii,
     sources::check_listeners,
+    wording::check,
 ];
 
 fn check(tree: &Tree) -> Vec<Finding> {
@@ -247,6 +254,6 @@ mod tests {
                 ("crates/a/src/lib.rs", false)
             ]
         );
-        assert_eq!(tree.crates(), ["a"]);
+        assert_eq!(tree.crates(), [("a", "crates/a")].into());
     }
 }

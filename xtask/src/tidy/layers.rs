@@ -26,7 +26,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let members = tree
         .crates()
         .into_iter()
-        .map(|name| (name, format!("crates/{name}/Cargo.toml")));
+        .map(|(name, directory)| (name, format!("{directory}/Cargo.toml")));
     for (name, path) in members.chain([("xtask", "xtask/Cargo.toml".to_owned())]) {
         let Some(file) = tree.get(&path) else {
             continue;

@@ -32,7 +32,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             continue;
         };
         if directory == "xtask" || directory.starts_with("crates/") {
-            let name = directory.trim_start_matches("crates/");
+            let name = directory.rsplit('/').next().unwrap_or(directory);
             check_member(name, &file.path, file.text(), report);
         }
     }
@@ -99,21 +99,16 @@ fn check_member(name: &str, path: &str, text: &str, report: &mut Report) {
 /// Clippy takes the nearest `clippy.toml` and merges nothing, so the cores carry copies of
 /// one file; a copy that drifts would let a clock into a core.
 pub(crate) fn check_core_lints(tree: &Tree, report: &mut Report) {
-    let first = tree
-        .get(&format!("crates/{}/clippy.toml", CORES[0]))
-        .map_or("", |file| file.text());
-    for name in CORES {
-        let path = format!("crates/{name}/clippy.toml");
-        match tree.get(&path) {
-            None if tree.crates().contains(name) => {
-                report.add(&path, 0, "a core without clippy.toml: copy another core's");
-            }
-            Some(file) if file.text() != first => {
-                let text = format!(
-                    "differs from crates/{}/clippy.toml: they are copies",
-                    CORES[0]
-                );
-                report.add(&path, 0, text);
+    let crates = tree.crates();
+    let directories = CORES.iter().filter_map(|name| crates.get(name));
+    let paths: Vec<_> = directories.map(|it| format!("{it}/clippy.toml")).collect();
+    let first = paths.first().and_then(|path| tree.get(path));
+    for path in &paths {
+        match (tree.get(path), first) {
+            (None, _) => report.add(path, 0, "a core without clippy.toml: copy another core's"),
+            (Some(file), Some(first)) if file.text() != first.text() => {
+                let text = format!("differs from {}: they are copies", first.path);
+                report.add(path, 0, text);
             }
             _ => {}
         }
@@ -179,6 +174,8 @@ mod tests {
     fn the_cores_share_one_clippy_toml() {
         let mut report = Report::default();
         let tree = Tree::of(&[
+            ("crates/geo-core/Cargo.toml", ""),
+            ("crates/raft/Cargo.toml", ""),
             ("crates/geo-core/clippy.toml", "x = 1"),
             ("crates/raft/clippy.toml", "x = 2"),
             ("crates/sim/Cargo.toml", ""),

@@ -89,7 +89,7 @@ pub(crate) fn check_architecture(tree: &Tree, report: &mut Report) {
     let Some(map) = tree.get(MAP) else {
         return report.add(MAP, 0, "is missing");
     };
-    for name in tree.crates() {
+    for name in tree.crates().into_keys() {
         if !map.text().contains(&format!("`{name}`")) {
             report.add(
                 MAP,

@@ -95,12 +95,8 @@ pub(crate) fn check_words(tree: &Tree, report: &mut Report) {
 /// Every source file of a listed crate starts by saying what it is for.
 pub(crate) fn check_module_docs(tree: &Tree, report: &mut Report) {
     for file in rust(tree).filter(|file| !is_test(&file.path)) {
-        let listed = CORES.iter().chain(DOCUMENTED).any(|name| {
-            file.path.strip_prefix("crates/").is_some_and(|path| {
-                path.strip_prefix(name)
-                    .is_some_and(|path| path.starts_with("/src/"))
-            })
-        });
+        let is_listed = |name| CORES.contains(&name) || DOCUMENTED.contains(&name);
+        let listed = file.source_of().is_some_and(is_listed);
         let first = file
             .text()
             .lines()
@@ -117,12 +113,11 @@ pub(crate) fn check_module_docs(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// One crate binds ports, with the guard that keeps strangers out. Tests may do as they like.
+/// Only `listen` binds ports, so that its loopback guard covers them all. Tests are exempt.
 pub(crate) fn check_listeners(tree: &Tree, report: &mut Report) {
     let product = rust(tree).filter(|file| {
         file.path.starts_with("crates/")
-            && !file.path.starts_with("crates/listen/")
-            && !file.path.starts_with("crates/testkit/")
+            && !matches!(file.source_of(), Some("listen" | "testkit"))
             && !file.path.contains("/examples/")
             && !is_test(&file.path)
     });
