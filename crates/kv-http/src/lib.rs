@@ -1,6 +1,8 @@
-//! The HTTP frontend: Prometheus metrics, health checks, and an index of the node's addresses.
+//! The HTTP frontend: Prometheus metrics, health checks and the web console.
 
+mod console;
 mod metrics;
+mod page;
 
 use core::future::Future;
 use core::time::Duration;
@@ -8,20 +10,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
-use kv_node::accounts::{Applicant, Bounds, Denied, Place};
-use kv_node::exposition::Collector;
-use kv_node::node::Handle;
 use kv_node::visitors::{Connections, CountedStream, Door};
-use listen::{Arrivals, Boxed, Demand, HTTP_REFUSAL, Identity, Listener, Reach, Speech};
-use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
+use listen::{Arrivals, Boxed, Demand, HTTP_REFUSAL, Listener, Reach, Speech};
 use thiserror::Error;
+
+use crate::page::{Page, Peer, host_of};
+pub use page::{Recorder, Sources};
 
 /// How often histograms are condensed, so that they don't grow between scrapes.
 const UPKEEP: Duration = Duration::from_secs(5);
@@ -35,36 +35,6 @@ pub enum HttpError {
     /// Serving failed.
     #[error("the HTTP listener failed")]
     Serve(#[source] io::Error),
-}
-
-/// The recorder of the process's metrics.
-#[derive(Clone, Debug)]
-pub struct Recorder(PrometheusHandle);
-
-impl Recorder {
-    /// Installs the recorder. Do it before a node starts, once per process.
-    ///
-    /// # Errors
-    ///
-    /// When the process has a recorder already.
-    pub fn install() -> Result<Self, BuildError> {
-        PrometheusBuilder::new().install_recorder().map(Self)
-    }
-}
-
-/// The sources of the HTTP frontend's pages.
-#[derive(Debug)]
-pub struct Sources {
-    /// The node.
-    pub handle: Handle,
-    /// The process's metrics; `None` in tests that run several nodes in one process.
-    pub recorder: Option<Recorder>,
-    /// The metrics of the other frontends.
-    pub frontends: Vec<Arc<dyn Collector>>,
-    /// The address of the gRPC listener.
-    pub grpc_address: SocketAddr,
-    /// The address of the RESP listener, if there is one.
-    pub resp_address: Option<SocketAddr>,
 }
 
 /// A bound listener that does not serve yet.
@@ -86,15 +56,6 @@ impl axum::serve::Listener for Incoming {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.0.local_addr())
     }
-}
-
-/// Where a request comes from, and who its certificate says it is.
-#[derive(Clone, Debug)]
-struct Peer {
-    address: SocketAddr,
-    /// Where it connected to.
-    local: Option<SocketAddr>,
-    identity: Option<Arc<Identity>>,
 }
 
 impl Connected<IncomingStream<'_, Incoming>> for Peer {
@@ -156,7 +117,7 @@ impl HttpServer {
                 sources,
                 http: self.0.local_addr(),
             });
-            let router = Router::new()
+            let router = console::routes()
                 .route("/", get(index))
                 .route("/metrics", get(metrics))
                 .route("/healthz", get(healthz))
@@ -185,75 +146,19 @@ async fn upkeep(recorder: Option<Recorder>) {
     }
 }
 
-struct Page {
-    sources: Sources,
-    http: SocketAddr,
-}
-
 const TEXT: (header::HeaderName, &str) = (header::CONTENT_TYPE, "text/plain; charset=utf-8");
 
-/// Checks that the client may run `INFO`. The health checks need no authentication.
-async fn check(
-    page: &Page,
-    ConnectInfo(peer): ConnectInfo<Peer>,
-    headers: &HeaderMap,
-) -> Result<(), Response> {
-    let handle = &page.sources.handle;
-    let permissions = handle.admission().permissions();
-    let place = Place::of(peer.address, peer.local, handle.admission().reach());
-    if !permissions.are_in_use() && place == Place::Near {
-        return Ok(());
-    }
-    let credentials = headers.get(header::AUTHORIZATION);
-    let credentials = credentials.map(axum::http::HeaderValue::as_bytes);
-    let applicant = Applicant {
-        place,
-        address: Some(peer.address),
-        identity: peer.identity.as_deref(),
-    };
-    let caller = handle
-        .admission()
-        .authenticate(applicant, credentials)
-        .await;
-    let caller = caller.map_err(|denied| {
-        if matches!(denied, Denied::Behind | Denied::Busy(_)) {
-            return (StatusCode::SERVICE_UNAVAILABLE, format!("{denied}\n")).into_response();
-        }
-        let ask = (header::WWW_AUTHENTICATE, "Basic realm=\"kontiki\"");
-        let text = "authentication required: use `curl -u NAME:PASSWORD`\n";
-        (StatusCode::UNAUTHORIZED, [ask], text).into_response()
-    })?;
-    let allowed = caller.who().is_some_and(|known| {
-        let catalogue = &permissions.catalogue;
-        let bounds = Bounds { catalogue, known };
-        let access = accounts::commands::Access::NONE;
-        bounds.allow("info", &[], access).is_ok()
-    });
-    if allowed {
-        return Ok(());
-    }
-    let text = "this user has no permission to run 'info'\n";
-    Err((StatusCode::FORBIDDEN, text).into_response())
-}
-
-/// The host under which a client knows this node.
-fn host_of(headers: &HeaderMap) -> Option<&str> {
-    let host = headers.get(header::HOST)?.to_str().ok()?;
-    let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    let host = match host.rsplit_once(':') {
-        Some((host, port)) if is_port(port) => host,
-        _ => host,
-    };
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    (!host.is_empty() && host.bytes().all(is_plain)).then_some(host)
-}
-
+/// The console for a browser, and a list of addresses for other clients.
 async fn index(
     State(page): State<Arc<Page>>,
     peer: ConnectInfo<Peer>,
     headers: HeaderMap,
-) -> Result<impl IntoResponse, Response> {
-    check(&page, peer, &headers).await?;
+) -> Result<Response, Response> {
+    page.check_info(&peer, &headers).await?;
+    let accepted = headers.get(header::ACCEPT).and_then(|it| it.to_str().ok());
+    if accepted.is_some_and(|it| it.contains("text/html")) {
+        return Ok(console::index());
+    }
     let status = page.sources.handle.monitor().status();
     let tls = page.sources.handle.admission().tls();
     let encrypts = tls.is_some_and(|tls| tls.demand() == Demand::Always);
@@ -295,7 +200,7 @@ async fn index(
         status.cluster_id,
         status.role.name(),
     );
-    Ok(([TEXT], text))
+    Ok(([TEXT], text).into_response())
 }
 
 async fn metrics(
@@ -303,7 +208,7 @@ async fn metrics(
     peer: ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Result<impl IntoResponse, Response> {
-    check(&page, peer, &headers).await?;
+    page.check_info(&peer, &headers).await?;
     let mut text = metrics::render(&page.sources);
     if let Some(Recorder(recorder)) = &page.sources.recorder {
         text += &recorder.render();

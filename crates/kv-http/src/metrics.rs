@@ -7,7 +7,7 @@ use kv_node::shards::Health;
 use kv_node::visitors::{Door, Doors, Visits};
 use listen::Tls;
 
-use crate::Sources;
+use crate::page::Sources;
 
 /// Everything that isn't in the recorder.
 pub(super) fn render(sources: &Sources) -> String {

@@ -17,7 +17,7 @@ pub use admin::Admin;
 pub use admission::Admission;
 pub use backup::BackupSource;
 pub use database::{ANSWER_KEPT, Database};
-pub use monitor::Monitor;
+pub use monitor::{GroupStatus, Monitor};
 
 /// A cloneable handle to a running node.
 #[derive(Clone, Debug)]

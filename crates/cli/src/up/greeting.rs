@@ -56,7 +56,8 @@ pub(crate) fn greeting(nodes: &[(NodePlan, u32)], tls: Option<&Path>) -> String 
                 ),
             });
         }
-        text.push('\n');
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        text.push_str(&format!("\nThe console is at {scheme}://{http}/\n\n"));
     }
     text + "Any node takes any request. Ctrl-C stops the cluster;\nthe data stays."
 }
@@ -86,6 +87,7 @@ mod tests {
             "kontiki status --endpoint 127.0.0.1:17379\n",
             "curl http://127.0.0.1:8379/metrics\n",
             "nc 127.0.0.1 5555\n\n",
+            "The console is at http://127.0.0.1:8379/\n",
         ] {
             assert!(text.contains(expected), "{expected}: {text}");
         }

@@ -17,6 +17,7 @@ mod chromium;
 mod classic;
 mod cluster;
 mod commands;
+mod console;
 mod faults;
 mod geo;
 mod kmeans;

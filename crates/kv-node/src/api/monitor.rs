@@ -9,7 +9,7 @@ use engine::EngineStats;
 use group_core::Leadership;
 use kv_core::SlotSet;
 use shard_core::{Homes, Known};
-use stdx::{GroupId, NodeId};
+use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -25,7 +25,50 @@ pub struct Monitor {
     pub(crate) home: ReplicaHandle,
 }
 
+/// One group's replica at this node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupStatus {
+    /// The group.
+    pub group: GroupId,
+    /// Its current term.
+    pub term: Term,
+    /// The last index that is applied here.
+    pub applied: LogIndex,
+    /// The number of its keys.
+    pub keys: u64,
+    /// Whether this node leads it with a valid lease.
+    pub has_lease: bool,
+    /// The number of entries that each follower lacks; empty unless this node leads.
+    pub lags: Vec<(NodeId, u64)>,
+}
+
 impl Monitor {
+    /// The status of each replica on this node.
+    #[must_use]
+    pub fn groups(&self) -> Vec<GroupStatus> {
+        let replicas = self.home.node().replicas.all().into_iter();
+        let groups = replicas.filter(|it| !it.is_retired()).map(|replica| {
+            let snapshot = replica.published.snapshot();
+            let peers = snapshot.progress.iter();
+            GroupStatus {
+                group: replica.group,
+                term: snapshot.term,
+                applied: replica.engine.applied(),
+                keys: replica.engine.stats().keys,
+                has_lease: replica.published.has_lease(),
+                lags: peers.map(|peer| (peer.id, peer.lag)).collect(),
+            }
+        });
+        groups.collect()
+    }
+
+    /// This node, and the peers that it has heard from recently.
+    #[must_use]
+    pub fn live_nodes(&self) -> BTreeSet<NodeId> {
+        self.home.transport.live_nodes()
+    }
+
     /// A snapshot of this node's status.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
@@ -46,7 +89,7 @@ impl Monitor {
                         if node_id == own {
                             snapshot.durable
                         } else {
-                            stdx::LogIndex::ZERO
+                            LogIndex::ZERO
                         }
                     },
                     |peer| peer.matched,

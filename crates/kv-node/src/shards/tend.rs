@@ -180,7 +180,7 @@ async fn tend_once(handle: &ReplicaHandle) -> Result<bool, ShardError> {
     }
     let slots = handle.view().slots().map(SlotSet::len);
     count_slots(group, slots.unwrap_or_else(|| SLOT_COUNT.into()));
-    let gives = known.sources.contains(&group);
+    let gives = known.givers.contains(&group);
     lead(&MigrationSource(handle), &known.configuration, gives).await
 }
 

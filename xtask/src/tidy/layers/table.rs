@@ -344,6 +344,10 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-http",
         uses: &[
+            "form_urlencoded",
+            "kv-core",
+            "serde_json",
+            "stdx",
             "accounts",
             "axum",
             "kv-node",

@@ -1,0 +1,71 @@
+//! What is wrong with the cluster, in words, and the command that helps.
+
+use std::collections::BTreeSet;
+
+use kv_node::node::{ASTRAY_MS, NodeStatus, describe_error};
+use kv_node::shards::Health;
+use stdx::NodeId;
+
+pub(super) struct Problem {
+    /// Clients get errors.
+    pub(super) is_severe: bool,
+    pub(super) text: String,
+    pub(super) command: String,
+}
+
+/// The problems that this node can see, the most severe first.
+pub(super) fn problems(
+    status: &NodeStatus,
+    health: &Health,
+    live: &BTreeSet<NodeId>,
+    has_lost_data: &dyn Fn(NodeId) -> bool,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut add = |is_severe, text: String, command: &str| {
+        problems.push(Problem {
+            is_severe,
+            text,
+            command: command.to_owned(),
+        });
+    };
+    if let slots @ 1.. = health.slots_unavailable() {
+        let text = format!(
+            "{slots} slots are unavailable: their groups have no majority. Start the missing nodes. \
+             Only if they are lost for good, stop this node and recover from its data."
+        );
+        add(true, text, "kontiki recover DATA_DIR --into NEW_DIR");
+    } else if status.leader.is_none() {
+        let text = "No leader is known. An election normally takes a second or two.";
+        add(true, text.to_owned(), "kontiki status");
+    }
+    if let Some(trouble) = &status.trouble {
+        add(true, format!("On this node, {trouble}."), "kontiki status");
+    }
+    let mut are_all_live = true;
+    for member in &status.members {
+        let id = member.node_id.get();
+        let replace = format!("kontiki member replace {id}");
+        if has_lost_data(member.node_id) {
+            let text = format!("Node {id} has lost its data, so its peers refuse it. Replace it.");
+            add(false, text, &replace);
+        } else if !live.contains(&member.node_id) {
+            let text = format!(
+                "Node {id} does not answer. Start it, or check the network. If its data is lost, \
+                 replace it."
+            );
+            add(false, text, &replace);
+        } else if let Some(ahead_ms) = member.clock_ahead_ms
+            && ahead_ms.unsigned_abs() > ASTRAY_MS
+        {
+            let error = describe_error(ahead_ms);
+            let text = format!("The clock of node {id} is {error}. Check its time daemon.");
+            add(false, text, "chronyc tracking");
+        }
+        are_all_live &= live.contains(&member.node_id);
+    }
+    if let (groups @ 1.., true) = (health.groups_under_replicated(), are_all_live) {
+        let text = format!("Groups with fewer replicas than they should have: {groups}.");
+        add(false, text, "kontiki shard balance --nodes");
+    }
+    problems
+}
