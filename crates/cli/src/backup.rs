@@ -4,6 +4,7 @@
 //! backup's name before all of it is there and synced.
 
 mod look;
+pub(crate) mod market;
 mod place;
 pub(crate) mod restore;
 

@@ -3,6 +3,7 @@
 mod bench;
 mod ends;
 mod goods;
+mod integrations;
 mod place;
 mod talk;
 mod web;
@@ -15,9 +16,11 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kv::store::Location;
 use listen::{Demand, Reach, Tls};
-use market::{Config, Console, Server, Web};
+use market::{Config, Console, Integrations, Server, Web};
 use market_core::Currency;
-use market_proto::v1::{AppointRequest, AuditRequest, LedgerRequest, SetPasswordRequest};
+use market_proto::v1::{
+    AppointRequest, AuditRequest, BackupRequest, LedgerRequest, SetPasswordRequest,
+};
 use tonic::Code;
 
 use self::place::PlaceArgs;
@@ -54,6 +57,10 @@ enum MarketCommand {
     Log(LogArgs),
     /// Check a snapshot of the market against its ledger; exit code 1 on a discrepancy.
     Audit(PlaceArgs),
+    /// Back up a running market: its records, accounts and pictures at one point in time.
+    Backup(BackupArgs),
+    /// Restore a market's backup into a new data directory.
+    Restore(crate::backup::market::RestoreArgs),
     // Its page is where its arguments are: longer, with examples.
     Bench(bench::BenchArgs),
 }
@@ -76,6 +83,8 @@ struct ServeArgs {
     store: Option<Location>,
     #[command(flatten)]
     web: web::WebArgs,
+    #[command(flatten)]
+    integrations: integrations::IntegrationArgs,
     #[command(flatten)]
     doors: DoorArgs,
 }
@@ -105,6 +114,8 @@ struct DemoArgs {
     #[command(flatten)]
     web: web::WebArgs,
     #[command(flatten)]
+    integrations: integrations::IntegrationArgs,
+    #[command(flatten)]
     doors: DoorArgs,
 }
 
@@ -125,6 +136,14 @@ struct PasswdArgs {
     /// Read the new password from this file's first line; otherwise from `KONTIKI_NEW_PASSWORD` or a prompt
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<std::path::PathBuf>,
+}
+
+#[derive(Args, Debug)]
+struct BackupArgs {
+    #[command(flatten)]
+    target: crate::backup::market::TargetArgs,
+    #[command(flatten)]
+    office: PlaceArgs,
 }
 
 #[derive(Args, Debug)]
@@ -149,7 +168,8 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
         MarketCommand::Serve(args) => {
             let store = args.store.unwrap_or(Location::Directory(args.data_dir));
             let (currency, web) = (args.web.currency, args.web.into_config()?);
-            serve(args.listen, store, &args.doors, web, currency).await
+            let integrations = args.integrations.load().await?;
+            serve(args.listen, store, &args.doors, web, currency, integrations).await
         }
         MarketCommand::Demo(args) => {
             let store = Location::Directory(args.data_dir);
@@ -159,7 +179,8 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
                 market::demo::BUYER,
                 market::demo::PASSWORD
             );
-            serve(args.listen, store, &args.doors, web, currency).await
+            let integrations = args.integrations.load().await?;
+            serve(args.listen, store, &args.doors, web, currency, integrations).await
         }
         MarketCommand::Admin(args) => admin(args).await,
         MarketCommand::Passwd(args) => passwd(args).await,
@@ -169,6 +190,8 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
         MarketCommand::Buyer(args) => ends::buyer(args).await,
         MarketCommand::Log(args) => log(args).await,
         MarketCommand::Audit(args) => audit(&args).await,
+        MarketCommand::Backup(args) => backup(args).await,
+        MarketCommand::Restore(args) => crate::backup::market::restore(args).await,
         MarketCommand::Bench(args) => bench::run(args).await,
     }
 }
@@ -179,6 +202,7 @@ async fn serve(
     doors: &DoorArgs,
     web: Option<Web>,
     currency: Option<Currency>,
+    integrations: Integrations,
 ) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let demand = if doors.tls_optional {
@@ -198,7 +222,7 @@ async fn serve(
         console: Console::printing().context("cannot start a thread")?,
         seed: u64::from_ne_bytes(super::miner::random()?),
     };
-    let server = Server::open_with_currency(config, currency).await;
+    let server = Server::open_with(config, currency, integrations).await;
     let server = server.context("cannot start")?;
     println!("the market is at {}", server.local_addr());
     if let Some(web) = server.web_addr() {
@@ -251,6 +275,14 @@ async fn log(args: LogArgs) -> Result<ExitCode> {
         writeln!(output, "{}", line.text)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn backup(BackupArgs { target, office }: BackupArgs) -> Result<ExitCode> {
+    let source = async {
+        let pieces = office.office()?.backup(BackupRequest {}).await;
+        Ok(office.reached(pieces)?.into_inner())
+    };
+    crate::backup::market::save(target, source).await
 }
 
 async fn audit(args: &PlaceArgs) -> Result<ExitCode> {

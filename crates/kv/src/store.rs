@@ -32,6 +32,7 @@
 //! Versions count the writes of a key. A key that is deleted and made again counts on, so no version
 //! comes twice.
 
+mod backup;
 mod embedded;
 mod error;
 mod location;

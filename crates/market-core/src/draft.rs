@@ -446,6 +446,19 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Returns the notices that this request has written so far, by recipient.
+    pub(crate) fn own_news(&self) -> impl Iterator<Item = (&Party, &News)> {
+        let notices = self.own.notices.iter();
+        notices.flat_map(|(party, notices)| notices.iter().map(move |it| (party, &it.news)))
+    }
+
+    /// Returns whether this request has stored a record whose key starts with `prefix`.
+    #[must_use]
+    pub fn has_put(&self, prefix: &str) -> bool {
+        let mut writes = self.own.writes.iter();
+        writes.any(|(key, record)| record.is_some() && key.as_str().starts_with(prefix))
+    }
+
     /// Notes a movement of goods or money, for ever.
     pub fn note(&mut self, entry: Entry) {
         self.own.journal.push(entry);

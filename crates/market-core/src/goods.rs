@@ -461,6 +461,9 @@ pub fn withdraw(draft: &mut Draft<'_>, seller: &Party, id: u64) -> Result<Option
     let mut item = own_item(draft, seller, id)?;
     let stock = shelf(draft, id)?.stock;
     item.gone = true;
+    if seller.address().is_none() {
+        crate::picture::clear(draft, id)?;
+    }
     note(draft, What::Withdrawn, &item, -stock, 0);
     let fan = Fan {
         was: item.price,

@@ -12,6 +12,8 @@
 //! * [`journal`] is the ledger. [`audit`](audit::Audit) recomputes the market from it, using a
 //!   [`snapshot`].
 //! * [`notice`] numbers notifications, and [`sale`] indexes orders by seller.
+//! * [`mail`] is the e-mail outbox, [`picture`] lists the pictures of items, and [`stripe`] has the
+//!   rules for Stripe Checkout.
 //! * [`search`] is the in-memory full-text index, and [`import`] reads and writes tables of items.
 //!
 //! The crate does no I/O and reads no clock, so the servers and the simulation run the same code.
@@ -36,6 +38,7 @@ pub mod import;
 pub mod journal;
 mod key;
 pub mod limits;
+pub mod mail;
 pub mod member;
 mod moment;
 mod money;
@@ -43,6 +46,7 @@ pub mod notice;
 pub mod order;
 mod party;
 pub mod payment;
+pub mod picture;
 mod refusal;
 pub mod reserved;
 pub mod sale;
@@ -50,6 +54,7 @@ pub mod search;
 pub mod seller;
 pub mod settings;
 pub mod snapshot;
+pub mod stripe;
 pub mod wish;
 pub mod words;
 

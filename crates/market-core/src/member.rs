@@ -53,6 +53,7 @@ pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
     for line in &cart.lines {
         set(draft, party, line.item, 0, Duration::ZERO)?;
     }
+    crate::mail::set_address(draft, party, "")?;
     if draft.get::<Home>(party)?.is_some() {
         draft.remove::<Home>(party);
     }

@@ -1,6 +1,7 @@
 //! The request queue, and the task that commits its batches to the database.
 
 use core::time::Duration;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv::store::{Answer, Store, StoreError, Txn};
@@ -15,6 +16,7 @@ use tracing::warn;
 
 use crate::audit::IMAGE_LIFE;
 use crate::bells::Bells;
+use crate::integrations::Tasks;
 use crate::records::{Records, as_loaded, unreadable};
 
 /// Requests that may wait; more are refused at once.
@@ -36,7 +38,7 @@ pub(crate) fn now() -> Moment {
 
 /// Takes requests. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Counter(mpsc::Sender<Box<dyn Request>>);
+pub(crate) struct Counter(mpsc::Sender<Box<dyn Request>>, Arc<Tasks>);
 
 /// The task behind the counter.
 #[derive(Debug)]
@@ -48,7 +50,12 @@ pub(crate) struct Clerk {
 }
 
 /// A counter. `name` must be new.
-pub(crate) fn open(records: Records, name: &str, bells: Bells) -> (Counter, Clerk) {
+pub(crate) fn open(
+    records: Records,
+    name: &str,
+    bells: Bells,
+    tasks: Arc<Tasks>,
+) -> (Counter, Clerk) {
     let (sender, requests) = mpsc::channel(WAITING_MAX);
     let clerk = Clerk {
         desk: Desk::new(name),
@@ -56,18 +63,24 @@ pub(crate) fn open(records: Records, name: &str, bells: Bells) -> (Counter, Cler
         requests,
         bells,
     };
-    (Counter(sender), clerk)
+    (Counter(sender, tasks), clerk)
 }
 
 impl Counter {
     /// Has a rule decided and its changes written. It may run several times, and counts once.
-    pub(crate) async fn run<T, R>(&self, rule: R) -> Result<T, Refusal>
+    pub(crate) async fn run<T, R>(&self, mut rule: R) -> Result<T, Refusal>
     where
         T: Send + 'static,
         R: FnMut(&mut Draft<'_>) -> Result<T, Halt> + Send + 'static,
     {
         let (sender, answer) = oneshot::channel();
-        let request = request(rule, move |outcome| {
+        let (tasks, woken) = (Arc::clone(&self.1), Arc::clone(&self.1));
+        let rule = move |draft: &mut Draft<'_>| Ok((rule(draft)?, tasks.complete(draft)?));
+        let request = request(rule, move |outcome: Result<_, Refusal>| {
+            let outcome = outcome.map(|(value, work)| {
+                woken.wake(work);
+                value
+            });
             // Whoever asked may have gone.
             drop(sender.send(outcome));
         });

@@ -1,5 +1,7 @@
 //! Fictional sellers, items and ratings for `kontiki market demo`.
 
+mod artwork;
+
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
@@ -249,9 +251,12 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
                 quantity: *quantity,
                 price: Money::new(*price, shop.currency),
             };
-            let seller = seller.clone();
-            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &seller, &goods);
+            let owner = seller.clone();
+            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &owner, &goods);
             let id = shop.counter.run(rule).await?;
+            if let Some(drawing) = artwork::of(name) {
+                site.add_artwork(&seller, id, drawing).await?;
+            }
             let given = STARS[usize::try_from(id).unwrap_or(0) % STARS.len()];
             for (port, stars) in (1..).zip(given) {
                 let party = Party::at(&format!("demo:{port}"))?;

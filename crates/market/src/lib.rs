@@ -19,6 +19,7 @@
 //! address that it is given.
 
 mod audit;
+mod backup;
 mod bells;
 mod catalogue;
 mod classic;
@@ -30,14 +31,22 @@ pub mod demo;
 mod doors;
 mod format;
 pub mod import;
+mod integrations;
+mod mail;
 mod office;
+mod pictures;
 mod records;
 mod server;
 mod settings;
 mod shop;
 pub mod show;
+mod stripe;
 mod web;
 
 pub use console::Console;
+pub use integrations::{IntegrationError, Integrations};
+pub use mail::{MailConfig, MailSecurity};
+pub use pictures::PictureStore;
 pub use server::{Config, ServeError, Server, Web};
+pub use stripe::StripeConfig;
 pub use web::{Provider, demo_provider};

@@ -283,7 +283,22 @@ impl Service for Office {
         let people = &self.site.visitors.people;
         let reset = people.reset_password(&asked.name, &asked.password).await;
         reset.map_err(|error| refused(&error))?;
+        if let Some(person) = people.find(&asked.name).await.map_err(|it| refused(&it))? {
+            let told = self.site.password_changed(party_of(&person)).await;
+            told.map_err(|refusal| refused(&refusal))?;
+        }
         Ok(Response::new(pb::SetPasswordReply {}))
+    }
+
+    type BackupStream = ReceiverStream<Result<pb::BackupPiece, Status>>;
+
+    async fn backup(
+        &self,
+        request: Request<pb::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        is_from_here(&request)?;
+        let pieces = crate::backup::begin(&self.site).await?;
+        Ok(Response::new(ReceiverStream::new(pieces)))
     }
 
     async fn audit(

@@ -30,11 +30,12 @@ use crate::courier::Courier;
 use crate::demo;
 use crate::doors::arrivals;
 use crate::format;
+use crate::integrations::{IntegrationError, Integrations, Services};
 use crate::office::Office;
 use crate::records::Records;
 use crate::settings;
 use crate::shop::{FANS_MAX, Shop};
-use crate::web::{self, Payments, Provider, Site, Visitors};
+use crate::web::{self, Provider, Site, Visitors};
 
 /// People who may wait for the courier to look at them.
 const NEWS_MAX: usize = 100_000;
@@ -123,6 +124,9 @@ pub enum ServeError {
     /// The catalogue or the settings cannot be read.
     #[error("cannot load the market's records")]
     Records(#[source] Refusal),
+    /// The configuration of Stripe, e-mail or the public URL is wrong.
+    #[error(transparent)]
+    Integration(#[from] IntegrationError),
     /// The store has records of a later version.
     #[error(
         "the store has a market of version {0}, which this program doesn't know: use a newer one"
@@ -177,6 +181,20 @@ impl Server {
         config: Config,
         currency: Option<Currency>,
     ) -> Boxed<'static, Result<Self, ServeError>> {
+        Self::open_with(config, currency, Integrations::default())
+    }
+
+    /// As [`Self::open_with_currency`], with Stripe, e-mail or an object store.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::open`].
+    #[must_use]
+    pub fn open_with(
+        mut config: Config,
+        currency: Option<Currency>,
+        integrations: Integrations,
+    ) -> Boxed<'static, Result<Self, ServeError>> {
         Box::pin(async move {
             let socket = listen::bind(&config.listen, config.reach).map_err(ServeError::Listen)?;
             let listener = socket.listener().map_err(ServeError::Listen)?;
@@ -184,13 +202,15 @@ impl Server {
                 Some(web) => web.listener(config.reach)?,
                 None => None,
             };
+            let (services, payments) = Services::new(integrations, &mut config, web.as_ref())?;
             let store = Store::open(&config.store).await?;
             format::open(&store).await?;
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
             let (courier_news, news) = mpsc::channel(NEWS_MAX);
             let bells = Bells::new(courier_news);
             let records = Records::new(store.clone(), &config.store)?;
-            let (counter, clerk) = counter::open(records.clone(), &name, bells.clone());
+            let tasks = Arc::clone(&services.tasks);
+            let (counter, clerk) = counter::open(records.clone(), &name, bells.clone(), tasks);
             let catalogue = load_catalogue(&records).await?;
             let (closing, is_closing) = watch::channel(false);
             let (fan_sender, fans) = mpsc::channel(FANS_MAX);
@@ -220,7 +240,8 @@ impl Server {
             let site = Arc::new(Site {
                 shop: Arc::clone(&shop),
                 visitors: Visitors::new(&store)?,
-                payments: Payments(config.web.map_or_else(Vec::new, |web| web.providers)),
+                payments,
+                services,
             });
             Ok(Self {
                 listener,
@@ -277,6 +298,7 @@ impl Server {
             helpers.spawn(async move { shop.catalogue.keep_up().await });
             let shop = Arc::clone(&self.shop);
             helpers.spawn(async move { shop.watch_holds().await });
+            crate::integrations::spawn(&self.site, &mut helpers);
             if let Some(cluster) = &self.shop.records.cluster {
                 helpers.spawn(follow(cluster.clone(), self.shop.bells.clone()));
             }

@@ -7,6 +7,7 @@ mod account;
 mod books;
 mod cart;
 mod desk;
+mod email;
 mod fields;
 mod frame;
 mod goods;
@@ -14,6 +15,9 @@ mod news;
 mod oops;
 mod orders;
 mod pay;
+mod pictures;
+mod queues;
+mod stripe;
 mod visitor;
 
 use core::future::Future;
@@ -36,6 +40,7 @@ use self::oops::Oops;
 pub(crate) use self::pay::Payments;
 pub use self::pay::{Provider, demo::provider as demo_provider};
 pub(crate) use self::visitor::{ADMIN, SELLER, Visitors, party_of};
+use crate::integrations::Services;
 use crate::shop::Shop;
 
 /// Bytes of a form: a description of the greatest length, each byte escaped.
@@ -51,6 +56,7 @@ pub(crate) struct Site {
     pub(crate) shop: Arc<Shop>,
     pub(crate) visitors: Visitors,
     pub(crate) payments: Payments,
+    pub(crate) services: Services,
 }
 
 /// A page, or why there is none.
@@ -130,7 +136,23 @@ fn routes() -> Router<Arc<Site>> {
         .route("/payments/{provider}", post(pay::hear))
         .route("/payments/{provider}/refunds", get(pay::owed))
         .route("/payments/{provider}/refunded", post(pay::given_back))
+        .merge(integration_routes())
         .fallback(nowhere)
+}
+
+/// The pages for pictures, Stripe and e-mail.
+fn integration_routes() -> Router<Arc<Site>> {
+    Router::new()
+        .route(
+            "/desk/items/{id}/pictures",
+            get(pictures::manage).post(pictures::upload),
+        )
+        .route("/desk/items/{id}/pictures/arrange", post(pictures::arrange))
+        .route("/orders/{id}/paid", get(stripe::returned))
+        .route("/me/email", post(email::change))
+        .route("/forgot", get(email::forgot_form).post(email::forgot))
+        .route("/reset", get(email::reset_form).post(email::reset))
+        .route("/admin/queues", get(queues::show).post(queues::mark))
 }
 
 async fn nowhere() -> Oops {
@@ -179,6 +201,7 @@ pub(crate) async fn serve(
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .merge(pictures::files())
         .with_state(site)
         .merge(files())
         .layer(from_fn(guard));

@@ -86,9 +86,9 @@ pub(crate) async fn run(args: RestoreArgs) -> Result<ExitCode> {
 
 /// What a sound backup holds.
 #[derive(Debug)]
-struct Checked {
-    count: u64,
-    state: Bytes,
+pub(super) struct Checked {
+    pub(super) count: u64,
+    pub(super) state: Bytes,
 }
 
 fn open(place: &Place) -> Result<(Contents<impl std::io::Read + use<>>, ProgressBar)> {
@@ -98,7 +98,7 @@ fn open(place: &Place) -> Result<(Contents<impl std::io::Read + use<>>, Progress
     Ok((contents, super::bar(bytes.unwrap_or(0))))
 }
 
-fn check(place: &Place) -> Result<Checked> {
+pub(super) fn check(place: &Place) -> Result<Checked> {
     let (mut contents, bar) = open(place)?;
     let mut state = BytesMut::new();
     contents.machine().encode(&mut state);
@@ -117,7 +117,7 @@ fn check(place: &Place) -> Result<Checked> {
 }
 
 /// Reads a backup once more, and gives out its records in pieces.
-fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
+pub(super) fn pieces(place: &Place, pieces: &mpsc::Sender<Bytes>) -> Result<()> {
     let (mut contents, bar) = open(place)?;
     let mut piece = BytesMut::new();
     loop {

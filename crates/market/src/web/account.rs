@@ -16,10 +16,10 @@ use super::fields::{Asked, Fields, in_address};
 use super::frame::Frame;
 use super::oops::{Oops, sentence};
 use super::visitor::{Member, keep, party_of, refresh_token, source};
-use super::{Page, Peer, Site, see};
+use super::{Page, Peer, Site, email, see};
 
 /// The shortest password. The longer, the better: nothing else is asked of it.
-const PASSWORD_CHARS_MIN: usize = 8;
+pub(super) const PASSWORD_CHARS_MIN: usize = 8;
 
 /// Makes sure that a new password is long enough.
 pub(crate) fn check_password(password: &str) -> Result<(), Refusal> {
@@ -48,7 +48,7 @@ fn next(fields: &Fields) -> &str {
     }
 }
 
-fn form(way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
+fn form(site: &Site, way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
     let to = next(fields);
     let (title, action, button, kind) = match way {
         Way::Join => ("Join", "/sign-up", "Join", "new-password"),
@@ -70,8 +70,10 @@ fn form(way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
                     input type="password" name="password" required autocomplete=(kind)
                         minlength=[(way == Way::Join).then_some(PASSWORD_CHARS_MIN)];
                 }
+                @if way == Way::Join && site.has_mail() { (email::field(fields.text("email"))) }
                 button.strong { (button) }
             }
+            @if way == Way::SignIn && site.has_mail() { p { a href="/forgot" { "Forgot your password?" } } }
             @match way {
                 Way::Join => p { "You have an account? " a href=(format_args!("/sign-in?to={}", in_address(to))) { "Sign in" } },
                 Way::SignIn => p { "New here? " a href=(format_args!("/sign-up?to={}", in_address(to))) { "Join" } },
@@ -80,12 +82,12 @@ fn form(way: Way, fields: &Fields, trouble: Option<&str>) -> Markup {
     }
 }
 
-pub(super) async fn ask_in(Asked(asked): Asked) -> Page {
-    Ok(Frame::default().page("Sign in", &form(Way::SignIn, &asked, None)))
+pub(super) async fn ask_in(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
+    Ok(Frame::default().page("Sign in", &form(&site, Way::SignIn, &asked, None)))
 }
 
-pub(super) async fn ask_join(Asked(asked): Asked) -> Page {
-    Ok(Frame::default().page("Join", &form(Way::Join, &asked, None)))
+pub(super) async fn ask_join(State(site): State<Arc<Site>>, Asked(asked): Asked) -> Page {
+    Ok(Frame::default().page("Join", &form(&site, Way::Join, &asked, None)))
 }
 
 /// Completes what a guest chose before signing in: `/items/ID?add=N` or `/items/ID?wish=yes`.
@@ -127,7 +129,8 @@ async fn enter(
         Err(error) => {
             let why = error.to_string();
             let oops = Oops::from(error);
-            let mut response = Frame::default().page("Sign in", &form(way, fields, Some(&why)));
+            let mut response =
+                Frame::default().page("Sign in", &form(site, way, fields, Some(&why)));
             *response.status_mut() = oops.status();
             Ok(response)
         }
@@ -153,8 +156,8 @@ pub(super) async fn join(
     fields: Fields,
 ) -> Page {
     let (name, password) = (fields.text("name"), fields.raw("password"));
-    if let Err(refusal) = check_password(password) {
-        let page = form(Way::Join, &fields, Some(&refusal.to_string()));
+    if let Err(refusal) = check_password(password).and_then(|()| email::check(&fields)) {
+        let page = form(&site, Way::Join, &fields, Some(&refusal.to_string()));
         let mut response = Frame::default().page("Join", &page);
         *response.status_mut() = axum::http::StatusCode::UNPROCESSABLE_ENTITY;
         return Ok(response);
@@ -162,7 +165,13 @@ pub(super) async fn join(
     let people = &site.visitors.people;
     let source = source(&headers, peer);
     let session = match site.join(name, password, &[]).await {
-        Ok(_) => people.sign_in_from(&source, name, password).await,
+        Ok(person) => {
+            if fields.has("email") {
+                site.set_email(party_of(&person), fields.text("email"))
+                    .await?;
+            }
+            people.sign_in_from(&source, name, password).await
+        }
         // A second click on the button: it is the same person.
         Err(PeopleError::Taken) => {
             let session = people.sign_in_from(&source, name, password).await;
@@ -182,11 +191,12 @@ pub(super) async fn sign_out(State(site): State<Arc<Site>>, headers: HeaderMap) 
     Ok(response)
 }
 
-fn account(name: &str) -> Markup {
+fn account(name: &str, email: &Markup) -> Markup {
     html! {
         div.narrow-page {
             h1 dir="auto" { (name) }
             form method="post" action="/sign-out" { button.strong { "Sign out" } }
+            (email)
             h2 { "Another password" }
             form.goods method="post" action="/me" {
                 input type="hidden" name="username" value=(name) autocomplete="username";
@@ -211,7 +221,8 @@ fn account(name: &str) -> Markup {
 
 pub(super) async fn me(State(site): State<Arc<Site>>, member: Member) -> Page {
     let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("Your account", &account(&member.person.name)))
+    let email = site.email_section(&member.party).await?;
+    Ok(frame.page("Your account", &account(&member.person.name, &email)))
 }
 
 /// Removes somebody's account and all that nobody else needs.
@@ -280,6 +291,7 @@ pub(super) async fn change(
     check_password(new)?;
     let people = &site.visitors.people;
     people.change_password(name, old, new).await?;
+    site.password_changed(member.party.clone()).await?;
     let session = people.sign_in(name, new).await?;
     let mut response = see("/me");
     keep(&mut response, Some(&session), &headers);

@@ -89,7 +89,7 @@ pub(super) async fn accept(State(site): State<Arc<Site>>, member: Member) -> Pag
 /// Orders what is in the cart.
 pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
     let provider = site.payments.named(fields.text("pay"));
-    if provider.is_none() && fields.has("pay") {
+    if provider.is_none() && (fields.has("pay") || site.services.requires_provider) {
         let why = "this payment method is no longer available: choose another one";
         let refusal = Refusal::State(why.into());
         return site.cart_page(&member, Some(&refusal), &fields).await;

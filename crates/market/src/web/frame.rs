@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use market_core::cart::Cart;
-use market_core::goods::{Category, Item, Rating};
+use market_core::goods::Rating;
 use market_core::notice::{Heard, Inbox};
 use market_core::{Moment, Refusal};
 use maud::{DOCTYPE, Markup, html};
@@ -15,6 +15,7 @@ use maud::{DOCTYPE, Markup, html};
 use super::Site;
 use super::fields::in_address;
 use super::oops::{sentence, status};
+pub(super) use super::pictures::small as picture;
 use super::visitor::{ADMIN, SELLER, Visitor, party_of};
 
 /// What the frame tells about who asks.
@@ -149,25 +150,6 @@ fn sail() -> Markup {
     html! {
         svg viewBox="0 0 24 24" width="24" height="24" aria-hidden="true" {
             path d="M11 2v14H3zM13 5v11h7zM2 18h20l-3 4H5z" fill="currentColor" {}
-        }
-    }
-}
-
-/// A picture of what kind of thing an item is, in colours of its own.
-pub(super) fn picture(item: &Item) -> Markup {
-    let hue = item.id * 137 % 360;
-    let lines = match item.category {
-        Category::Electronics => "M68 26v20M92 26v20M56 46h48v14a24 24 0 0 1-48 0zM80 84v16",
-        Category::Fashion => "M62 30L40 42l8 18 10-5v37h44V55l10 5 8-18-22-12c-5 10-31 10-36 0z",
-        Category::Others => {
-            "M48 52h64v40H48zM44 38h72v14H44zM80 38v54M80 38c-8-18-28-12-20 0M80 38c8-18 28-12 20 0"
-        }
-    };
-    html! {
-        svg.picture viewBox="0 0 160 120" aria-hidden="true" {
-            rect width="160" height="120" fill=(format_args!("hsl({hue} 60% 86%)")) {}
-            path d=(lines) fill="none" stroke=(format_args!("hsl({hue} 45% 36%)"))
-                stroke-width="4" stroke-linejoin="round" stroke-linecap="round" {}
         }
     }
 }

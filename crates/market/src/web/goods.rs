@@ -214,9 +214,10 @@ impl Site {
         let item = &offer.item;
         let is_mine = party.as_ref() == Some(&item.seller);
         let is_admin = visitor.person.as_ref().is_some_and(|it| it.has_role(ADMIN));
+        let gallery = self.gallery(item).await?;
         let main = html! {
             article.item {
-                (picture(item))
+                (gallery)
                 div {
                     h1 dir="auto" { (item.name) }
                     p { (stars(item.rating)) }

@@ -117,6 +117,7 @@ pub(super) async fn take_back(
             for fan in fans {
                 site.shop.tell(Some(fan));
             }
+            site.expire_checkout(&(member.party, order.clone())).await?;
             Ok(see(&format!("/orders/{order}")))
         }
         Err(refusal) => site.order_page(&member, &order, Some(&refusal)).await,

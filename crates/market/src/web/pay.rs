@@ -148,6 +148,9 @@ pub(super) async fn go(
     let market_core::order::Pay::Due { provider, .. } = &order.pay else {
         return Ok(see(&here));
     };
+    if let Some(stripe) = site.stripe(provider) {
+        return super::stripe::pay(&site, stripe, &member, &id).await;
+    }
     let provider = site.payments.named(provider);
     let provider = provider
         .ok_or_else(|| Refusal::State("this payment method is currently unavailable".into()))?;
@@ -165,6 +168,10 @@ pub(super) async fn hear(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, Oops> {
+    if let Some(stripe) = site.stripe(&name) {
+        crate::stripe::webhook::receive(&site.shop, stripe, &headers, &body).await?;
+        return Ok(StatusCode::NO_CONTENT);
+    }
     let provider = site.payments.named(&name).ok_or_else(Oops::not_found)?;
     check(provider, &headers, &body)?;
     site.told(provider, &body).await?;
@@ -203,7 +210,7 @@ impl Site {
     }
 
     /// Money that a provider has to give back, with the keys of the tasks.
-    async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
+    pub(crate) async fn refunds(&self, provider: &str) -> Result<Vec<(Key, Refund)>, Refusal> {
         let mut pages = self.shop.records.under([REFUNDS.to_owned()]);
         let mut refunds = Vec::new();
         // Another provider's backlog must not hide this one's refunds.

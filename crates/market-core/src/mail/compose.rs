@@ -1,0 +1,157 @@
+//! Turns the notices of a request into e-mail: one message per recipient and order.
+
+use std::collections::BTreeMap;
+
+use super::{Contact, Content, DELIVERY_TIME_MAX, queue, reachable};
+use crate::draft::{Draft, Entity as _, Halt};
+use crate::notice::News;
+use crate::order::{Line, Order, OrderId, Pay};
+use crate::words::Terms;
+use crate::{Money, Party};
+
+/// What happened to an order in one request, as far as a recipient is concerned.
+#[derive(Debug)]
+enum Topic {
+    /// To the buyer: the order is confirmed.
+    Confirmed,
+    /// To the buyer: shipping, refunds and other changes, in words.
+    Updated(Vec<Box<str>>),
+    /// To a seller: there is something to send.
+    Sold,
+    /// To a seller: the buyer cancelled.
+    Cancelled,
+}
+
+/// Topics by recipient and order.
+type Topics = BTreeMap<(Party, (Party, OrderId)), Topic>;
+
+/// Queues e-mail for the notices about orders that the current request has written. Call it after
+/// the request's rule, so that both are committed together. Wish list notices are not mailed.
+///
+/// # Errors
+///
+/// When a record is damaged.
+pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
+    let mut topics = topics(draft);
+    // Classic clients have no e-mail, and their requests load nothing extra.
+    topics.retain(|(recipient, _), _| recipient.address().is_none());
+    draft.need(topics.keys().map(|(recipient, _)| Contact::key(recipient)))?;
+    for ((recipient, id), topic) in topics {
+        let Some(contact) = reachable(draft, &recipient)? else {
+            continue;
+        };
+        let Some(order) = draft.get::<Order>(&id)? else {
+            continue;
+        };
+        let (buyer, number) = id;
+        let own_page = format!("/orders/{number}");
+        let (subject, text, page) = match topic {
+            Topic::Confirmed => {
+                let text = confirmation(draft, &order)?;
+                (format!("Order {number} is confirmed"), text, own_page)
+            }
+            Topic::Updated(changes) => {
+                let text = format!("Order {number}: {}.\n\nYour order:", changes.join("; "));
+                (format!("Update on order {number}"), text, own_page)
+            }
+            Topic::Sold => {
+                let text = sale(&order, &buyer, &recipient);
+                (format!("New order {number}"), text, "/desk".to_owned())
+            }
+            Topic::Cancelled => {
+                let lines = lines(&order, Some(&recipient));
+                let text = format!("{buyer} cancelled. Do not send:\n\n{lines}\nYour orders:");
+                (
+                    format!("Order {number} is cancelled"),
+                    text,
+                    "/desk".to_owned(),
+                )
+            }
+        };
+        let content = Content {
+            subject,
+            text,
+            page,
+            life: DELIVERY_TIME_MAX,
+        };
+        queue(draft, &recipient, contact, content);
+    }
+    Ok(())
+}
+
+fn topics(draft: &Draft<'_>) -> Topics {
+    let mut topics = Topics::new();
+    for (party, news) in draft.own_news() {
+        match news {
+            News::Sold { buyer, order, .. } => {
+                let id = (buyer.clone(), order.clone());
+                topics.insert((party.clone(), id.clone()), Topic::Sold);
+                // It replaces the notice that the payment has arrived.
+                topics.insert((buyer.clone(), id), Topic::Confirmed);
+            }
+            News::Returned { buyer, order } => {
+                let id = (buyer.clone(), order.clone());
+                topics.insert((party.clone(), id), Topic::Cancelled);
+            }
+            News::Order { order, what } => {
+                let topic = topics.entry((party.clone(), (party.clone(), order.clone())));
+                if let Topic::Updated(changes) = topic.or_insert(Topic::Updated(Vec::new())) {
+                    changes.push(what.clone());
+                }
+            }
+            News::Changed { .. } | News::Cheaper { .. } | News::Back { .. } | News::Gone { .. } => {
+            }
+        }
+    }
+    topics
+}
+
+fn confirmation(draft: &mut Draft<'_>, order: &Order) -> Result<String, Halt> {
+    let (lines, total) = (lines(order, None), order.total());
+    let mut text = format!("Thank you for your order.\n\n{lines}\nTotal: {total}\n");
+    text.push_str(match order.pay {
+        Pay::Direct => "Please pay the seller directly.\n",
+        Pay::Due { .. } | Pay::Paid | Pay::Off => "We have received your payment.\n",
+    });
+    let sellers = order.sellers();
+    draft.need(sellers.iter().map(|(seller, _)| Terms::key(seller)))?;
+    for (seller, _) in sellers {
+        let terms = draft.get::<Terms>(seller)?.unwrap_or_default();
+        if !terms.text.is_empty() {
+            text.push_str(&format!("\nFrom {seller}:\n{}\n", terms.text));
+        }
+    }
+    Ok(format!("{text}{}\nYour order:", destination(order)))
+}
+
+fn sale(order: &Order, buyer: &Party, seller: &Party) -> String {
+    let payment = match order.pay {
+        Pay::Direct => "The buyer pays you directly.",
+        Pay::Due { .. } | Pay::Paid | Pay::Off => "The order is paid.",
+    };
+    let (lines, destination) = (lines(order, Some(seller)), destination(order));
+    format!("{buyer} ordered:\n\n{lines}\n{payment}\n{destination}\nYour orders:")
+}
+
+/// Lists the lines of one seller, or of all.
+fn lines(order: &Order, seller: Option<&Party>) -> String {
+    let money = |minor| Money::new(minor, order.currency);
+    let is_listed = |line: &&Line| seller.is_none_or(|seller| line.seller == *seller);
+    let mut text = String::new();
+    for line in order.lines.iter().filter(is_listed) {
+        let (quantity, name, total) = (line.quantity, &line.name, money(line.total()));
+        text.push_str(&format!("{quantity} x {name}: {total}"));
+        if line.off > 0 {
+            text.push_str(&format!(" ({} off)", money(line.off)));
+        }
+        text.push('\n');
+    }
+    text
+}
+
+fn destination(order: &Order) -> String {
+    match &*order.address {
+        "" => String::new(),
+        address => format!("\nDelivery address:\n{address}\n"),
+    }
+}

@@ -1,0 +1,105 @@
+//! The administrator's page of unsent e-mail and of pending and failed refunds.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use market_core::mail::{Mail, OUTBOX};
+use market_core::payment::{REFUNDS, Refund};
+use market_core::stripe::{FAILED_REFUNDS, FailedRefund, settle};
+use market_core::{Draft, Refusal, decode};
+use maud::{Markup, html};
+
+use super::fields::{Asked, Fields};
+use super::frame::{date, more};
+use super::visitor::{ADMIN, Member};
+use super::{Page, Site, see};
+
+/// Entries of each list on a page.
+const SHOWN_MAX: usize = 100;
+
+pub(super) async fn show(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    Asked(asked): Asked,
+) -> Page {
+    check_admin(&member)?;
+    let records = &site.shop.records;
+    let outbox = records.page::<Mail>(OUTBOX, asked.text("mail"), SHOWN_MAX);
+    let pending = records.page::<Refund>(REFUNDS, asked.text("refunds"), SHOWN_MAX);
+    let (outbox, pending, failed) = tokio::try_join!(outbox, pending, unsettled(&site))?;
+    let main = html! {
+        h1 { "E-mail and refunds" }
+        section {
+            h2 { "Failed refunds" }
+            @if failed.is_empty() { p.quiet { "None." } }
+            @if failed.len() == SHOWN_MAX { p.quiet { "Settle these to see more." } }
+            ul.lines { @for (id, failed) in &failed { li {
+                div { (describe(&failed.refund)) p.out { (failed.reason) } }
+                form method="post" action="/admin/queues" {
+                    button name="settled" value=(id) { "I have paid it back another way" }
+                }
+            } } }
+        }
+        section {
+            h2 { "Refunds that a provider has yet to accept" }
+            @if pending.records.is_empty() { p.quiet { "None." } }
+            ul.lines { @for (_, refund) in &pending.records { li { div { (describe(refund)) } } } }
+            (more("/admin/queues?refunds=", pending.next, "More refunds"))
+        }
+        section {
+            h2 { "Unsent e-mail" }
+            @if !site.has_mail() { p.notice { "This server sends no e-mail: start it with --mail." } }
+            @if outbox.records.is_empty() { p.quiet { "The outbox is empty." } }
+            // The text and the link are not shown: a link can reset a password.
+            ul.lines { @for (_, mail) in &outbox.records { li { div {
+                p.name { (mail.subject) }
+                p { "To " (mail.to) ", queued " (date(mail.at)) ", next attempt " (date(mail.due)) }
+                @if mail.failures > 0 { p.out { "Failed attempts: " (mail.failures) ". " (mail.error) } }
+            } } } }
+            (more("/admin/queues?mail=", outbox.next, "More e-mail"))
+        }
+    };
+    let frame = site.frame(&member.visitor()).await?;
+    Ok(frame.page("E-mail and refunds", &main))
+}
+
+/// Marks a failed refund as settled.
+pub(super) async fn mark(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
+    check_admin(&member)?;
+    let id = fields.text("settled").to_owned();
+    let rule = move |draft: &mut Draft<'_>| settle(draft, &id);
+    site.shop.counter.run(rule).await?;
+    Ok(see("/admin/queues"))
+}
+
+fn check_admin(member: &Member) -> Result<(), Refusal> {
+    if member.person.has_role(ADMIN) {
+        return Ok(());
+    }
+    Err(Refusal::Forbidden("this page is for administrators".into()))
+}
+
+async fn unsettled(site: &Site) -> Result<Vec<(String, FailedRefund)>, Refusal> {
+    let mut pages = site.shop.records.under([FAILED_REFUNDS.to_owned()]);
+    let mut unsettled = Vec::new();
+    while unsettled.len() < SHOWN_MAX
+        && let Some(page) = pages.next().await?
+    {
+        for (key, found) in page {
+            let key = String::from_utf8_lossy(&key);
+            let failed: FailedRefund = decode(&key, &found.value)?;
+            if !failed.is_settled {
+                unsettled.push((key[FAILED_REFUNDS.len()..].to_owned(), failed));
+            }
+        }
+    }
+    unsettled.truncate(SHOWN_MAX);
+    Ok(unsettled)
+}
+
+fn describe(refund: &Refund) -> Markup {
+    html! {
+        p.name dir="auto" { (refund.amount.to_string()) " to " (refund.buyer.name()) }
+        p.quiet { "Order " (refund.order.as_str()) ", " (refund.provider) " payment " (refund.reference) }
+    }
+}
