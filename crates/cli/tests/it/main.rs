@@ -27,6 +27,7 @@ mod line;
 mod lock;
 mod lsp;
 mod market;
+mod market_backup;
 mod market_faults;
 mod market_proxy;
 mod market_tables;

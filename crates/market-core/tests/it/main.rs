@@ -14,6 +14,7 @@ mod drawn;
 mod forms;
 mod import;
 mod orders;
+mod outbox;
 mod search;
 mod shop;
 mod simulated;

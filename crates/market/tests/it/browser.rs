@@ -60,6 +60,22 @@ impl Browser {
         self.send("GET", path, "", "").await
     }
 
+    /// Reloads a page until it shows a text: for the results of background tasks.
+    pub(crate) async fn wait_for(&mut self, path: &str, text: &str) {
+        let deadline = tokio::time::Instant::now() + testkit::DEADLINE;
+        loop {
+            let page = self.get(path).await.text;
+            if page.contains(text) {
+                return;
+            }
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "no {text:?} in {page}"
+            );
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    }
+
     pub(crate) async fn post(&mut self, path: &str, fields: &[(&str, &str)]) -> Answer {
         self.post_from("", path, fields).await
     }

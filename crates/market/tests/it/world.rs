@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv::store::Location;
 use listen::Reach;
 use market::client::{Ear, MarketClient};
-use market::{Config, Console, Provider, Server, Web};
+use market::{Config, Console, Integrations, Provider, Server, Web};
 use market_core::Currency;
 use market_proto::classic::v1 as pb;
 use market_proto::v1::AuditRequest;
@@ -44,6 +44,14 @@ impl Running {
 
     /// As with or without `--currency`.
     pub(crate) async fn start_with(dir: &Path, currency: Option<Currency>) -> Self {
+        Self::start_integrated(dir, currency, Integrations::default()).await
+    }
+
+    pub(crate) async fn start_integrated(
+        dir: &Path,
+        currency: Option<Currency>,
+        integrations: Integrations,
+    ) -> Self {
         let config = Config {
             listen: "127.0.0.1:0".to_owned(),
             web: Some(Web {
@@ -59,7 +67,9 @@ impl Running {
             console: Console::silent(),
             seed: u64::from(std::process::id()) << 20 | u64::from(dir.exists()),
         };
-        let server = Server::open_with_currency(config, currency).await.unwrap();
+        let server = Server::open_with(config, currency, integrations)
+            .await
+            .unwrap();
         let address = server.local_addr().to_string();
         let web = server.web_addr().unwrap().to_string();
         let (stop, stopped) = oneshot::channel::<()>();

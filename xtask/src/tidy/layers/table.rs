@@ -548,7 +548,7 @@ pub(super) const LAYERS: &[Layer] = &[
             "tracing",
             "url",
         ],
-        tests_use: &["tar", "tempfile", "zstd"],
+        tests_use: &["rcgen", "tar", "tempfile", "zstd"],
     },
     // Beside them: every decoder of bytes from outside, for the fuzzer.
     Layer {

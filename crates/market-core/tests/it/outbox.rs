@@ -1,0 +1,220 @@
+//! The e-mail outbox, password reset links and the lifetime of pictures, in virtual time.
+
+use core::time::Duration;
+
+use market_core::cart::{check_out, set};
+use market_core::goods::withdraw;
+use market_core::mail::reset::{self, LINK_LIFE, LINKS_MAX};
+use market_core::mail::{self, Mail, Mailbox, OUTBOX, QUEUED_MAX, check_address, queue_notices};
+use market_core::order::Method;
+use market_core::picture::{self, Format, GRACE, Gallery, PICTURES_MAX, Picture, UNUSED};
+use market_core::{Party, Refusal, decode, member};
+
+use crate::database::Market;
+
+fn anna() -> Party {
+    Party::account("anna")
+}
+
+fn shop() -> Party {
+    Party::account("shop")
+}
+
+fn market_with_addresses() -> Market {
+    let mut market = Market::new();
+    for party in [anna(), shop()] {
+        let address = format!("{party}@example.com");
+        let set = market.run(move |draft| mail::set_address(draft, &party, &address));
+        set.unwrap();
+    }
+    market
+}
+
+fn outbox(market: &Market) -> Vec<Mail> {
+    let records = market.database.begin_with(OUTBOX);
+    records.map(|(key, it)| decode(key, it).unwrap()).collect()
+}
+
+fn request(market: &mut Market, token: &str) {
+    let token = token.to_owned();
+    let requested = market.run(move |draft| reset::request(draft, &anna(), &token, "/reset"));
+    requested.unwrap();
+}
+
+fn redeem(market: &mut Market, party: Party, token: &'static str) -> Result<(), Refusal> {
+    market.run(move |draft| reset::redeem(draft, &party, token))
+}
+
+#[test]
+fn an_order_and_its_mail_are_committed_together_and_once() {
+    let mut market = market_with_addresses();
+    for name in ["Lamp", "Desk"] {
+        let item = market.sell(&shop(), name, 3);
+        let put = market.run(move |draft| set(draft, &anna(), item, 2, LINK_LIFE));
+        put.unwrap();
+    }
+    let order = |market: &mut Market, is_refused: bool| {
+        market.run(move |draft| {
+            check_out(draft, &anna(), "key", None, &Method::Direct)?;
+            queue_notices(draft)?;
+            if is_refused {
+                return Err(Refusal::invalid("a later check").into());
+            }
+            Ok(())
+        })
+    };
+    order(&mut market, true).unwrap_err();
+    assert_eq!(outbox(&market), []);
+    order(&mut market, false).unwrap();
+    order(&mut market, false).unwrap();
+    let [buyer, seller] = &outbox(&market)[..] else {
+        panic!("{:?}", outbox(&market));
+    };
+    assert_eq!(
+        (&*buyer.to, &*seller.to),
+        ("anna@example.com", "shop@example.com")
+    );
+    for mail in [buyer, seller] {
+        assert!(
+            mail.text.contains("2 x Lamp: $20\n2 x Desk: $20\n"),
+            "{mail:?}"
+        );
+    }
+    market.assert_sound();
+}
+
+#[test]
+fn a_failed_message_backs_off_and_only_one_server_claims_it() {
+    let mut market = market_with_addresses();
+    request(&mut market, "a");
+    let mut pauses = Vec::new();
+    for _ in 0..13 {
+        let mail = outbox(&market).remove(0);
+        market.now = mail.due;
+        market
+            .run(move |draft| mail::defer(draft, &mail, "busy"))
+            .unwrap();
+        pauses.push((outbox(&market)[0].due.as_millis() - market.now.as_millis()) / 1_000);
+    }
+    assert_eq!(
+        pauses,
+        [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_800, 1_800]
+    );
+    let seen = outbox(&market).remove(0);
+    let mut claim = |mail: Mail| market.run(move |draft| mail::claim(draft, &mail, LINK_LIFE));
+    let claimed = claim(seen.clone()).unwrap().unwrap();
+    assert_eq!(claim(seen), Ok(None));
+    assert_eq!((claimed.failures, &*claimed.error), (13, "busy"));
+    market
+        .run(move |draft| mail::finish(draft, &claimed))
+        .unwrap();
+    assert_eq!(outbox(&market), []);
+}
+
+#[test]
+fn an_accounts_queue_is_bounded() {
+    let mut market = market_with_addresses();
+    let notify = |market: &mut Market| {
+        market
+            .run(|draft| reset::password_changed(draft, &anna()))
+            .unwrap();
+    };
+    for _ in 0..=QUEUED_MAX {
+        notify(&mut market);
+    }
+    assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
+    let first = outbox(&market).remove(0);
+    market
+        .run(move |draft| mail::finish(draft, &first))
+        .unwrap();
+    notify(&mut market);
+    assert_eq!(outbox(&market).len(), QUEUED_MAX as usize);
+}
+
+#[test]
+fn reset_links_are_single_use_expiring_and_rate_limited() {
+    let mut market = market_with_addresses();
+    for token in ["a", "b", "c", "d"] {
+        request(&mut market, token);
+    }
+    assert_eq!(outbox(&market).len(), LINKS_MAX);
+    redeem(&mut market, anna(), "d").unwrap_err();
+    redeem(&mut market, shop(), "a").unwrap_err();
+    redeem(&mut market, anna(), "b").unwrap();
+    for token in ["a", "b", "c", ""] {
+        assert_eq!(redeem(&mut market, anna(), token), Err(reset::invalid()));
+    }
+    market.now = market.now.after(LINK_LIFE);
+    request(&mut market, "expires");
+    market.now = market.now.after(Duration::from_millis(1));
+    request(&mut market, "lasts");
+    market.now = market.now.after(LINK_LIFE - Duration::from_millis(1));
+    redeem(&mut market, anna(), "expires").unwrap_err();
+    redeem(&mut market, anna(), "lasts").unwrap();
+
+    request(&mut market, "deleted");
+    market.run(|draft| member::leave(draft, &anna())).unwrap();
+    redeem(&mut market, anna(), "deleted").unwrap_err();
+    assert_eq!(market.database.get::<Mailbox>("Anna@example.com"), None);
+}
+
+#[test]
+fn an_address_is_one_plain_mailbox() {
+    assert_eq!(
+        check_address(" o'a.b+c@x-1.example "),
+        Ok("o'a.b+c@x-1.example")
+    );
+    for bad in [
+        "",
+        "a",
+        "a@b",
+        "a..b@c.d",
+        "a@b.c\r\nBcc: d@e.f",
+        "a@b.c, d@e.f",
+        "A <a@b.c>",
+    ] {
+        check_address(bad).unwrap_err();
+    }
+}
+
+#[test]
+fn every_picture_is_either_listed_or_marked_for_deletion() {
+    let mut market = Market::new();
+    let item = market.sell(&shop(), "Lamp", 1);
+    let add = |market: &mut Market, number: usize, delay: Duration| {
+        let new = Picture {
+            id: number.to_string().into(),
+            source: number.to_string().into(),
+            format: Format::Jpeg,
+        };
+        let prepared = new.clone();
+        market.run(move |draft| picture::prepare(draft, &shop(), item, &prepared))?;
+        market.now = market.now.after(delay);
+        market.run(move |draft| picture::attach(draft, &shop(), item, &new))
+    };
+    let counts = |market: &Market| {
+        let gallery = market.database.get::<Gallery>(&item).unwrap_or_default();
+        (
+            gallery.pictures.len(),
+            market.database.begin_with(UNUSED).count(),
+        )
+    };
+    // The sweeper may have deleted the files of so slow an upload.
+    add(&mut market, 99, GRACE).unwrap_err();
+    for number in (0..PICTURES_MAX).chain([0]) {
+        add(&mut market, number, Duration::ZERO).unwrap();
+    }
+    add(&mut market, PICTURES_MAX, Duration::ZERO).unwrap_err();
+    assert_eq!(counts(&market), (PICTURES_MAX, 1));
+    market
+        .run(move |draft| picture::detach(draft, &anna(), item, "0"))
+        .unwrap_err();
+    market
+        .run(move |draft| picture::detach(draft, &shop(), item, "0"))
+        .unwrap();
+    assert_eq!(counts(&market), (PICTURES_MAX - 1, 2));
+    market
+        .run(move |draft| withdraw(draft, &shop(), item))
+        .unwrap();
+    assert_eq!(counts(&market), (0, PICTURES_MAX + 1));
+}

@@ -1,0 +1,291 @@
+//! Stripe Checkout, against the [stand-in](crate::stripe_api). Nothing here reaches Stripe.
+
+use std::sync::Arc;
+
+use hmac::{Hmac, Mac as _};
+use market::{Integrations, StripeConfig};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use sha2::Sha256;
+use tempfile::TempDir;
+use tokio::task::JoinSet;
+
+use crate::browser::{Answer, Browser};
+use crate::mail::queues_show;
+use crate::stripe_api::{self, Account, SECRET_KEY, error, unix_seconds};
+use crate::web::{order, put, sell, seller};
+use crate::world::Running;
+
+const WEBHOOK_SECRET: &str = "whsec_local";
+const COMPLETED: &str = "checkout.session.completed";
+const NO_PENDING_REFUND: &str = "yet to accept</h2><p class=\"quiet\">None.";
+
+/// A shop in which Anna has ordered one item from each seller, and not paid yet.
+struct Shop {
+    market: Running,
+    stripe: Arc<Mutex<Account>>,
+    anna: Browser,
+    sellers: Vec<Browser>,
+    /// The order's page.
+    page: String,
+    _dir: TempDir,
+}
+
+impl Shop {
+    async fn with_order(currency: &str, prices: &[&str]) -> Self {
+        let (dir, stripe) = (tempfile::tempdir().unwrap(), Arc::default());
+        let mut config = StripeConfig::new(SECRET_KEY, WEBHOOK_SECRET);
+        config.api_base = Some(stripe_api::serve(Arc::clone(&stripe)).await);
+        let mut integrations = Integrations::default();
+        integrations.public_url = Some("https://shop.example/".to_owned());
+        (integrations.stripe, integrations.requires_provider) = (Some(config), true);
+        let currency = Some(currency.parse().unwrap());
+        let market = Running::start_integrated(dir.path(), currency, integrations).await;
+        let mut anna = Browser::join(&market.web, "Anna").await;
+        let mut sellers = Vec::new();
+        for (item, price) in (1..).zip(prices) {
+            let mut shop = seller(&market, &format!("Seller {item}")).await;
+            assert_eq!(sell(&mut shop, "Lamp", price, "1").await.status, 303);
+            put(&mut anna, &format!("{item}"), "1").await;
+            sellers.push(shop);
+        }
+        let cart = anna.get("/cart").await.text;
+        assert!(
+            cart.contains("(Stripe)") && !cart.contains("Directly to"),
+            "{cart}"
+        );
+        assert_eq!(order(&mut anna, "direct", "", "").await.status, 409);
+        let page = order(&mut anna, "key", "stripe", "").await.to;
+        Self {
+            market,
+            stripe,
+            anna,
+            sellers,
+            page,
+            _dir: dir,
+        }
+    }
+
+    async fn pay(&mut self) -> Answer {
+        self.anna.get(&format!("{}/pay", self.page)).await
+    }
+
+    async fn order_text(&mut self) -> String {
+        self.anna.get(&self.page).await.text
+    }
+
+    async fn post_event(&self, secret: &str, time: u64, kind: &str, object: &Value) -> u16 {
+        let body = json!({"id": "evt_1", "type": kind, "data": {"object": object}}).to_string();
+        let mac = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).unwrap();
+        let signature = mac
+            .chain_update(format!("{time}.{body}"))
+            .finalize()
+            .into_bytes();
+        let header = format!("stripe-signature: t={time},v1={signature:x}\r\n");
+        let mut stripe = Browser::new(&self.market.web);
+        stripe
+            .send("POST", "/payments/stripe", &header, &body)
+            .await
+            .status
+    }
+
+    async fn event(&self, kind: &str, object: &Value) {
+        assert_eq!(
+            self.post_event(WEBHOOK_SECRET, unix_seconds(), kind, object)
+                .await,
+            204
+        );
+    }
+
+    /// Pays the order, and lets the webhook report it.
+    async fn complete(&mut self) {
+        self.pay().await;
+        let session = self.stripe.lock().complete("paid");
+        self.event(COMPLETED, &session).await;
+    }
+
+    async fn act_as_seller(&mut self, at: usize, action: &str) {
+        let number = self.page.rsplit('/').next().unwrap();
+        let fields = [("buyer", "u:Anna"), ("order", number), ("do", action)];
+        assert_eq!(
+            self.sellers[at].post("/desk/orders", &fields).await.status,
+            303
+        );
+    }
+
+    /// Waits until Stripe has accepted all refunds, and returns their amounts.
+    async fn refunded(&self) -> Vec<Value> {
+        queues_show(&self.market, "Anna", NO_PENDING_REFUND).await;
+        let account = self.stripe.lock();
+        account
+            .refunds
+            .iter()
+            .map(|it| it["amount"].clone())
+            .collect()
+    }
+
+    async fn end(self) {
+        self.market.assert_sound().await;
+        self.market.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clicks_share_one_session_and_only_a_signed_event_pays_once() {
+    let mut shop = Shop::with_order("USD", &["12.50"]).await;
+    let mut clicks = JoinSet::new();
+    for _ in 0..5 {
+        let (mut anna, path) = (shop.anna.clone(), format!("{}/pay", shop.page));
+        clicks.spawn(async move { anna.get(&path).await.to });
+    }
+    assert_eq!(
+        clicks.join_all().await,
+        ["https://pay.example/cs_test_0"; 5]
+    );
+    // Opening the return page pays nothing.
+    let back = format!("{}/paid", shop.page);
+    assert_eq!(shop.anna.get(&back).await.to, shop.page);
+    let session = shop.stripe.lock().complete("paid");
+    assert_eq!(
+        session["success_url"],
+        format!("https://shop.example{back}")
+    );
+    assert_eq!(
+        (&session["amount_total"], &session["currency"]),
+        (&json!(1_250), &json!("usd"))
+    );
+    let now = unix_seconds();
+    assert_eq!(
+        shop.post_event("whsec_other", now, COMPLETED, &session)
+            .await,
+        403
+    );
+    assert_eq!(
+        shop.post_event(WEBHOOK_SECRET, now - 400, COMPLETED, &session)
+            .await,
+        403
+    );
+    // Events of other applications and shops on the same account.
+    shop.event("customer.created", &json!({"id": "cus_1"}))
+        .await;
+    let mut foreign = session.clone();
+    foreign["metadata"]["kontiki_order"] = json!("0000-0000-0000");
+    shop.event(COMPLETED, &foreign).await;
+    assert!(shop.order_text().await.contains("Pay $12.50"));
+    shop.event(COMPLETED, &session).await;
+    shop.event(COMPLETED, &session).await;
+    assert_eq!(shop.order_text().await.matches("$12.50 paid").count(), 1);
+    assert_eq!(shop.pay().await.to, shop.page);
+    assert_eq!(shop.stripe.lock().sessions.len(), 1);
+    assert_eq!(shop.refunded().await, [0; 0]);
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_buyer_can_pay_after_an_error_an_expiry_and_a_failed_debit() {
+    let mut shop = Shop::with_order("ISK", &["900"]).await;
+    shop.stripe.lock().next_rejection = Some(error(500, "api_error"));
+    assert!(shop.pay().await.text.contains("unavailable"));
+    assert_eq!(shop.pay().await.to, "https://pay.example/cs_test_0");
+    let expired = shop.stripe.lock().expire("cs_test_0").unwrap();
+    assert_eq!(expired["amount_total"], 90_000);
+    assert_eq!(shop.pay().await.to, "https://pay.example/cs_test_1");
+    // The late event does not close the newer session.
+    shop.event("checkout.session.expired", &expired).await;
+    assert_eq!(shop.pay().await.to, "https://pay.example/cs_test_1");
+
+    let debit = shop.stripe.lock().complete("unpaid");
+    shop.event(COMPLETED, &debit).await;
+    assert!(shop.pay().await.text.contains("being processed"));
+    shop.event("checkout.session.async_payment_failed", &debit)
+        .await;
+    shop.event(COMPLETED, &debit).await;
+    assert!(shop.order_text().await.contains("declined"));
+    assert_eq!(shop.pay().await.to, "https://pay.example/cs_test_2");
+
+    // No webhook arrives: the return from Stripe completes the order.
+    shop.stripe.lock().complete("paid");
+    assert_eq!(
+        shop.anna.get(&format!("{}/paid", shop.page)).await.to,
+        shop.page
+    );
+    assert!(shop.order_text().await.contains("900 ISK paid"));
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partial_refunds_happen_once_even_if_the_reply_and_the_key_are_lost() {
+    let mut shop = Shop::with_order("JPY", &["1500", "700", "900"]).await;
+    shop.complete().await;
+    shop.stripe.lock().is_forgetful = true;
+    shop.stripe.lock().next_error = Some(error(500, "api_error"));
+    shop.act_as_seller(1, "cancel").await;
+    shop.act_as_seller(2, "cancel").await;
+    let mut amounts = shop.refunded().await;
+    amounts.sort_by_key(Value::as_i64);
+    assert_eq!(amounts, [700, 900]);
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelling_expires_the_session_or_refunds_a_payment_that_crossed_it() {
+    let mut shop = Shop::with_order("USD", &["5"]).await;
+    shop.pay().await;
+    shop.anna.post(&format!("{}/cancel", shop.page), &[]).await;
+    assert_eq!(shop.stripe.lock().sessions[0]["status"], "expired");
+
+    put(&mut shop.anna, "1", "1").await;
+    shop.page = order(&mut shop.anna, "again", "stripe", "").await.to;
+    shop.pay().await;
+    let session = shop.stripe.lock().complete("paid");
+    shop.anna.post(&format!("{}/cancel", shop.page), &[]).await;
+    shop.event(COMPLETED, &session).await;
+    assert_eq!(shop.refunded().await, [500]);
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
+    let mut shop = Shop::with_order("USD", &["5", "7"]).await;
+    shop.complete().await;
+    shop.stripe.lock().next_rejection = Some(error(400, "charge_disputed"));
+    shop.act_as_seller(0, "cancel").await;
+    let mut admin = queues_show(&shop.market, "Anna", "says charge_disputed").await;
+    let id = admin.get("/admin/queues").await.field("settled");
+    admin.post("/admin/queues", &[("settled", &id)]).await;
+
+    shop.act_as_seller(1, "cancel").await;
+    assert_eq!(shop.refunded().await, [700]);
+    let mut refund = shop.stripe.lock().refunds[0].clone();
+    shop.event("refund.updated", &refund).await;
+    refund["status"] = json!("failed");
+    refund["failure_reason"] = json!("expired_or_canceled_card");
+    shop.event("refund.failed", &refund).await;
+    shop.event("refund.failed", &refund).await;
+    let page = admin.get("/admin/queues").await.text;
+    assert!(
+        page.contains("expired_or_canceled_card") && !page.contains("disputed"),
+        "{page}"
+    );
+    let news = shop.anna.get("/news").await.text;
+    for amount in ["$5", "$7"] {
+        assert_eq!(
+            news.matches(&format!("refund of {amount} failed")).count(),
+            1,
+            "{news}"
+        );
+    }
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_total_below_stripes_minimum_is_explained() {
+    let mut shop = Shop::with_order("USD", &["0.10"]).await;
+    assert!(
+        shop.pay()
+            .await
+            .text
+            .contains("Stripe cannot take this amount")
+    );
+    shop.end().await;
+}
