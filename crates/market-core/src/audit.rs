@@ -1,8 +1,9 @@
 //! Recomputes the market from its ledger and reports discrepancies.
 //!
 //! The audit takes all records in any order and cross-checks them: stock equals the sum of its
-//! movements, payments match what providers took and refunded, ratings equal the sum of buyers'
-//! stars, and notification numbers have no gaps. Findings are plain text.
+//! movements, payments less refunds equal the goods and shipping that buyers kept, no refund
+//! exceeds its part, SKUs are unique, ratings equal the sum of buyers' stars, and notification
+//! numbers have no gaps. Findings are plain text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,7 @@ use crate::draft::decode;
 use crate::goods::{Catalogue, Item, Rating, Shelf};
 use crate::journal::{Entry, What};
 use crate::key::{Key, kind, parts};
+use crate::listing::Listing;
 use crate::notice::{Inbox, News, Notice};
 use crate::order::{Line, Order, OrderId, PartState, Pay};
 use crate::wish::{Rated, Wish, WishPage, Wishers};
@@ -39,6 +41,7 @@ pub struct Report {
 struct Goods {
     item: Option<Item>,
     shelf: Option<Shelf>,
+    listing: Listing,
     /// What the ledger says: put on sale, sold.
     listed: i64,
     sold: i64,
@@ -76,11 +79,12 @@ pub struct Audit {
 }
 
 /// Kinds of records that it looks at, besides the ledger and the [`Catalogue`].
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     "coupon",
     "coupon-use",
     "inbox",
     "item",
+    "listing",
     "notice",
     "order",
     "rated",
@@ -123,6 +127,7 @@ impl Audit {
         match kind {
             "item" => self.goods(number(0)?).item = Some(decode(key, bytes)?),
             "shelf" => self.goods(number(0)?).shelf = Some(decode(key, bytes)?),
+            "listing" => self.goods(number(0)?).listing = decode(key, bytes)?,
             "catalogue" => self.catalogue = decode(key, bytes)?,
             "order" => {
                 let order: Order = decode(key, bytes)?;
@@ -256,6 +261,7 @@ impl Audit {
         }
         report.notices = self.check_notices(&mut findings);
         self.check_coupons(&mut findings);
+        self.check_skus(&mut findings);
         report.findings = findings;
         report
     }
@@ -271,7 +277,11 @@ impl Audit {
         for line in &order.lines {
             let is_sold = order.is_settled() && is_kept(&line);
             let (due, found) = (
-                if is_sold { line.quantity } else { 0 },
+                if is_sold {
+                    line.quantity - order.returned(line.item)
+                } else {
+                    0
+                },
                 moved.units.get(&line.item).copied().unwrap_or(0),
             );
             if due != found {
@@ -297,11 +307,24 @@ impl Audit {
                 "order {id}: {taken} taken and {back} given back, in the ledger {paid} and {returned}"
             ));
         }
-        let due: i64 = order.lines.iter().filter(is_kept).map(Line::total).sum();
+        check_refunds(order, findings);
+        let due = order.remaining().minor - order.refunded().minor;
         let due = if order.pay == Pay::Paid { due } else { 0 };
         if taken - back != due {
             let kept = taken - back;
             findings.push(format!("order {id} costs {due}, and {kept} were taken"));
+        }
+    }
+
+    fn check_skus(&self, findings: &mut Vec<String>) {
+        let mut owners = BTreeMap::new();
+        for (id, goods) in &self.goods {
+            let sku = &goods.listing.sku;
+            if let Some(item) = goods.item.as_ref().filter(|it| !it.gone && !sku.is_empty())
+                && let Some(other) = owners.insert((&item.seller, sku.to_lowercase()), id)
+            {
+                findings.push(format!("items {other} and {id} both have the SKU {sku}"));
+            }
         }
     }
 
@@ -356,6 +379,28 @@ impl Audit {
                 let (code, buyer) = user;
                 findings.push(format!("coupon {code} was used {count} times by {buyer}"));
             }
+        }
+    }
+}
+
+fn check_refunds(order: &Order, findings: &mut Vec<String>) {
+    let id = &order.id;
+    for refund in &order.details.refunds {
+        if order.part(&refund.seller) != PartState::Shipped || refund.amount < 0 {
+            findings.push(format!("refund {} is not for a shipped part", refund.id));
+        }
+    }
+    for (seller, _) in order.sellers() {
+        if order.refundable(seller).minor < 0 {
+            findings.push(format!("order {id}: {seller} refunded more than it cost"));
+        }
+    }
+    for line in &order.lines {
+        if order.returned(line.item) > line.quantity {
+            let item = line.item;
+            findings.push(format!(
+                "order {id}: more of item {item} came back than was sold"
+            ));
         }
     }
 }

@@ -11,9 +11,9 @@ use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Hold, Item, Kept, check_quantity, item_on_sale, shelf};
 use crate::key::Key;
 use crate::limits::LINES_MAX;
-use crate::order::{Method, Order, OrderId, Purchase, Wanted, buy};
+use crate::order::{Amend, Method, Order, OrderId, Purchase, Wanted, buy_with};
 use crate::reserved::put_shelf;
-use crate::{Moment, Party, Refusal};
+use crate::{Moment, Party, Refusal, settings};
 
 /// Some units of an item in a cart.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -155,6 +155,7 @@ pub fn set(
     if quantity > 0 {
         let found = item_on_sale(draft, item)?;
         check_web(&found.seller, &found.name, item)?;
+        settings::current(draft)?.check_seller(&found.seller)?;
         let name = found.name.clone();
         match kept {
             Ok(()) => {}
@@ -215,6 +216,18 @@ pub fn check_out(
     coupon: Option<&str>,
     method: &Method,
 ) -> Result<Order, Halt> {
+    order_cart(draft, buyer, request, coupon, method, &|_, _| Ok(()))
+}
+
+/// As [`check_out`], with an amendment of the new order.
+pub(crate) fn order_cart(
+    draft: &mut Draft<'_>,
+    buyer: &Party,
+    request: &str,
+    coupon: Option<&str>,
+    method: &Method,
+    amend: Amend<'_>,
+) -> Result<Order, Halt> {
     let id = (buyer.clone(), OrderId::of(buyer, request));
     if let Some(order) = draft.get_new::<Order>(&id)? {
         return Ok(Order::clone(&order));
@@ -239,10 +252,12 @@ pub fn check_out(
         coupon: coupon.map(str::to_owned),
         method: method.clone(),
     };
-    let order = buy(draft, &purchase)?;
+    let order = buy_with(draft, &purchase, amend)?;
+    let settings = settings::current(draft)?;
     // A cart that an earlier version stored may contain classic items.
     for line in &order.lines {
         check_web(&line.seller, &line.name, line.item)?;
+        settings.check_seller(&line.seller)?;
     }
     let ordered = Cart {
         lines: Vec::new(),

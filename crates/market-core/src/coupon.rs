@@ -56,6 +56,29 @@ pub struct Coupon {
     pub pending: Vec<Pending>,
 }
 
+impl Coupon {
+    /// Returns the discount on `goods`, the price of its seller's lines. Usage limits are checked
+    /// only at checkout.
+    ///
+    /// # Errors
+    ///
+    /// When the coupon has ended or does not apply.
+    pub fn discount(&self, code: &str, goods: Money, now: Moment) -> Result<i64, Refusal> {
+        let refuse = |why: &str| Err(Refusal::State(format!("coupon {code}: {why}").into()));
+        if self.until.is_some_and(|end| end <= now) {
+            return refuse("it has ended");
+        }
+        if goods.minor == 0 || goods.minor < self.least {
+            return refuse("the order has too little of its seller's goods");
+        }
+        match self.off {
+            Off::Percent(percent) => Ok(share(goods.minor, i64::from(percent), 100)),
+            Off::Amount(off) if off.currency == goods.currency => Ok(off.minor.min(goods.minor)),
+            Off::Amount(_) => refuse("it is in another currency"),
+        }
+    }
+}
+
 impl Entity for Coupon {
     /// Its code.
     type Id = str;
@@ -156,25 +179,14 @@ pub(crate) fn redeem(
     until: Option<Moment>,
 ) -> Result<(), Halt> {
     let code = code.trim().to_uppercase();
-    let refuse = |why: &str| Halt::from(Refusal::State(format!("coupon {code}: {why}").into()));
     let user = (code.as_str().into(), buyer.clone());
     draft.need([Coupon::key(&code), CouponUse::key(&user)])?;
     let coupon = draft.get::<Coupon>(&code)?;
     let coupon = coupon.ok_or_else(|| Refusal::Unknown(format!("coupon {code}").into()))?;
-    if coupon.until.is_some_and(|end| end <= draft.now()) {
-        return Err(refuse("it has ended"));
-    }
     let lines = order.lines.iter_mut();
     let mut lines: Vec<_> = lines.filter(|line| line.seller == coupon.seller).collect();
     let sum: i64 = lines.iter().map(|line| line.total()).sum();
-    if sum == 0 || sum < coupon.least {
-        return Err(refuse("the order has too little of its seller's goods"));
-    }
-    let off = match coupon.off {
-        Off::Percent(percent) => share(sum, i64::from(percent), 100),
-        Off::Amount(amount) if amount.currency == order.currency => amount.minor.min(sum),
-        Off::Amount(_) => return Err(refuse("it is in another currency")),
-    };
+    let off = coupon.discount(&code, Money::new(sum, order.currency), draft.now())?;
     // What rounding leaves goes off the last line.
     let (mut left, mut rest) = (off, sum);
     for line in &mut lines {

@@ -8,6 +8,7 @@ use crate::notice::News;
 use crate::order::{Line, Order, OrderId, PartState, Pay, note, release};
 use crate::payment;
 use crate::reserved::put_shelf;
+use crate::shipping::Tracking;
 use crate::wish::{FanId, Rated, retract_rating};
 use crate::{Money, Party, Refusal, sale};
 
@@ -17,16 +18,26 @@ fn existing(draft: &mut Draft<'_>, id: &(Party, OrderId)) -> Result<Order, Halt>
     Ok(Order::clone(&order))
 }
 
+/// Reads an order in which the seller has a part.
+pub(crate) fn existing_part(
+    draft: &mut Draft<'_>,
+    seller: &Party,
+    id: &(Party, OrderId),
+) -> Result<Order, Halt> {
+    let order = existing(draft, id)?;
+    if order.lines_of(seller).next().is_none() {
+        return Err(Refusal::Unknown(format!("order {}", id.1).into()).into());
+    }
+    Ok(order)
+}
+
 /// A seller has sent their part of an order.
 ///
 /// # Errors
 ///
 /// When there is no such part, it isn't paid, or it is off.
 pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Result<(), Halt> {
-    let mut order = existing(draft, id)?;
-    if !order.lines.iter().any(|line| line.seller == *seller) {
-        return Err(Refusal::Unknown(format!("order {}", id.1).into()).into());
-    }
+    let mut order = existing_part(draft, seller, id)?;
     if !order.is_settled() {
         return Err(Refusal::State("it isn't paid yet".into()).into());
     }
@@ -37,7 +48,11 @@ pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Res
     }
     sale::end(draft, seller, &id.0, &order)?;
     order.parts.insert(seller.clone(), PartState::Shipped);
-    let what = format!("{seller} has sent it");
+    let label = order.details.tracking.get(seller).map(Tracking::label);
+    let what = match label.filter(|label| !label.is_empty()) {
+        Some(label) => format!("{seller} has sent it, tracking: {label}"),
+        None => format!("{seller} has sent it"),
+    };
     tell_buyer(draft, id, &what)?;
     draft.put(id, order);
     Ok(())
@@ -85,16 +100,16 @@ pub fn cancel(
             let rating = (item, id.0.clone());
             [Item::key(&item), Shelf::key(&item), Rated::key(&rating)]
         }))?;
-        let mut back = 0;
         for line in order
             .lines
             .iter()
             .filter(|line| open.contains(&line.seller))
         {
-            back += line.total();
-            fans.extend(take_back(draft, &id.0, &order, line)?);
+            retract_rating(draft, &id.0, line.item, &order.id)?;
+            fans.extend(restock(draft, &id.0, &order, line, line.quantity)?);
         }
-        let back = Money::new(back, order.currency);
+        let back = open.iter().map(|seller| order.part_total(seller).minor);
+        let back = Money::new(back.sum(), order.currency);
         payment::give_back(draft, &id.0, &mut order, back)?;
         coupon::return_use(draft, &id.0, &mut order, &open)?;
     } else {
@@ -121,21 +136,21 @@ pub fn cancel(
     Ok(fans)
 }
 
-/// Puts a line's goods back into the stock.
-fn take_back(
+/// Returns units of a line to stock. Returns the task that notifies wishers.
+pub(crate) fn restock(
     draft: &mut Draft<'_>,
     buyer: &Party,
     order: &Order,
     line: &Line,
+    units: i64,
 ) -> Result<Option<FanId>, Halt> {
     let mut shelf = shelf(draft, line.item)?;
     let was_empty = shelf.free(draft.now()) == 0;
-    shelf.stock += line.quantity;
+    shelf.stock += units;
     let left = shelf.free(draft.now());
-    let moved = (line.quantity, shelf.stock);
+    let moved = (units, shelf.stock);
     note(draft, What::Returned, line, moved, buyer, order);
     put_shelf(draft, line.item, shelf);
-    retract_rating(draft, buyer, line.item, &order.id)?;
     if !was_empty {
         return Ok(None);
     }

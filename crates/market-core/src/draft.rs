@@ -451,6 +451,11 @@ impl<'a> Draft<'a> {
         self.own.journal.push(entry);
     }
 
+    /// Drops everything that this request has written so far.
+    pub(crate) fn discard(&mut self) {
+        self.own = Changes::default();
+    }
+
     /// What was written before, by this request or an earlier one of the round.
     fn written(&self, key: &Key) -> Option<&Option<Record>> {
         let own = self.own.writes.get(key);

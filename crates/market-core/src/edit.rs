@@ -98,8 +98,24 @@ pub fn save(
 ) -> Result<Outcome, Halt> {
     let item = own_item(draft, seller, id)?;
     let current = fields_of(&item, shelf(draft, id)?.stock);
+    match merge(baseline, typed, &current)? {
+        (change, None) => Ok(Outcome::Saved(update(draft, seller, id, &change)?)),
+        (change, Some(reason)) => Ok(Outcome::Conflict {
+            reason,
+            baseline: Baseline::of(&current),
+            merged: change.applied_to(current),
+        }),
+    }
+}
+
+/// Returns the edited fields, and the conflict if any of them also changed in `current`.
+pub(crate) fn merge(
+    baseline: Baseline,
+    typed: &Goods,
+    current: &Goods,
+) -> Result<(Change, Option<Refusal>), Refusal> {
     let typed = checked_or_sold_out(typed)?;
-    let (shown, ours, theirs) = (baseline.0, Baseline::of(&typed).0, Baseline::of(&current).0);
+    let (shown, ours, theirs) = (baseline.0, Baseline::of(&typed).0, Baseline::of(current).0);
     let is_edited = |field: usize| ours[field] != shown[field];
     let change = Change {
         name: is_edited(0).then_some(typed.name),
@@ -123,17 +139,13 @@ pub fn save(
     });
     let conflicts: Vec<String> = conflicts.map(|(_, state)| state).collect();
     if conflicts.is_empty() {
-        return Ok(Outcome::Saved(update(draft, seller, id, &change)?));
+        return Ok((change, None));
     }
     let why = format!(
         "not saved: the item changed while you were editing ({}). Check the form and save again",
         conflicts.join(", ")
     );
-    Ok(Outcome::Conflict {
-        reason: Refusal::State(why.into()),
-        merged: change.applied_to(current),
-        baseline: Baseline(theirs),
-    })
+    Ok((change, Some(Refusal::State(why.into()))))
 }
 
 /// As [`Goods::checked`], but allows a quantity of 0.

@@ -235,19 +235,22 @@ impl Entity for Edit {
     }
 }
 
-/// Writes an item, so that every server's catalogue will know.
+/// Writes an item and logs the change. Returns the change's number.
 pub(crate) fn save(draft: &mut Draft<'_>, item: Item) -> Result<u64, Halt> {
+    let edit = log_edit(draft, item.id)?;
+    // The catalogue's counter guards the record against concurrent writers.
+    draft.put_counted(&item.id.clone(), item);
+    Ok(edit)
+}
+
+/// Appends an item to the change log that every server's cache follows.
+pub(crate) fn log_edit(draft: &mut Draft<'_>, item: u64) -> Result<u64, Halt> {
     let mut catalogue = Catalogue::clone(&*draft.get::<Catalogue>(&())?.unwrap_or_default());
     catalogue.edits += 1;
-    let edit = Edit {
-        edit: catalogue.edits,
-        item: item.id,
-    };
-    // The catalogue counts them, so nobody else writes either record now.
-    draft.put_counted(&edit.edit.clone(), edit.clone());
-    draft.put_counted(&item.id.clone(), item);
+    let edit = catalogue.edits;
+    draft.put_counted(&edit, Edit { edit, item });
     draft.put(&(), catalogue);
-    Ok(edit.edit)
+    Ok(edit)
 }
 
 /// Something to sell.

@@ -1,10 +1,11 @@
 //! Imports items from CSV and JSON tables, including the exports of Shopify, `WooCommerce` and Etsy.
 //!
 //! The client [`plan`]s a table: each row becomes an [`Entry`], is skipped with a note, or is
-//! refused with its line and column. The server then [`resolve`]s each entry against the seller's
-//! item of that name. Every guess is reported in a note, and a field that the table lacks keeps its
-//! value.
+//! refused with its line and column. The server then runs [`apply()`] for each entry, which finds the
+//! seller's item by SKU or name. Every guess is reported in a note, and a field that the table
+//! lacks keeps its value.
 
+mod apply;
 mod cells;
 mod columns;
 mod entries;
@@ -13,6 +14,7 @@ mod table;
 
 use thiserror::Error;
 
+pub use self::apply::{Applied, Target, apply};
 pub use self::columns::{Column, Mapping};
 pub use self::entries::plan;
 pub use self::table::Row;
@@ -21,7 +23,7 @@ use crate::goods::{Category, Change, Goods, normal_name};
 use crate::{Currency, Moment, Money, Refusal};
 
 /// How to read a table.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The importing seller. Rows that name another seller are skipped.
     pub seller: String,
@@ -31,13 +33,23 @@ pub struct Options {
     pub default_quantity: Option<i64>,
     /// The current time, which decides whether a dated sale price applies.
     pub now: Moment,
+    /// The names of the shop's categories.
+    pub categories: Vec<String>,
+    /// Keep unknown categories, for the server to create them.
+    pub creates_categories: bool,
 }
 
 /// What one row says about an item. `None` keeps an existing item's value.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Entry {
-    /// The name, which identifies the item among the seller's.
+    /// The name, including a variant's option. Empty if only the SKU identifies the item.
     pub name: String,
+    /// A variant's option.
+    pub option: Option<String>,
+    /// The SKU, which identifies the item before the name does.
+    pub sku: Option<String>,
+    /// The name of one of the shop's categories; replaces `category`.
+    pub own_category: Option<String>,
     /// The category; Others for a new item without one.
     pub category: Option<Category>,
     /// The description.
@@ -65,6 +77,8 @@ pub struct Plan {
     pub refused: Vec<(usize, String)>,
     /// Guesses and omissions that the user should know of.
     pub notes: Vec<String>,
+    /// Set if entries may name categories that the shop does not have yet.
+    pub creates_categories: bool,
 }
 
 /// A file that is not a table of items.

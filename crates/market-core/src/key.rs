@@ -61,6 +61,12 @@ impl Key {
         format!("{}/", self.0)
     }
 
+    /// The first of the parts that the key was made of.
+    #[must_use]
+    pub fn first_part(&self) -> Option<String> {
+        parts(&self.0).1.into_iter().next()
+    }
+
     /// What the keys of all records of a kind begin with: one of these.
     pub fn prefixes(kind: &str) -> impl Iterator<Item = String> + use<> {
         let kind = kind.to_owned();

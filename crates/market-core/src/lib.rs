@@ -8,11 +8,13 @@
 //!   [`reserved`], [`member`], [`seller`] and [`classic`] are the rules. Each reads and writes
 //!   through a [`Draft`], and either applies all its changes or refuses.
 //! * [`Desk`] batches requests, runs their rules in order, and commits them together.
-//! * [`words`] holds delivery addresses and sellers' terms, and [`settings`] the currency.
+//! * [`listing`], [`category`], [`checkout`], [`address`], [`shipping`], [`refund`], [`words`] and
+//!   [`settings`] add what only the web shop has.
 //! * [`journal`] is the ledger. [`audit`](audit::Audit) recomputes the market from it, using a
 //!   [`snapshot`].
 //! * [`notice`] numbers notifications, and [`sale`] indexes orders by seller.
 //! * [`search`] is the in-memory full-text index, and [`import`] reads and writes tables of items.
+//! * [`report`] filters and exports orders.
 //!
 //! The crate does no I/O and reads no clock, so the servers and the simulation run the same code.
 //!
@@ -22,8 +24,11 @@
 //! therefore as fast as any other. Two servers that sell the same items conflict and retry, so a
 //! second server adds availability rather than throughput.
 
+pub mod address;
 pub mod audit;
 pub mod cart;
+pub mod category;
+pub mod checkout;
 pub mod classic;
 pub mod coupon;
 pub mod delivery;
@@ -36,6 +41,7 @@ pub mod import;
 pub mod journal;
 mod key;
 pub mod limits;
+pub mod listing;
 pub mod member;
 mod moment;
 mod money;
@@ -43,13 +49,17 @@ pub mod notice;
 pub mod order;
 mod party;
 pub mod payment;
+pub mod refund;
 mod refusal;
+pub mod report;
 pub mod reserved;
 pub mod sale;
 pub mod search;
 pub mod seller;
 pub mod settings;
+pub mod shipping;
 pub mod snapshot;
+mod text;
 pub mod wish;
 pub mod words;
 

@@ -49,3 +49,31 @@ pub const HELD_MAX: usize = 200_000;
 
 /// Changes of the catalogue that are remembered, so that a server that knows an older one can follow.
 pub const EDITS_KEPT: u64 = 1 << 16;
+
+/// Characters of a short text: a shop, category, rate or carrier name, an option, a SKU or a
+/// tracking number.
+pub const LABEL_CHARS_MAX: usize = 100;
+
+/// Characters of a one-line note, such as a tagline or the reason for a refund.
+pub const NOTE_CHARS_MAX: usize = 300;
+
+/// Characters of one field of a structured address.
+pub const ADDRESS_FIELD_CHARS_MAX: usize = 100;
+
+/// Characters of a tracking link.
+pub const URL_CHARS_MAX: usize = 500;
+
+/// Bytes of a legal page.
+pub const LEGAL_PAGE_BYTES_MAX: usize = 100_000;
+
+/// Categories of a shop.
+pub const CATEGORIES_MAX: usize = 200;
+
+/// Variants of one product.
+pub const VARIANTS_MAX: usize = 100;
+
+/// Shipping rates of one seller.
+pub const RATES_MAX: usize = 50;
+
+/// Partial refunds of one seller's part of an order.
+pub const REFUNDS_PER_PART_MAX: usize = 20;

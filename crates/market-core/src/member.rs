@@ -5,11 +5,13 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::address::Address;
 use crate::cart::{Cart, set};
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
+use crate::shipping::Rates;
 use crate::words::{Home, Terms};
-use crate::{Party, Refusal};
+use crate::{Party, Refusal, settings};
 
 /// How many accounts have had a name, one after the other.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -43,11 +45,14 @@ pub fn join(draft: &mut Draft<'_>, name: &str) -> Result<u64, Halt> {
 ///
 /// # Errors
 ///
-/// Only [`Halt::Missing`], and when a record is damaged.
+/// As [`check_may_leave`], and when a record is damaged.
 pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
     if party.address().is_some() {
         return Err(Refusal::invalid("a classic client has no account").into());
     }
+    check_may_leave(&*settings::current(draft)?, party)?;
+    draft.remove::<Address>(party);
+    draft.remove::<Rates>(party);
     draft.need([Cart::key(party), Home::key(party), Terms::key(party)])?;
     let cart = draft.get::<Cart>(party)?.unwrap_or_default();
     for line in &cart.lines {
@@ -58,6 +63,19 @@ pub fn leave(draft: &mut Draft<'_>, party: &Party) -> Result<(), Halt> {
     }
     if draft.get::<Terms>(party)?.is_some() {
         draft.remove::<Terms>(party);
+    }
+    Ok(())
+}
+
+/// Checks that an account can be deleted.
+///
+/// # Errors
+///
+/// For the owner of a single-owner shop.
+pub fn check_may_leave(settings: &settings::Settings, party: &Party) -> Result<(), Refusal> {
+    if settings.owner.as_ref() == Some(party) {
+        let why = "this account owns the shop: choose another owner in the settings first";
+        return Err(Refusal::State(why.into()));
     }
     Ok(())
 }

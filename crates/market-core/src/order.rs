@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::address::Address;
 use crate::coupon;
 use crate::draft::{Draft, Entity, Halt};
 use crate::goods::{Hold, Item, Kept, Shelf, check_quantity, item_on_sale, shelf};
@@ -18,7 +19,9 @@ use crate::key::Key;
 use crate::limits::{LINES_MAX, TOTAL_MAX, WORD_BYTES_MAX};
 use crate::notice::{Inbox, News};
 use crate::payment::{self, Payment};
+use crate::refund::Credit;
 use crate::reserved::put_shelf;
+use crate::shipping::{Charge, Tracking};
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
 /// An order's number, as people read it out: `7ZK3-9QWX-M2PD`.
@@ -160,6 +163,37 @@ pub struct Order {
     /// The order that the same account made before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<OrderId>,
+    /// The web shop's additions.
+    #[serde(default, skip_serializing_if = "Details::is_empty")]
+    pub details: Details,
+}
+
+/// The parts of an order that only the web shop has.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Details {
+    /// The structured form of [`Order::address`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Box<Address>>,
+    /// The shipping charges, by seller.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub shipping: BTreeMap<Party, Charge>,
+    /// The parcels, by seller.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tracking: BTreeMap<Party, Tracking>,
+    /// The items' SKUs at the time of the order.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub skus: BTreeMap<u64, Box<str>>,
+    /// The refunds after shipping, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refunds: Vec<Credit>,
+}
+
+impl Details {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// The last order of an account. Each names the one before it, so the newest are found without looking through all.
@@ -187,18 +221,39 @@ impl Entity for Order {
 }
 
 impl Order {
-    /// What it costs.
+    /// The total at checkout, including shipping.
     #[must_use]
     pub fn total(&self) -> Money {
-        let total = self.lines.iter().map(Line::total).sum();
-        Money::new(total, self.currency)
+        let goods: i64 = self.lines.iter().map(Line::total).sum();
+        Money::new(goods + self.shipping().minor, self.currency)
+    }
+
+    /// The sum of the shipping charges.
+    #[must_use]
+    pub fn shipping(&self) -> Money {
+        let charges = self.details.shipping.values();
+        Money::new(charges.map(|it| it.price).sum(), self.currency)
+    }
+
+    /// Iterates over a seller's lines.
+    pub fn lines_of<'a>(&'a self, seller: &'a Party) -> impl Iterator<Item = &'a Line> {
+        self.lines.iter().filter(move |line| line.seller == *seller)
+    }
+
+    /// The total of a seller's part, including shipping.
+    #[must_use]
+    pub fn part_total(&self, seller: &Party) -> Money {
+        let goods: i64 = self.lines_of(seller).map(Line::total).sum();
+        let shipping = self.details.shipping.get(seller).map_or(0, |it| it.price);
+        Money::new(goods + shipping, self.currency)
     }
 
     /// The total of the parts that were not cancelled.
     #[must_use]
     pub fn remaining(&self) -> Money {
-        let is_kept = |line: &&Line| self.part(&line.seller) != PartState::Cancelled;
-        let total = self.lines.iter().filter(is_kept).map(Line::total).sum();
+        let parts = self.sellers().into_iter();
+        let kept = parts.filter(|(_, state)| *state != PartState::Cancelled);
+        let total = kept.map(|(seller, _)| self.part_total(seller).minor).sum();
         Money::new(total, self.currency)
     }
 
@@ -302,6 +357,18 @@ pub struct Purchase {
 ///
 /// When any of it can't be had: then nothing is bought.
 pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
+    buy_with(draft, purchase, &|_, _| Ok(()))
+}
+
+/// Amends a new order after its lines are priced and before it is paid.
+pub(crate) type Amend<'a> = &'a dyn Fn(&mut Draft<'_>, &mut Order) -> Result<(), Halt>;
+
+/// As [`buy`], with an amendment.
+pub(crate) fn buy_with(
+    draft: &mut Draft<'_>,
+    purchase: &Purchase,
+    amend: Amend<'_>,
+) -> Result<Order, Halt> {
     let Purchase { buyer, request, .. } = purchase;
     if request.is_empty() || request.len() > WORD_BYTES_MAX {
         let why = format!("an idempotency key must have 1 to {WORD_BYTES_MAX} bytes");
@@ -331,12 +398,14 @@ pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
         payments: Vec::new(),
         address: "".into(),
         before: None,
+        details: Details::default(),
     };
     let until = match &purchase.method {
         Method::Later { patience, .. } => Some(draft.now().after(*patience)),
         Method::Direct | Method::Taken { .. } => None,
     };
     check_total(&order)?;
+    amend(draft, &mut order)?;
     if let Some(code) = &purchase.coupon {
         coupon::redeem(draft, buyer, &mut order, code, until)?;
     }

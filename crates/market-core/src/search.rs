@@ -5,22 +5,26 @@
 //! items with all query words, or those with the most if none has all. An item's score depends only
 //! on the query and the item, so cursors stay valid while items are added and removed.
 //!
+//! The variants of a product appear once, as the variant that ranks best.
+//!
 //! # Trade-offs
 //!
 //! Each server builds its own index at startup. An on-disk index would start faster with millions
 //! of items, but could be stale or corrupt.
 
 mod names;
+mod page;
 mod spelling;
 mod words;
 
 use core::fmt;
 use core::ops::{Bound, RangeInclusive};
 use core::str::FromStr;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::Refusal;
+use crate::category::CategoryId;
 use crate::goods::{Category, Item};
 use names::Names;
 use spelling::Spelling;
@@ -111,9 +115,29 @@ pub struct Found {
     pub is_near: bool,
 }
 
+/// How the web shop presents an item.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Placement {
+    /// The item's category in the shop.
+    pub category: CategoryId,
+    /// A number that all variants of one product share.
+    pub product: Option<u64>,
+    /// The SKU, which is searched like the name.
+    pub sku: Box<str>,
+    /// Hidden items are found only by [`Index::named`].
+    pub is_hidden: bool,
+}
+
+/// The number of results in each of the shop's categories.
+pub type Counts = BTreeMap<CategoryId, usize>;
+
 #[derive(Clone, Copy, Debug)]
 struct Facts {
     category: Category,
+    shop_category: CategoryId,
+    /// 0 if the item is not a variant, and else its product's number plus 1.
+    product: u64,
+    is_hidden: bool,
     price: i64,
     /// Where its name stands among all.
     name: usize,
@@ -167,8 +191,12 @@ struct Word {
 pub struct Index {
     /// By the items' numbers, which count up from 1.
     facts: Vec<Option<Facts>>,
-    /// How many there are of each category.
-    counts: BTreeMap<Category, usize>,
+    /// Counts the visible items; a product counts once, in the category of its newest variant.
+    counts: Counts,
+    /// The visible variants of each product.
+    products: BTreeMap<u64, BTreeSet<u64>>,
+    /// The SKUs whose words are indexed.
+    skus: BTreeMap<u64, Box<str>>,
     words: BTreeMap<Arc<str>, Word>,
     spelling: Spelling,
     names: Names,
@@ -180,11 +208,12 @@ fn slot(item: u64) -> usize {
 }
 
 /// An item's words, each once, and whether its name has them.
-fn words_of(item: &Item) -> Vec<(String, bool)> {
+fn words_of(item: &Item, sku: &str) -> Vec<(String, bool)> {
     let described = words(&item.description).into_iter();
     let described = described.take(DESCRIPTION_WORDS_MAX);
     let mut found: Vec<_> = described.map(|word| (word, false)).collect();
-    found.extend(words(&item.name).into_iter().map(|word| (word, true)));
+    let named = words(&item.name).into_iter().chain(words(sku));
+    found.extend(named.map(|word| (word, true)));
     // Of the same words the one of the name comes first, and stays.
     found.sort_unstable_by(|one, other| (&one.0, other.1).cmp(&(&other.0, one.1)));
     found.dedup_by(|later, first| later.0 == first.0);
@@ -192,19 +221,37 @@ fn words_of(item: &Item) -> Vec<(String, bool)> {
 }
 
 impl Index {
-    /// Takes an item that isn't there.
+    /// Adds an item that is not in the index, under its classic category.
     pub fn insert(&mut self, item: &Item) {
+        let placement = Placement {
+            category: item.category.into(),
+            product: None,
+            sku: "".into(),
+            is_hidden: false,
+        };
+        self.insert_at(item, &placement);
+    }
+
+    /// Adds an item that is not in the index.
+    pub fn insert_at(&mut self, item: &Item, placement: &Placement) {
         let at = slot(item.id);
         if at >= self.facts.len() {
             self.facts.resize(at + 1, None);
         }
-        self.facts[at] = Some(Facts {
+        let facts = Facts {
             category: item.category,
+            shop_category: placement.category,
+            product: placement.product.map_or(0, |product| product + 1),
+            is_hidden: placement.is_hidden,
             price: item.price.minor,
             name: self.names.insert(item.id, &item.name),
-        });
-        *self.counts.entry(item.category).or_default() += 1;
-        for (word, is_in_name) in words_of(item) {
+        };
+        self.facts[at] = Some(facts);
+        self.recount(item.id, facts, true);
+        if !placement.sku.is_empty() {
+            self.skus.insert(item.id, placement.sku.clone());
+        }
+        for (word, is_in_name) in words_of(item, &placement.sku) {
             let place = Place::new(item.id, is_in_name);
             if let Some(Word { places, .. }) = self.words.get_mut(&*word) {
                 places.insert(places.partition_point(|other| *other < place), place);
@@ -219,20 +266,20 @@ impl Index {
 
     /// Lets go of an item as it was when it was taken.
     pub fn remove(&mut self, item: &Item) {
-        let facts = self.facts.get_mut(slot(item.id)).and_then(Option::take);
+        let facts = self.facts.get(slot(item.id)).and_then(|it| *it);
         let Some(facts) = facts else {
             return;
         };
-        if let Some(count) = self.counts.get_mut(&facts.category) {
-            *count -= 1;
-        }
+        self.recount(item.id, facts, false);
+        self.facts[slot(item.id)] = None;
+        let sku = self.skus.remove(&item.id).unwrap_or_default();
         self.names.remove(facts.name);
         for (moved, name) in self.names.tidy() {
             if let Some(facts) = &mut self.facts[slot(moved)] {
                 facts.name = name;
             }
         }
-        for (word, is_in_name) in words_of(item) {
+        for (word, is_in_name) in words_of(item, &sku) {
             let Some(Word { places, spelled }) = self.words.get_mut(&*word) else {
                 continue;
             };
@@ -270,9 +317,25 @@ impl Index {
         all.filter_map(|(at, facts)| Some((at as u64, (*facts)?)))
     }
 
-    /// Finds a page of items.
+    /// Finds a page of items by their classic categories.
     #[must_use]
     pub fn find(&self, query: &Query) -> Found {
+        let is_wanted = |id: CategoryId| query.category.is_none_or(|it| it == id.classic());
+        let (mut found, counts) = self.find_in(query, &is_wanted);
+        for (id, count) in counts {
+            *found.counts.entry(id.classic()).or_default() += count;
+        }
+        found
+    }
+
+    /// Finds a page of items in the shop's categories that `is_wanted` selects. It ignores
+    /// [`Query::category`], and returns the counts in place of [`Found::counts`].
+    #[must_use]
+    pub fn find_in(
+        &self,
+        query: &Query,
+        is_wanted: &dyn Fn(CategoryId) -> bool,
+    ) -> (Found, Counts) {
         let mut wanted = words(&query.text);
         wanted.truncate(QUERY_WORDS_MAX);
         // The last one may not be typed to its end yet.
@@ -280,10 +343,10 @@ impl Index {
         wanted.sort_unstable();
         wanted.dedup();
         if wanted.is_empty() && query.price == (0..=i64::MAX) && query.order != Order::Cheapest {
-            return self.newest(query);
+            return self.newest(query, is_wanted);
         }
         if wanted.is_empty() {
-            return self.page(query, self.all().map(|(item, _)| (item, 0)));
+            return self.page(query, is_wanted, self.all().map(|(item, _)| (item, 0)));
         }
         let mut scores = vec![Score::default(); self.facts.len()];
         let mut found = Vec::new();
@@ -291,33 +354,14 @@ impl Index {
             let is_whole = word.len() < BEGINNING_BYTES_MIN && *word != last;
             count(turn, &self.places(word, is_whole), &mut scores, &mut found);
         }
+        found.retain(|at| self.facts[*at].is_some_and(|facts| !facts.is_hidden));
         let most = found.iter().map(|at| scores[*at].words).max();
         let most = most.unwrap_or(0);
         let found = found.into_iter().filter(|at| scores[*at].words == most);
-        Found {
-            is_near: usize::from(most) < wanted.len(),
-            ..self.page(query, found.map(|at| (at as u64, scores[at].sum)))
-        }
-    }
-
-    /// The first page that everybody sees, and those behind it: nothing has to be ranked for them.
-    fn newest(&self, query: &Query) -> Found {
-        let end = query.after.map_or(u64::MAX, |after| after.item);
-        let older = self.all().rev().skip_while(|(item, _)| *item >= end);
-        let fitting = older.filter(|(_, it)| query.category.is_none_or(|kind| kind == it.category));
-        let mut items: Vec<u64> = fitting.map(|(item, _)| item).take(query.most + 1).collect();
-        let has_more = items.len() > query.most;
-        items.truncate(query.most);
-        let counts = self.counts.iter().filter(|(_, count)| **count > 0);
-        Found {
-            next: items.last().filter(|_| has_more).map(|item| Cursor {
-                rank: 0,
-                item: *item,
-            }),
-            items,
-            counts: counts.map(|(kind, count)| (*kind, *count)).collect(),
-            is_near: false,
-        }
+        let found = found.map(|at| (at as u64, scores[at].sum));
+        let (mut page, counts) = self.page(query, is_wanted, found);
+        page.is_near = usize::from(most) < wanted.len();
+        (page, counts)
     }
 
     /// Where a word stands, what begins with it unless it is whole, or else what is much like it; each with what that
@@ -351,60 +395,6 @@ impl Index {
         let alike = self.spelling.alike(&letters, errors_max);
         let words = alike.filter_map(|text| self.words.get(text));
         words.map(|word| (&word.places[..], ALIKE)).collect()
-    }
-
-    fn page(&self, query: &Query, all: impl Iterator<Item = (u64, u16)>) -> Found {
-        let mut counts = Category::ALL.map(|kind| (kind, 0));
-        // The best so far, the last of them on top, and one more.
-        let mut best = BinaryHeap::with_capacity(query.most + 1);
-        for (item, count) in all {
-            let Some(facts) = self.facts[slot(item)] else {
-                continue;
-            };
-            if !query.price.contains(&facts.price) {
-                continue;
-            }
-            for (_, count) in counts
-                .iter_mut()
-                .filter(|(kind, _)| *kind == facts.category)
-            {
-                *count += 1;
-            }
-            if query.category.is_some_and(|it| it != facts.category) {
-                continue;
-            }
-            // The smallest comes first, and of equal ones the newest.
-            let rank = match query.order {
-                Order::Best => u64::from(u16::MAX - count),
-                Order::Newest => 0,
-                Order::Cheapest => facts.price.unsigned_abs(),
-            };
-            let place = (rank, u64::MAX - item);
-            let is_before = |after: Cursor| place <= (after.rank, u64::MAX - after.item);
-            if query.after.is_some_and(is_before) {
-                continue;
-            }
-            if best.len() <= query.most {
-                best.push(place);
-            } else if let Some(mut last) = best.peek_mut()
-                && place < *last
-            {
-                *last = place;
-            }
-        }
-        let has_more = best.len() > query.most;
-        let mut ranked = best.into_sorted_vec();
-        ranked.truncate(query.most);
-        let cursor = |(rank, behind): &(u64, u64)| Cursor {
-            rank: *rank,
-            item: u64::MAX - behind,
-        };
-        Found {
-            next: ranked.last().filter(|_| has_more).map(cursor),
-            items: ranked.iter().map(|place| cursor(place).item).collect(),
-            counts: counts.into_iter().filter(|(_, count)| *count > 0).collect(),
-            is_near: false,
-        }
     }
 }
 

@@ -66,6 +66,14 @@ pub(super) fn category(text: &str) -> Option<Category> {
     }
 }
 
+/// Lists the names that a category cell can stand for, the most specific first: for
+/// `Clothing > Hats, Sale`, these are `Hats`, `Clothing` and `Sale`.
+pub(super) fn category_names(text: &str) -> impl Iterator<Item = &str> {
+    let paths = text.split(',').flat_map(|path| path.rsplit('>'));
+    let names = [text].into_iter().chain(paths).map(str::trim);
+    names.filter(|name| !name.is_empty() && !name.contains('>'))
+}
+
 /// Elements that start or end a line.
 const BLOCKS: [&str; 9] = ["p", "br", "div", "li", "ul", "ol", "tr", "h", "hr"];
 

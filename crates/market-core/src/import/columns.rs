@@ -45,7 +45,7 @@ pub enum Column {
     Handle,
     /// The id by which a `WooCommerce` variation can name its parent.
     Id,
-    /// The SKU by which a `WooCommerce` variation can name its parent.
+    /// The SKU. A `WooCommerce` variation can name its parent by it.
     Sku,
     /// A `WooCommerce` variation's parent.
     Parent,
@@ -115,11 +115,16 @@ const HEADINGS: &[(Column, &[&str])] = &[
     (Column::Type, &["type"]),
     (Column::Handle, &["handle", "url handle"]),
     (Column::Id, &["id"]),
-    (Column::Sku, &["sku"]),
+    (Column::Sku, &["sku", "variant sku"]),
     (Column::Parent, &["parent"]),
     (
         Column::Option1,
-        &["option1", "option1 value", "attribute 1 value(s)"],
+        &[
+            "option1",
+            "variant",
+            "option1 value",
+            "attribute 1 value(s)",
+        ],
     ),
     (
         Column::Option2,
@@ -229,7 +234,7 @@ pub(super) fn locate(headings: &[String], mappings: &[Mapping]) -> BTreeMap<Colu
     found
 }
 
-/// Checks that the headings include every mapped one, a name, and a price or a quantity.
+/// Checks that the headings include every mapped one, a name or a SKU, and a price or a quantity.
 pub(super) fn check(headings: &[String], mappings: &[Mapping]) -> Result<(), TableError> {
     let found = locate(headings, mappings);
     let has = |column| found.contains_key(&column);
@@ -239,7 +244,9 @@ pub(super) fn check(headings: &[String], mappings: &[Mapping]) -> Result<(), Tab
             "there is no heading {heading:?} among {headings:?}"
         )));
     }
-    let missing = if !has(Column::Name) {
+    // `WooCommerce` does not translate ID and SKU, but its export needs its name column mapped.
+    let is_price_list = has(Column::Sku) && !has(Column::Id);
+    let missing = if !has(Column::Name) && !is_price_list {
         Column::Name
     } else if !has(Column::Price) && !has(Column::Quantity) {
         Column::Price

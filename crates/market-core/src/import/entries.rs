@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::columns::Column;
 use super::table::{Row, read};
 use super::{Entry, Options, Plan, TableError, cells};
-use crate::goods::{Category, normal_name};
+use crate::goods::Category;
+use crate::limits::LABEL_CHARS_MAX;
+use crate::listing::Listing;
+use crate::text::is_same;
 
 /// Names of the summary rows below a table.
 const SUMS: [&str; 5] = ["total", "totals", "grand total", "sum", "subtotal"];
@@ -20,14 +23,15 @@ const EXAMPLES_MAX: usize = 10;
 
 const OPTIONS: [Column; 3] = [Column::Option1, Column::Option2, Column::Option3];
 
-const NOTE_CATEGORY: &str = "unknown category, so new items go under Others";
+const NOTE_CATEGORY: &str =
+    "unknown category, so new items go under Others (--create-categories adds it)";
+const NOTE_SKU: &str = "a repeated or overlong SKU is left out";
 const NOTE_NEGATIVE: &str = "negative stock is imported as 0";
 const NOTE_NO_STOCK: &str = "no stock count, so new items are sold out unless --quantity gives one";
 const NOTE_SALE: &str = "the sale price is used (--column sale-price= ignores it)";
 const SKIP_DRAFT: &str = "skipped as draft, archived or unpublished";
 const SKIP_SELLER: &str = "skipped as another seller's (--column seller= imports them)";
 const SKIP_KIND: &str = "skipped as grouped or external products";
-const SKIP_PARENT: &str = "skipped as variable products, whose variations become the items";
 
 /// Reads a table.
 ///
@@ -49,27 +53,41 @@ pub fn plan(text: &str, options: &Options) -> Result<Plan, TableError> {
         .read(&mut notes)
     });
     let outcomes: Vec<_> = outcomes.collect();
-    let mut plan = Plan::default();
+    let mut plan = Plan {
+        creates_categories: options.creates_categories,
+        ..Plan::default()
+    };
     plan.columns
         .extend(rows.first().into_iter().flat_map(Row::mappings));
-    let mut first_rows = BTreeMap::new();
+    let (mut names, mut skus) = (BTreeMap::new(), BTreeMap::new());
     for (row, outcome) in rows.into_iter().zip(outcomes) {
         match outcome {
-            Ok(Outcome::Picture) => {}
+            Ok(Outcome::Part) => {}
             Ok(Outcome::Skipped(why)) => {
                 plan.skipped += 1;
                 notes.add(why, row.name());
             }
-            Ok(Outcome::Entry(entry)) => {
+            Ok(Outcome::Entry(mut entry)) => {
                 let name = entry.stored_name();
-                if let Some(first) = first_rows.get(&name) {
-                    let why = format!("{name:?} stands in {first} already");
-                    plan.refused
-                        .push((row.place(), row.error(Some(Column::Name), &why)));
+                let sku = entry.sku.as_deref().unwrap_or_default().to_lowercase();
+                let (column, text, first) = if name.is_empty() {
+                    (Column::Sku, entry.sku.as_ref(), skus.get(&sku))
                 } else {
-                    first_rows.insert(name, row.name());
-                    plan.entries.push((row, entry));
+                    (Column::Name, Some(&name), names.get(&name))
+                };
+                if let Some((text, first)) = text.zip(first) {
+                    let why = format!("{text:?} stands in {first} already");
+                    plan.refused
+                        .push((row.place(), row.error(Some(column), &why)));
+                    continue;
                 }
+                // Shopify allows several variants to share a SKU.
+                if skus.contains_key(&sku) && entry.sku.take().is_some() {
+                    notes.add(NOTE_SKU, row.name());
+                }
+                skus.entry(sku).or_insert_with(|| row.name());
+                names.insert(name, row.name());
+                plan.entries.push((row, *entry));
             }
             Err((column, why)) => plan.refused.push((row.place(), row.error(column, &why))),
         }
@@ -173,10 +191,10 @@ impl Notes {
 }
 
 enum Outcome {
-    Entry(Entry),
+    Entry(Box<Entry>),
     Skipped(&'static str),
-    /// A Shopify row that only adds a picture to its product.
-    Picture,
+    /// A row that only adds to a product: a Shopify picture, or a `WooCommerce` variable product.
+    Part,
 }
 
 /// Why a row is refused, and the column at fault.
@@ -206,21 +224,29 @@ impl Reader<'_> {
             Column::Option1,
         ];
         if row.get(Column::Handle).is_some() && own.iter().all(|it| row.get(*it).is_none()) {
-            return Ok(Outcome::Picture);
+            return Ok(Outcome::Part);
         }
         if let Some(why) = self.reason_to_skip() {
             return Ok(Outcome::Skipped(why));
         }
+        if has_type(row, "variable") {
+            return Ok(Outcome::Part);
+        }
+        let (name, option) = self.name()?;
+        let (own_category, category) = self.category(notes);
         let entry = Entry {
-            name: self.name()?,
+            name,
+            option,
+            sku: self.sku(notes),
+            own_category,
             description: self.description()?,
             price: self.price(notes)?,
             quantity: self.quantity(notes)?,
-            category: self.category(notes),
+            category,
             currency: self.inherited(Column::Currency).map(str::to_owned),
             default_quantity: self.options.default_quantity.unwrap_or(0),
         };
-        Ok(Outcome::Entry(entry))
+        Ok(Outcome::Entry(Box::new(entry)))
     }
 
     fn inherited(&self, column: Column) -> Option<&str> {
@@ -233,7 +259,7 @@ impl Reader<'_> {
 
     fn reason_to_skip(&self) -> Option<&'static str> {
         let seller = self.row.get(Column::Seller);
-        if seller.is_some_and(|seller| !is_same_name(seller, &self.options.seller)) {
+        if seller.is_some_and(|seller| !is_same(seller, &self.options.seller)) {
             return Some(SKIP_SELLER);
         }
         let is_hidden = |row: &Row| {
@@ -252,7 +278,7 @@ impl Reader<'_> {
         } else if has_type(self.row, "grouped") || has_type(self.row, "external") {
             Some(SKIP_KIND)
         } else {
-            has_type(self.row, "variable").then_some(SKIP_PARENT)
+            None
         }
     }
 
@@ -266,32 +292,70 @@ impl Reader<'_> {
         Ok(text)
     }
 
-    /// The name; for a variant, followed by its options: `Shirt - M, Blue`.
-    fn name(&self) -> Result<String, RowError> {
+    /// The item's name and, for a variant, its option: `Shirt - M, Blue` and `M, Blue`.
+    fn name(&self) -> Result<(String, Option<String>), RowError> {
+        let row = self.row;
         let refuse = |why: String| (Some(Column::Name), why);
-        let name = self.text(Column::Name)?;
-        let name = name.ok_or_else(|| refuse("there is no name".to_owned()))?;
+        let Some(name) = self.text(Column::Name)? else {
+            if row.get(Column::Sku).is_some() && !self.is_shop_export() {
+                return Ok((String::new(), None));
+            }
+            return Err(refuse("there is no name".to_owned()));
+        };
         let details = [Column::Category, Column::Type, Column::Description];
-        if is_one_of(name, &SUMS) && details.iter().all(|it| self.row.get(*it).is_none()) {
+        if is_one_of(name, &SUMS) && details.iter().all(|it| row.get(*it).is_none()) {
             return Err(refuse(format!(
                 "{name:?} looks like a summary row, not like an item"
             )));
         }
+        let mut values = Vec::new();
+        for column in OPTIONS.into_iter().filter(|it| row.get(*it).is_some()) {
+            values.extend(self.text(column)?.filter(|it| *it != "Default Title"));
+        }
+        let values = values.join(", ");
+        let (product, option) = if !is_woocommerce(row) {
+            (name, &*values)
+        } else if !has_type(row, "variation") {
+            // A simple product's attributes only describe it.
+            (name, "")
+        } else {
+            // WooCommerce puts the option into a variation's name, unless there are many.
+            let parent = self.product.get(Column::Name).unwrap_or(name);
+            let rest = name.strip_prefix(parent);
+            match rest.and_then(|rest| rest.strip_prefix(" - ")) {
+                Some(option) => (parent, option),
+                None if name == parent && !core::ptr::eq(row, self.product) => (name, &*values),
+                None => name.rsplit_once(" - ").unwrap_or((name, &values)),
+            }
+        };
+        let listing = Listing {
+            option: self.decoded(option).into(),
+            ..Listing::default()
+        };
+        let option = Some(listing.option.to_string()).filter(|it| !it.is_empty());
+        Ok((listing.name(&self.decoded(product)), option))
+    }
+
+    /// Decodes HTML character references, except in the market's own export.
+    fn decoded(&self, text: &str) -> String {
         if self.row.is_verbatim {
-            return Ok(name.to_owned());
+            return text.to_owned();
         }
-        // WooCommerce puts the options into a variation's name itself, unless there are many.
-        let is_variant = self.row.has(Column::Handle)
-            || (has_type(self.row, "variation") && self.product.get(Column::Name) == Some(name));
-        let options = OPTIONS.iter().filter_map(|it| self.row.get(*it));
-        let options: Vec<&str> = options.filter(|it| *it != "Default Title").collect();
-        if !is_variant || options.is_empty() {
-            return Ok(cells::without_entities(name));
+        cells::without_entities(text)
+    }
+
+    fn sku(&self, notes: &mut Notes) -> Option<String> {
+        let mut sku = self.row.get(Column::Sku)?;
+        if self.row.has(Column::Handle) {
+            // Shopify marks a numeric SKU as text for spreadsheets.
+            sku = sku.trim_start_matches('\'');
         }
-        Ok(cells::without_entities(&format!(
-            "{name} - {}",
-            options.join(", ")
-        )))
+        // Etsy lists the SKUs of all variations in one cell.
+        if sku.chars().count() > LABEL_CHARS_MAX {
+            notes.add(NOTE_SKU, self.row.name());
+            return None;
+        }
+        Some(sku.to_owned()).filter(|sku| !sku.is_empty())
     }
 
     fn description(&self) -> Result<Option<String>, RowError> {
@@ -310,16 +374,31 @@ impl Reader<'_> {
         }))
     }
 
-    fn category(&self, notes: &mut Notes) -> Option<Category> {
+    /// The name of one of the shop's categories or of a new one, or else a built-in category.
+    fn category(&self, notes: &mut Notes) -> (Option<String>, Option<Category>) {
         let kind = self
             .inherited(Column::Type)
             .filter(|_| !is_woocommerce(self.row));
-        let names = [self.inherited(Column::Category), kind];
-        let known = names.into_iter().flatten().find_map(cells::category);
-        if let (None, Some(name)) = (known, names.into_iter().flatten().next()) {
-            notes.add(NOTE_CATEGORY, name.to_owned());
+        let texts = [self.inherited(Column::Category), kind]
+            .into_iter()
+            .flatten();
+        let texts: Vec<String> = texts.map(|text| self.decoded(text)).collect();
+        let mut names = texts.iter().flat_map(|text| cells::category_names(text));
+        let shop = &self.options.categories;
+        let own = if self.options.creates_categories {
+            // In other shops' exports a comma separates categories.
+            names.find(|name| !self.is_shop_export() || !name.contains(','))
+        } else {
+            names.find(|name| shop.iter().any(|known| is_same(known, name)))
+        };
+        if let Some(own) = own {
+            return (Some(own.to_owned()), None);
         }
-        known
+        let known = texts.iter().find_map(|text| cells::category(text));
+        if let (None, Some(name)) = (known, texts.first()) {
+            notes.add(NOTE_CATEGORY, name.clone());
+        }
+        (None, known)
     }
 
     fn price(&self, notes: &mut Notes) -> Result<Option<String>, RowError> {
@@ -370,8 +449,4 @@ impl Reader<'_> {
         }
         Ok(None)
     }
-}
-
-fn is_same_name(one: &str, other: &str) -> bool {
-    normal_name(one).to_lowercase() == normal_name(other).to_lowercase()
 }

@@ -3,6 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::Currency;
+use crate::listing::Listing;
 
 /// The columns of every export.
 pub(super) const HEADINGS: [&str; 6] = [
@@ -20,8 +21,12 @@ const FORMULAS: [char; 4] = ['=', '+', '-', '@'];
 /// One exported item.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Exported {
-    /// The name.
+    /// The name, including a variant's option.
     pub name: String,
+    /// A variant's option, or empty.
+    pub option: String,
+    /// The SKU, or empty.
+    pub sku: String,
     /// The category's name.
     pub category: String,
     /// The unit price as a decimal number.
@@ -38,32 +43,47 @@ pub struct Exported {
 
 /// Formats items as CSV with headings, or as one JSON object per line.
 ///
-/// A `currency` column is added unless all prices are in USD, the default.
+/// A `currency` column is added unless all prices are in USD, the default. The columns `variant`
+/// and `sku` are added if any item has one; `name` is then the product's name.
 #[must_use]
 pub fn write(items: &[Exported], as_json: bool) -> String {
     let has_currency = items
         .iter()
         .any(|it| it.currency.is_some_and(|it| it != Currency::USD));
-    let headings = HEADINGS
-        .into_iter()
-        .chain(has_currency.then_some("currency"));
-    let headings: Vec<&str> = headings.collect();
+    let optional = [
+        has_currency.then_some("currency"),
+        items
+            .iter()
+            .any(|it| !it.option.is_empty())
+            .then_some("variant"),
+        items.iter().any(|it| !it.sku.is_empty()).then_some("sku"),
+    ];
+    let columns = || HEADINGS.map(Some).into_iter().chain(optional);
+    let headings: Vec<&str> = columns().flatten().collect();
     let mut text = if as_json {
         String::new()
     } else {
         headings.join(",") + "\n"
     };
     for item in items {
-        let values: [Value; 7] = [
-            item.name.as_str().into(),
+        let listing = Listing {
+            option: item.option.as_str().into(),
+            ..Listing::default()
+        };
+        let product = listing.product(&item.name);
+        let values: [Value; 9] = [
+            product.unwrap_or(&item.name).into(),
             item.category.as_str().into(),
             item.price.as_str().into(),
             item.quantity.into(),
             item.description.as_str().into(),
             item.seller.as_str().into(),
             item.currency.map(String::from).unwrap_or_default().into(),
+            product.map_or("", |_| &item.option).into(),
+            item.sku.as_str().into(),
         ];
-        let fields = headings.iter().map(|it| (*it).to_owned()).zip(values);
+        let fields = columns().zip(values);
+        let fields = fields.filter_map(|(heading, value)| Some((heading?.to_owned(), value)));
         text += &if as_json {
             Value::Object(fields.collect::<Map<_, _>>()).to_string()
         } else {

@@ -15,6 +15,7 @@ fn read(text: &str, mappings: &[&str], default_quantity: Option<i64>) -> Result<
         default_quantity,
         // 2025-12-19
         now: Moment::from_millis(1_766_179_801_123),
+        ..Options::default()
     };
     plan(text, &options)
 }
@@ -150,7 +151,7 @@ fn guesses_are_noted() {
         Candle | Others | $2.10 | 30 | ""
         column "cost" is used as the price (--column price=HEADING chooses another)
         column "amount" is used as the quantity (--column quantity=HEADING chooses another)
-        unknown category, so new items go under Others: Lighting
+        unknown category, so new items go under Others (--create-categories adds it): Lighting
 
         Felt Hat | Others | $15 | 0 | ""
         negative stock is imported as 0: line 2
@@ -219,9 +220,8 @@ fn woocommerce_sales_variations_and_uncounted_stock() {
         no stock count, so new items are sold out unless --quantity gives one: line 5, line 9
         skipped as draft, archived or unpublished: line 3, line 12, line 13
         skipped as grouped or external products: line 10, line 11
-        skipped as variable products, whose variations become the items: line 7
         the sale price is used (--column sale-price= ignores it): line 2
-        unknown category, so new items go under Others: Kitchen
+        unknown category, so new items go under Others (--create-categories adds it): Kitchen
     "#]]
     .assert_eq(&import(&[WOOCOMMERCE]));
     let text = describe(&read(WOOCOMMERCE, &["sale-price="], Some(25)).unwrap());
@@ -318,6 +318,7 @@ fn an_export_is_read_back_verbatim_without_other_sellers_rows() {
             description: description.to_owned(),
             seller: "ann".to_owned(),
             currency: Some(currency),
+            ..Exported::default()
         };
         let other = Exported {
             seller: "ben".to_owned(),

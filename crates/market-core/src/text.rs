@@ -1,0 +1,57 @@
+//! Validation of typed text, and the three-way merge of one form field.
+
+use crate::Refusal;
+use crate::goods::normal_name;
+
+/// Normalizes a single line of at most `chars_max` characters. `what` names it in errors.
+pub(crate) fn line(text: &str, what: &str, chars_max: usize) -> Result<Box<str>, Refusal> {
+    let text = normal_name(text);
+    if text.chars().count() > chars_max {
+        let why = format!("{what} has at most {chars_max} characters");
+        return Err(Refusal::invalid(why));
+    }
+    if text.contains(char::is_control) {
+        let why = format!("{what} contains a control character: remove it");
+        return Err(Refusal::invalid(why));
+    }
+    Ok(text.into())
+}
+
+/// As [`line()`], but refuses an empty text.
+pub(crate) fn required(text: &str, what: &str, chars_max: usize) -> Result<Box<str>, Refusal> {
+    let text = line(text, what, chars_max)?;
+    if text.is_empty() {
+        return Err(Refusal::invalid(format!("{what} is missing")));
+    }
+    Ok(text)
+}
+
+/// Compares names, ignoring case, spacing and Unicode normalization.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    normal_name(one).to_lowercase() == normal_name(other).to_lowercase()
+}
+
+/// Returns `typed` if the user changed the field, and else `current`. A field that was also changed
+/// elsewhere after the form showed it is a conflict.
+pub(crate) fn merge<T: Clone + Eq>(
+    what: &str,
+    shown: &T,
+    typed: &T,
+    current: &T,
+) -> Result<T, Refusal> {
+    if typed == shown {
+        return Ok(current.clone());
+    }
+    if current != shown && current != typed {
+        return Err(conflict(what));
+    }
+    Ok(typed.clone())
+}
+
+/// The error for a value that changed while a form was open.
+pub(crate) fn conflict(what: &str) -> Refusal {
+    let why = format!(
+        "not saved: {what} was changed elsewhere while you were editing. Save again to replace it"
+    );
+    Refusal::State(why.into())
+}
