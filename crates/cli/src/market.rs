@@ -42,10 +42,12 @@ enum MarketCommand {
     Admin(AdminArgs),
     /// Reset the password of a web shop account.
     Passwd(PasswdArgs),
-    /// Import items from CSV or JSON, updating the seller's items of the same name.
+    /// Import items from CSV or JSON, updating the seller's items of the same SKU or name.
     Import(goods::ImportArgs),
     /// Export all items on sale as CSV or JSON.
     Export(goods::ExportArgs),
+    /// Export the web shop's orders as CSV: one row per item, shipping charge and refund.
+    Orders(goods::OrdersArgs),
     /// Run a classic seller: one command, or interactively without one.
     Seller(ends::SellerArgs),
     /// Run a classic buyer: one command, or interactively without one.
@@ -155,8 +157,9 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
             let store = Location::Directory(args.data_dir);
             let (currency, web) = (args.web.currency, args.web.for_demo()?);
             println!(
-                "sign in as `{}`, or as a seller such as `North Lights`: the password is `{}`",
+                "sign in as `{}`, as `{}`, or as a seller such as `North Lights`: the password is `{}`",
                 market::demo::BUYER,
+                market::demo::ADMINISTRATOR,
                 market::demo::PASSWORD
             );
             serve(args.listen, store, &args.doors, web, currency).await
@@ -165,6 +168,7 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
         MarketCommand::Passwd(args) => passwd(args).await,
         MarketCommand::Import(args) => goods::import(args).await,
         MarketCommand::Export(args) => goods::export(args).await,
+        MarketCommand::Orders(args) => goods::orders(args).await,
         MarketCommand::Seller(args) => ends::seller(args).await,
         MarketCommand::Buyer(args) => ends::buyer(args).await,
         MarketCommand::Log(args) => log(args).await,

@@ -1,22 +1,27 @@
-//! An in-memory cache of all items, refreshed before each read.
+//! An in-memory cache of all items and the settings, refreshed before each read.
 //!
 //! The database counts item changes and keeps a ring of the most recently changed ids. A search
 //! reads the counter, loads what any server has changed since, and then runs in memory.
+
+mod cache;
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use market_core::category::CategoryId;
 use market_core::goods::{Catalogue as Count, Category, Edit, Item, Shelf};
-use market_core::search::{Found, Index, Query};
-use market_core::settings::ShopCurrency;
+use market_core::listing::Listing;
+use market_core::search::{Counts, Found, Query};
+use market_core::settings::{SETTINGS_EDIT, Settings, ShopCurrency};
 use market_core::{Entity as _, Money, Party, Refusal};
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 use tracing::debug;
 
+use self::cache::Cache;
 use crate::counter::now;
 use crate::records::Records;
 
@@ -39,7 +44,24 @@ pub(crate) struct Offer {
     /// How many can be had.
     pub(crate) left: i64,
     pub(crate) price: Money,
+    listing: Option<Arc<Listing>>,
 }
+
+impl Offer {
+    /// The item's option, SKU and own category.
+    pub(crate) fn listing(&self) -> Arc<Listing> {
+        self.listing.clone().unwrap_or_default()
+    }
+
+    /// The item's name without its option.
+    pub(crate) fn product(&self) -> &str {
+        let (name, listing) = (&self.item.name, self.listing.as_ref());
+        listing.and_then(|it| it.product(name)).unwrap_or(name)
+    }
+}
+
+/// The variants of a product, oldest first, or one item that has none. Never empty.
+pub(crate) type Product = Vec<Offer>;
 
 /// One page of a seller's items.
 #[derive(Debug)]
@@ -51,27 +73,11 @@ pub(crate) struct OfferPage {
     pub(crate) next: Option<u64>,
 }
 
-#[derive(Debug, Default)]
-struct Known {
-    items: HashMap<u64, Arc<Item>>,
-    index: Index,
-    stalls: HashMap<Party, Stall>,
-    edits: u64,
-}
-
-/// What one seller has.
-#[derive(Debug, Default)]
-struct Stall {
-    items: BTreeSet<u64>,
-    /// The same items by name; several can share one.
-    names: BTreeSet<(Box<str>, u64)>,
-}
-
 /// All items that are on sale.
 #[derive(Debug)]
 pub(crate) struct Catalogue {
     records: Records,
-    known: RwLock<Known>,
+    known: RwLock<Cache>,
     looked: Mutex<Option<Look>>,
 }
 
@@ -117,7 +123,7 @@ impl Catalogue {
         self.follow().await?;
         let (found, count) = {
             let known = self.known.read();
-            match known.stalls.get(seller) {
+            match known.sellers.get(seller) {
                 Some(stall) => (
                     known.entries(stall.items.iter().take(most)),
                     stall.items.len(),
@@ -139,7 +145,10 @@ impl Catalogue {
         let (found, count, has_more) = {
             let known = self.known.read();
             let none = BTreeSet::new();
-            let ids = known.stalls.get(seller).map_or(&none, |stall| &stall.items);
+            let ids = known
+                .sellers
+                .get(seller)
+                .map_or(&none, |stall| &stall.items);
             let mut rest = ids.range((Bound::Excluded(after), Bound::Unbounded));
             let found = known.entries(rest.by_ref().take(most));
             (found, ids.len(), rest.next().is_some())
@@ -158,16 +167,46 @@ impl Catalogue {
         ShopCurrency::infer(self.known.read().items.values().map(Arc::as_ref))
     }
 
-    /// A page of items by words, as people type them.
-    pub(crate) async fn search(&self, query: &Query) -> Result<(Vec<Offer>, Found), Refusal> {
+    /// The settings as of the last refresh.
+    pub(crate) fn settings(&self) -> Arc<Settings> {
+        Arc::clone(&self.known.read().settings)
+    }
+
+    /// Searches for a page of products, in one category or in all.
+    pub(crate) async fn search(
+        &self,
+        query: &Query,
+        category: Option<&str>,
+    ) -> Result<(Vec<Product>, Found, Counts), Refusal> {
         self.follow().await?;
-        let (found, items) = {
+        let (found, counts, items) = {
             let known = self.known.read();
-            let found = known.index.find(query);
+            let categories = &known.settings.categories;
+            let only = category.and_then(|name| categories.named(name));
+            let is_wanted = |id: CategoryId| only.is_none_or(|it| it == categories.resolve(id));
+            let (found, stored) = known.index.find_in(query, &is_wanted);
+            let mut counts = Counts::new();
+            for (id, count) in stored {
+                *counts.entry(categories.resolve(id)).or_default() += count;
+            }
             let items = known.entries(found.items.iter());
-            (found, items)
+            (found, counts, items)
         };
-        Ok((self.offers(items).await?, found))
+        Ok((self.products(&items).await?, found, counts))
+    }
+
+    /// Returns all variants of an item's product, oldest first; only the item if it has none.
+    pub(crate) fn variants(&self, item: &Arc<Item>) -> Vec<Arc<Item>> {
+        self.known.read().variants(item)
+    }
+
+    /// Returns the product of each item.
+    pub(crate) async fn products(&self, items: &[Arc<Item>]) -> Result<Vec<Product>, Refusal> {
+        let variants: Vec<_> = items.iter().map(|item| self.variants(item)).collect();
+        let mut offers = self.offers(variants.concat()).await?.into_iter();
+        let products = variants.iter();
+        let products = products.map(|it| offers.by_ref().take(it.len()).collect());
+        Ok(products.collect())
     }
 
     /// Learns what changed, for ever.
@@ -188,7 +227,7 @@ impl Catalogue {
     pub(crate) async fn named(&self, seller: &Party, name: &str) -> Result<Vec<u64>, Refusal> {
         self.follow().await?;
         let known = self.known.read();
-        let stall = known.stalls.get(seller).into_iter();
+        let stall = known.sellers.get(seller).into_iter();
         let found = stall.flat_map(|stall| {
             stall
                 .names
@@ -218,12 +257,13 @@ impl Catalogue {
         let keys = items.iter().map(|item| Shelf::key(&item.id));
         let shelves = self.records.many::<Shelf>(keys.collect()).await?;
         let shelves: HashMap<_, _> = shelves.into_iter().collect();
-        let now = now();
+        let (now, known) = (now(), self.known.read());
         let offers = items.into_iter().map(|item| Offer {
             left: shelves
                 .get(&Shelf::key(&item.id))
                 .map_or(0, |shelf| shelf.free(now)),
             price: item.price,
+            listing: known.listings.get(&item.id).cloned(),
             item,
         });
         Ok(offers.collect())
@@ -264,74 +304,56 @@ impl Catalogue {
             // Others took their places meanwhile.
             return self.read_all(&count).await;
         }
-        let changed: BTreeSet<u64> = last.iter().map(|(_, edit)| edit.item).collect();
-        let keys = changed.iter().map(Item::key);
-        let items = self.records.many::<Item>(keys.collect()).await?;
-        let mut items = items.into_iter().map(|(_, item)| item);
+        let mut changed: BTreeSet<u64> = last.iter().map(|(_, edit)| edit.item).collect();
+        if changed.remove(&SETTINGS_EDIT) {
+            let settings = self.records.get::<Settings>(&()).await?.unwrap_or_default();
+            if settings.owner != self.settings().owner {
+                // The owner decides which items the index hides.
+                return self.read_all(&count).await;
+            }
+            self.known.write().settings = Arc::new(settings);
+        }
+        let mut items = self.load(&Vec::from_iter(changed)).await?.into_iter();
         while items.len() > 0 {
             // Searches get their turn in between.
-            self.known.write().take(items.by_ref().take(LOCKED));
+            let mut known = self.known.write();
+            for (item, listing) in items.by_ref().take(LOCKED) {
+                known.put(item, listing);
+            }
         }
         self.known.write().edits = edits;
         Ok(())
     }
 
     async fn read_all(&self, count: &Count) -> Result<(), Refusal> {
-        let mut known = Known::default();
-        // By their numbers: a list would look at all records that changed lately, again for each page.
+        let mut known = Cache::default();
+        let settings = self.records.get::<Settings>(&()).await?;
+        known.settings = Arc::new(settings.unwrap_or_default());
+        // By id: a prefix listing would scan all recently changed records again for each page.
         let ids: Vec<u64> = (1..=count.items).collect();
         for ids in ids.chunks(TOGETHER) {
-            let keys = ids.iter().map(Item::key).collect();
-            let items = self.records.many::<Item>(keys).await?;
-            known.take(items.into_iter().map(|(_, item)| item));
+            for (item, listing) in self.load(ids).await? {
+                known.put(item, listing);
+            }
         }
         known.edits = count.edits;
         *self.known.write() = known;
         Ok(())
     }
-}
 
-impl Known {
-    fn entries<'a>(&self, ids: impl Iterator<Item = &'a u64>) -> Vec<Arc<Item>> {
-        ids.filter_map(|id| self.items.get(id).cloned()).collect()
-    }
-
-    fn take(&mut self, items: impl IntoIterator<Item = Item>) {
-        for item in items {
-            let was = self.items.remove(&item.id);
-            if let Some(was) = &was {
-                self.clear(was);
-            }
-            let is_found_as_before = was.as_ref().is_some_and(|was| {
-                (&was.name, &was.description) == (&item.name, &item.description)
-                    && (was.category, was.price) == (item.category, item.price)
-                    && !item.gone
-            });
-            if !is_found_as_before && let Some(was) = was {
-                self.index.remove(&was);
-            }
-            if item.gone {
-                continue;
-            }
-            if !is_found_as_before {
-                self.index.insert(&item);
-            }
-            let stall = self.stalls.entry(item.seller.clone()).or_default();
-            stall.items.insert(item.id);
-            stall.names.insert((item.name.clone(), item.id));
-            self.items.insert(item.id, Arc::new(item));
-        }
-    }
-
-    /// Takes an item off its seller's stall.
-    fn clear(&mut self, item: &Item) {
-        let Some(stall) = self.stalls.get_mut(&item.seller) else {
-            return;
-        };
-        stall.items.remove(&item.id);
-        stall.names.remove(&(item.name.clone(), item.id));
-        if stall.items.is_empty() {
-            self.stalls.remove(&item.seller);
-        }
+    /// Reads items with their listings.
+    pub(crate) async fn load(&self, ids: &[u64]) -> Result<Vec<(Item, Option<Listing>)>, Refusal> {
+        let keys = ids.iter().map(Item::key).collect();
+        let items = self.records.many::<Item>(keys).await?;
+        // Classic items have no listing.
+        let web = items.iter().filter(|(_, it)| it.seller.address().is_none());
+        let keys = web.map(|(_, item)| Listing::key(&item.id)).collect();
+        let listings = self.records.many::<Listing>(keys).await?;
+        let mut listings: HashMap<_, _> = listings.into_iter().collect();
+        let items = items.into_iter().map(|(_, item)| {
+            let listing = listings.remove(&Listing::key(&item.id));
+            (item, listing)
+        });
+        Ok(items.collect())
     }
 }

@@ -1,5 +1,7 @@
 //! Fictional sellers, items and ratings for `kontiki market demo`.
 
+mod shop;
+
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
@@ -14,6 +16,8 @@ use crate::web::{Site, party_of};
 pub const PASSWORD: &str = "play money";
 /// Somebody who hasn't bought anything yet.
 pub const BUYER: &str = "guest";
+/// The administrator.
+pub const ADMINISTRATOR: &str = "admin";
 
 /// Name, description, price, quantity.
 type Sample = (&'static str, &'static str, i64, i64);
@@ -260,7 +264,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
             }
         }
     }
-    Ok(())
+    shop::furnish(site).await
 }
 
 async fn join(site: &Site, name: &str, roles: &[&str]) -> Result<Party, PeopleError> {

@@ -1,4 +1,7 @@
-//! The version of the market's records, and the migration from format 1.
+//! The version of the market's records, and the migrations from earlier formats.
+//!
+//! Format 3 only adds records and fields to format 2. It has a version of its own because an
+//! earlier program would drop an order's shipping charges and refunds when it rewrites the order.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +13,8 @@ use crate::server::ServeError;
 
 /// Where the version stands, and what it is.
 const FORMAT: &[u8] = b"market/format";
-const VERSION: &[u8] = b"2";
+const VERSION: &[u8] = b"3";
+const SECOND: &[u8] = b"2";
 const FIRST: &[u8] = b"1";
 
 /// What the keys of all records begin with.
@@ -25,8 +29,9 @@ pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
         let next = match store.get(FORMAT).await? {
             None => Txn::new().if_absent(FORMAT),
             Some(found) if found.value == VERSION => return Ok(()),
+            Some(found) if found.value == SECOND => Txn::new().if_value(FORMAT, SECOND),
             Some(found) if found.value == FIRST => {
-                info!("migrating the market's records from format 1 to 2");
+                info!("migrating the market's records from format 1");
                 if !move_all(store).await? {
                     // Another server does the same, or did.
                     continue;

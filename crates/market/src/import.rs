@@ -1,6 +1,8 @@
 //! The client side of `market import` and `market export`; the rules are in
 //! [`market_core::import`].
 
+use std::collections::HashMap;
+
 use market_core::import::export::Exported;
 use market_core::import::{Entry, Plan, Row};
 use market_proto::v1::{ImportReply, ImportRequest, ItemsRequest};
@@ -10,7 +12,7 @@ use tonic::{Code, Status};
 
 use crate::client::{COLUMN, OfficeClient};
 
-/// Rows in flight at the same time.
+/// Products in flight at the same time.
 const IN_FLIGHT_MAX: usize = 256;
 
 /// The result of an import. Both lists are in the order of the table.
@@ -41,34 +43,64 @@ pub async fn run(
         imported: Vec::new(),
         refused: plan.refused,
     };
-    let (mut entries, mut calls) = (plan.entries.into_iter(), JoinSet::new());
+    let creates_category = plan.creates_categories;
+    let (mut products, mut calls) = (products(plan.entries).into_iter(), JoinSet::new());
     loop {
         while calls.len() < IN_FLIGHT_MAX
-            && let Some((row, entry)) = entries.next()
+            && let Some(variants) = products.next()
         {
-            let (mut office, request) = (office.clone(), request(seller, entry, is_dry_run));
-            calls.spawn(async move { (row, office.import(request).await) });
+            let (mut office, seller) = (office.clone(), seller.to_owned());
+            calls.spawn(async move {
+                let mut replies = Vec::new();
+                for (row, entry) in variants {
+                    let request = ImportRequest {
+                        dry_run: is_dry_run,
+                        create_category: creates_category,
+                        ..request(&seller, entry)
+                    };
+                    replies.push((row, office.import(request).await));
+                }
+                replies
+            });
         }
         let Some(done) = calls.join_next().await else {
             break;
         };
-        match done.expect("requests do not panic, and nothing aborts them") {
-            (row, Ok(reply)) => report.imported.push((row, reply.into_inner())),
-            (_, Err(status)) if is_fatal(&status) && report.imported.is_empty() => {
-                return Err(status);
-            }
-            (row, Err(status)) => {
-                let column = status.metadata().get(COLUMN);
-                let column = column.and_then(|it| it.to_str().ok()?.parse().ok());
-                report
-                    .refused
-                    .push((row.place(), row.error(column, status.message())));
+        for (row, reply) in done.expect("requests do not panic, and nothing aborts them") {
+            match reply {
+                Ok(reply) => report.imported.push((row, reply.into_inner())),
+                Err(status) if is_fatal(&status) && report.imported.is_empty() => {
+                    return Err(status);
+                }
+                Err(status) => {
+                    let column = status.metadata().get(COLUMN);
+                    let column = column.and_then(|it| it.to_str().ok()?.parse().ok());
+                    let reason = row.error(column, status.message());
+                    report.refused.push((row.place(), reason));
+                }
             }
         }
     }
     report.imported.sort_unstable_by_key(|(row, _)| row.place());
     report.refused.sort_unstable();
     Ok(report)
+}
+
+/// Groups the variants of each product. They are imported in turn, so that the shop shows them in
+/// the table's order.
+fn products(entries: Vec<(Row, Entry)>) -> Vec<Vec<(Row, Entry)>> {
+    let (mut products, mut positions) = (Vec::new(), HashMap::new());
+    for (row, entry) in entries {
+        let option = entry.option.as_deref();
+        let product = option.and_then(|option| entry.name.strip_suffix(option));
+        let next = products.len();
+        let at = product.map_or(next, |it| *positions.entry(it.to_owned()).or_insert(next));
+        if at == next {
+            products.push(Vec::new());
+        }
+        products[at].push((row, entry));
+    }
+    products
 }
 
 fn is_fatal(status: &Status) -> bool {
@@ -78,17 +110,20 @@ fn is_fatal(status: &Status) -> bool {
     )
 }
 
-fn request(seller: &str, entry: Entry, dry_run: bool) -> ImportRequest {
+fn request(seller: &str, entry: Entry) -> ImportRequest {
+    let built_in = entry.category.map(|it| it.name().to_owned());
     ImportRequest {
         seller: seller.to_owned(),
         name: entry.name,
-        category: entry.category.map(|it| it.name().to_owned()),
+        option: entry.option,
+        sku: entry.sku,
+        category: entry.own_category.or(built_in),
         description: entry.description,
         price: entry.price,
         currency: entry.currency,
         quantity: entry.quantity,
         default_quantity: entry.default_quantity,
-        dry_run,
+        ..ImportRequest::default()
     }
 }
 
@@ -103,6 +138,8 @@ pub async fn export(office: &OfficeClient<Channel>) -> Result<Vec<Exported>, Sta
     while let Some(goods) = stream.message().await? {
         items.push(Exported {
             name: goods.name,
+            option: goods.option,
+            sku: goods.sku,
             category: goods.category,
             price: goods.price,
             quantity: goods.quantity,

@@ -31,6 +31,7 @@ mod doors;
 mod format;
 pub mod import;
 mod office;
+mod orders;
 mod records;
 mod server;
 mod settings;

@@ -7,9 +7,12 @@ use std::sync::Arc;
 use kv::accounts::PeopleError;
 use listen::grpc::Peer;
 use market_core::edit::fields_of;
-use market_core::goods::{self, Catalogue as Count, Category, Goods, Item, Shelf};
-use market_core::import::{self, Column, Fault};
+use market_core::goods::{Catalogue as Count, Goods, Shelf};
+use market_core::import::{self, Fault};
 use market_core::journal::Entry;
+use market_core::listing::Listing;
+use market_core::report::{Filter, HEADER};
+use market_core::settings::Settings;
 use market_core::{Draft, Entity as _, Party, Refusal};
 use market_proto::v1 as pb;
 use pb::office_server::Office as Service;
@@ -21,6 +24,7 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::audit;
 use crate::records::Records;
+use crate::shop::Shop;
 use crate::show::plain;
 use crate::web::{ADMIN, SELLER, Site, check_password, party_of};
 
@@ -38,12 +42,18 @@ fn refused(Fault { column, refusal }: Fault) -> Status {
     let mut status = match refusal {
         Refusal::Unavailable(_) | Refusal::Lost => Status::unavailable(refusal.to_string()),
         Refusal::Unknown(_) => Status::not_found(refusal.to_string()),
+        Refusal::Forbidden(_) => Status::permission_denied(refusal.to_string()),
         refusal => Status::failed_precondition(refusal.to_string()),
     };
     let column = column.map(|column| column.to_string()).unwrap_or_default();
     let column = MetadataValue::try_from(column).expect("column names are ASCII");
     status.metadata_mut().insert(COLUMN, column);
     status
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn failed(error: PeopleError) -> Refusal {
+    Refusal::State(error.to_string().into())
 }
 
 /// What an import does if the seller has several items of the row's name.
@@ -53,34 +63,33 @@ enum Ambiguity {
     UpdateNewest,
 }
 
-fn as_message(seller: &Party, goods: Goods) -> pb::Goods {
+fn as_message(seller: &Party, goods: Goods, listing: &Listing, category: &str) -> pb::Goods {
     pb::Goods {
         seller: seller.name().to_owned(),
         name: goods.name,
-        category: goods.category.name().to_owned(),
+        category: category.to_owned(),
         description: goods.description,
         quantity: goods.quantity,
         price: goods.price.decimal(),
         currency: goods.price.currency.into(),
+        option: listing.option.to_string(),
+        sku: listing.sku.to_string(),
     }
 }
 
-fn as_entry(asked: pb::ImportRequest) -> Result<import::Entry, Fault> {
-    let category = asked.category.map(|name| {
-        Category::named(&name).ok_or_else(|| {
-            let names = Category::ALL.map(Category::name).join(", ");
-            Fault::invalid(Column::Category, format!("{name:?} is not one of {names}"))
-        })
-    });
-    Ok(import::Entry {
+fn as_entry(asked: pb::ImportRequest) -> import::Entry {
+    import::Entry {
         name: asked.name,
-        category: category.transpose()?,
+        option: asked.option,
+        sku: asked.sku,
+        own_category: asked.category,
+        category: None,
         description: asked.description,
         price: asked.price,
         currency: asked.currency,
         quantity: asked.quantity,
         default_quantity: asked.default_quantity,
-    })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -99,17 +108,23 @@ fn is_from_here<T>(request: &Request<T>) -> Result<(), Status> {
 }
 
 impl Office {
-    /// Finds an account, and gives it the seller role unless this is a dry run.
-    async fn seller(&self, name: &str, is_dry_run: bool) -> Result<Party, Refusal> {
-        let failed = |error: PeopleError| Refusal::State(error.to_string().into());
+    /// Finds an account, and tells whether it has the seller role.
+    async fn account(&self, name: &str) -> Result<(Party, bool), Refusal> {
         let person = self.site.visitors.people.find(name).await.map_err(failed)?;
         let unknown =
             || Refusal::Unknown(format!("{name:?} in the shop: sellers join first").into());
         let person = person.ok_or_else(unknown)?;
-        if !person.has_role(SELLER) && !is_dry_run {
+        Ok((party_of(&person), person.has_role(SELLER)))
+    }
+
+    /// Finds an account that may sell, and gives it the seller role unless this is a dry run.
+    async fn seller(&self, name: &str, is_dry_run: bool) -> Result<Party, Refusal> {
+        let (party, is_seller) = self.account(name).await?;
+        self.site.shop.catalogue.settings().check_seller(&party)?;
+        if !is_seller && !is_dry_run {
             self.site.make_seller(name).await.map_err(failed)?;
         }
-        Ok(party_of(&person))
+        Ok(party)
     }
 
     /// Lists an item for a seller, or updates the seller's item of that name.
@@ -120,57 +135,62 @@ impl Office {
     ) -> Result<pb::ImportReply, Fault> {
         let (shop, is_dry_run) = (&self.site.shop, asked.dry_run);
         let seller = self.seller(&asked.seller, is_dry_run).await?;
-        let entry = as_entry(asked)?;
-        let ids = shop.catalogue.named(&seller, &entry.stored_name()).await?;
-        if ids.len() > 1 && ambiguity == Ambiguity::Refuse {
-            let why = format!("items {ids:?} all have this name: rename them first");
-            return Err(Fault::invalid(Column::Name, why));
+        let creates_category = asked.create_category;
+        let entry = as_entry(asked);
+        let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
+        if ambiguity == Ambiguity::UpdateNewest {
+            named = Vec::from_iter(named.pop());
         }
-        let mut existing = None;
-        if let Some(&id) = ids.last() {
-            let item = shop.catalogue.item(id).await?;
-            let item = item.ok_or_else(|| Refusal::no_item(id))?;
-            let shelf = shop.records.get::<Shelf>(&id).await?.unwrap_or_default();
-            existing = Some(fields_of(&item, shelf.stock));
-        }
-        let (goods, change) = import::resolve(&entry, existing, shop.currency)?;
-        let message = as_message(&seller, goods.clone());
-        let item_id = match ids.last().copied() {
-            id if is_dry_run => id.unwrap_or(0),
-            None => {
-                let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &seller, &goods);
-                shop.counter.run(rule).await?
-            }
-            Some(id) => {
-                let rule = move |draft: &mut Draft<'_>| goods::update(draft, &seller, id, &change);
-                shop.tell(shop.counter.run(rule).await?);
-                id
-            }
+        let target = import::Target {
+            seller: seller.clone(),
+            named,
+            currency: shop.currency,
+            creates_category,
+            is_dry_run,
         };
+        let rule = move |draft: &mut Draft<'_>| import::apply(draft, &entry, &target);
+        let done = shop.counter.run(rule).await??;
+        shop.tell(done.fan);
         Ok(pb::ImportReply {
-            item_id,
-            is_new: ids.is_empty(),
-            goods: Some(message),
+            item_id: done.id,
+            is_new: done.is_new,
+            goods: Some(as_message(
+                &seller,
+                done.goods,
+                &done.listing,
+                &done.category,
+            )),
         })
+    }
+
+    async fn export_orders(&self, asked: &pb::OrdersRequest) -> Result<Vec<String>, Refusal> {
+        let mut filter = Filter::parse(&asked.from, &asked.to, &asked.status, "")?;
+        if !asked.seller.is_empty() {
+            filter.seller = Some(self.account(&asked.seller).await?.0);
+        }
+        self.site.shop.records.export_orders(&filter).await
     }
 }
 
-/// Sends everything that is on sale, by its numbers.
+/// Sends all items on sale, by id.
 async fn items(
-    records: &Records,
+    shop: &Shop,
     sender: &mpsc::Sender<Result<pb::Goods, Status>>,
 ) -> Result<(), Refusal> {
+    let records = &shop.records;
     let count = records.get::<Count>(&()).await?.unwrap_or_default();
+    let settings = records.get::<Settings>(&()).await?.unwrap_or_default();
     let ids: Vec<u64> = (1..=count.items).collect();
     for ids in ids.chunks(TOGETHER) {
-        let items = records.many::<Item>(ids.iter().map(Item::key).collect());
         let shelves = records.many::<Shelf>(ids.iter().map(Shelf::key).collect());
-        let (items, shelves) = tokio::try_join!(items, shelves)?;
+        let (items, shelves) = tokio::try_join!(shop.catalogue.load(ids), shelves)?;
         let shelves: HashMap<_, _> = shelves.into_iter().collect();
-        for (_, item) in items.into_iter().filter(|(_, item)| !item.gone) {
+        for (item, listing) in items.into_iter().filter(|(item, _)| !item.gone) {
             let shelf = shelves.get(&Shelf::key(&item.id));
-            let stock = shelf.map_or(0, |shelf| shelf.stock);
-            let goods = as_message(&item.seller, fields_of(&item, stock));
+            let goods = fields_of(&item, shelf.map_or(0, |shelf| shelf.stock));
+            let listing = listing.unwrap_or_default();
+            let category = settings.categories.name(listing.category_of(&item));
+            let goods = as_message(&item.seller, goods, &listing, category);
             if sender.send(Ok(goods)).await.is_err() {
                 return Ok(());
             }
@@ -217,8 +237,9 @@ impl Service for Office {
             price: Some(goods.price),
             currency: Some(goods.currency).filter(|code| !code.is_empty()),
             quantity: Some(goods.quantity),
-            default_quantity: 0,
-            dry_run: false,
+            option: Some(goods.option),
+            sku: Some(goods.sku),
+            ..pb::ImportRequest::default()
         };
         let done = self.import_row(asked, Ambiguity::UpdateNewest).await;
         let pb::ImportReply {
@@ -246,14 +267,40 @@ impl Service for Office {
     ) -> Result<Response<Self::ItemsStream>, Status> {
         is_from_here(&request)?;
         let (sender, receiver) = mpsc::channel(LINES_MAX);
-        let records = self.site.shop.records.clone();
+        let shop = Arc::clone(&self.site.shop);
         tokio::spawn(async move {
-            if let Err(refusal) = items(&records, &sender).await {
+            if let Err(refusal) = items(&shop, &sender).await {
                 let status = Status::unavailable(refusal.to_string());
                 drop(sender.send(Err(status)).await);
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
+    async fn categories(
+        &self,
+        request: Request<pb::CategoriesRequest>,
+    ) -> Result<Response<pb::CategoriesReply>, Status> {
+        is_from_here(&request)?;
+        let settings = self.site.shop.records.get::<Settings>(&()).await;
+        let settings = settings.map_err(|refusal| refused(refusal.into()))?;
+        let categories = settings.unwrap_or_default().categories;
+        let names = categories.iter().map(|(_, name)| name.to_owned()).collect();
+        Ok(Response::new(pb::CategoriesReply { names }))
+    }
+
+    type OrdersStream = Pin<Box<dyn Stream<Item = Result<pb::OrdersChunk, Status>> + Send>>;
+
+    async fn orders(
+        &self,
+        request: Request<pb::OrdersRequest>,
+    ) -> Result<Response<Self::OrdersStream>, Status> {
+        is_from_here(&request)?;
+        let rows = self.export_orders(request.get_ref()).await;
+        let rows = rows.map_err(|refusal| refused(refusal.into()))?;
+        let chunks = [HEADER.to_owned()].into_iter().chain(rows);
+        let chunks = chunks.map(|csv| pb::OrdersChunk { csv }).map(Ok);
+        Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
     }
 
     async fn appoint(

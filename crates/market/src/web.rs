@@ -4,14 +4,17 @@
 //! nothing. `live.js` adds notifications to an open page.
 
 mod account;
+mod admin;
 mod books;
 mod cart;
 mod desk;
 mod fields;
 mod frame;
 mod goods;
+mod legal;
 mod news;
 mod oops;
+mod order_list;
 mod orders;
 mod pay;
 mod visitor;
@@ -103,6 +106,11 @@ fn routes() -> Router<Arc<Site>> {
         .route("/sellers", get(goods::seller))
         .route("/cart", get(cart::show).post(cart::change))
         .route("/cart/agree", post(cart::accept))
+        .route("/legal/{slug}", get(legal::show))
+        .route(
+            "/cart/review",
+            get(async || see("/cart")).post(cart::review),
+        )
         .route("/cart/order", post(cart::order))
         .route("/orders", get(orders::list))
         .route("/orders/{id}", get(orders::show))
@@ -116,7 +124,13 @@ fn routes() -> Router<Arc<Site>> {
         .route("/desk/new", get(desk::blank).post(desk::sell))
         .route("/desk/items/{id}", get(desk::edit).post(desk::change))
         .route("/desk/items/{id}/remove", post(desk::remove))
-        .route("/desk/orders", post(desk::handle))
+        .route("/desk/items/{id}/variants", post(desk::add_variant))
+        .route("/desk/order", get(desk::order::show))
+        .route("/desk/orders", get(order_list::own).post(desk::order::act))
+        .route(
+            "/desk/shipping",
+            get(desk::rates::show).post(desk::rates::change),
+        )
         .route("/desk/coupons", post(desk::issue))
         .route("/desk/coupons/end", post(desk::end_coupon))
         .route("/desk/terms", post(desk::tell))
@@ -130,6 +144,7 @@ fn routes() -> Router<Arc<Site>> {
         .route("/payments/{provider}", post(pay::hear))
         .route("/payments/{provider}/refunds", get(pay::owed))
         .route("/payments/{provider}/refunded", post(pay::given_back))
+        .merge(admin::routes())
         .fallback(nowhere)
 }
 
@@ -178,6 +193,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
+        .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .with_state(site)
         .merge(files())

@@ -237,9 +237,11 @@ pub(super) async fn leave(
 
 impl Site {
     /// Takes off what somebody sells, and forgets what they wished for and where they live.
-    async fn clear(&self, party: &Party) -> Result<(), Refusal> {
+    pub(super) async fn clear(&self, party: &Party) -> Result<(), Refusal> {
+        self.shop.catalogue.follow().await?;
+        member::check_may_leave(&self.shop.catalogue.settings(), party)?;
         if !self.parts(party, Todo::Open, "").await?.parts.is_empty() {
-            let why = "you have open orders: ship or cancel them first";
+            let why = "this account has open orders: ship or cancel them first";
             return Err(Refusal::State(why.into()));
         }
         let counter = &self.shop.counter;

@@ -7,8 +7,8 @@ use market_core::Refusal;
 use market_core::journal::Entry;
 use maud::{Markup, html};
 
+use super::admin::{Admin, tabs};
 use super::fields::Asked;
-use super::visitor::{ADMIN, Member};
 use super::{Page, Site};
 use crate::audit::audit;
 use crate::counter::now;
@@ -18,12 +18,9 @@ const SHOWN_MAX: usize = 1_000;
 
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Admin(member): Admin,
     Asked(asked): Asked,
 ) -> Page {
-    if !member.person.has_role(ADMIN) {
-        return Err(Refusal::Forbidden("the books are for administrators".into()).into());
-    }
     let today = now().to_string();
     let date = match asked.text("date") {
         "" => &today[..10],
@@ -36,9 +33,10 @@ pub(super) async fn show(
         html! { p { a.button href="/books?audit=yes" { "Recompute everything" } } }
     };
     let main = html! {
+        (tabs("/books"))
         h1 { "Books" }
         (sums)
-        form action="/books" {
+        form.filters action="/books" {
             label { "Date " input type="date" name="date" value=(date); }
             button { "Show" }
         }

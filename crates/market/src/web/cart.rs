@@ -1,21 +1,24 @@
 //! The cart and its idempotent checkout.
 
+mod delivery;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use market_core::cart::{Cart, CartLine, Shown, add, agree, check_out, set};
+use market_core::cart::{Cart, CartLine, Shown, add, agree, set};
+use market_core::checkout::{Checkout, place};
 use market_core::goods::{Item, Shelf};
 use market_core::order::Method;
-use market_core::words::{Home, send_to};
 use market_core::{Currency, Draft, Entity as _, Refusal};
 use maud::{Markup, html};
 
+use self::delivery::Quote;
 use super::fields::{Fields, in_address};
 use super::frame::{minutes_until, picture};
 use super::goods::times;
 use super::visitor::{Member, Visitor, sign_in_first};
-use super::{Page, Site, see};
+use super::{Page, Site, legal, see};
 use crate::counter::now;
 
 /// How long a cart keeps goods, and an unpaid order.
@@ -26,6 +29,8 @@ const PATIENCE: Duration = Duration::from_mins(30);
 struct Row {
     line: CartLine,
     item: Option<Arc<Item>>,
+    /// Cleared if the item was withdrawn, or the shop no longer admits its seller.
+    is_sold: bool,
     /// How many this buyer can have.
     left: i64,
 }
@@ -34,7 +39,7 @@ impl Row {
     /// The price of one; of what is gone nothing is to be paid.
     fn price(&self) -> i64 {
         let item = self.item.as_ref();
-        item.filter(|item| !item.gone)
+        item.filter(|_| self.is_sold)
             .map_or(0, |item| item.price.minor)
     }
 
@@ -42,8 +47,8 @@ impl Row {
         Some(self.item.as_ref()?.price.currency)
     }
 
-    fn is_gone(&self) -> bool {
-        self.item.as_ref().is_none_or(|item| item.gone)
+    const fn is_gone(&self) -> bool {
+        !self.is_sold
     }
 }
 
@@ -86,6 +91,11 @@ pub(super) async fn accept(State(site): State<Arc<Site>>, member: Member) -> Pag
     Ok(see("/cart"))
 }
 
+/// Shows the checkout again, with the shipping rates and totals for what was typed.
+pub(super) async fn review(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
+    site.cart_page(&member, None, &fields).await
+}
+
 /// Orders what is in the cart.
 pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
     let provider = site.payments.named(fields.text("pay"));
@@ -99,19 +109,22 @@ pub(super) async fn order(State(site): State<Arc<Site>>, member: Member, fields:
         provider: provider.name.clone(),
         patience: PATIENCE,
     });
-    let key = fields.text("key").to_owned();
-    let coupon = Some(fields.text("coupon").to_owned()).filter(|code| !code.is_empty());
-    let address = fields.text("address").to_owned();
-    let party = member.party.clone();
-    let rule = move |draft: &mut Draft<'_>| {
-        let order = check_out(draft, &party, &key, coupon.as_deref(), &method)?;
-        if let Some(shown) = &shown {
-            shown.check(&order)?;
-        }
-        send_to(draft, &(party.clone(), order.id.clone()), &address)?;
-        Ok(order)
+    let placed = async {
+        let checkout = Checkout {
+            buyer: member.party.clone(),
+            request: fields.text("key").to_owned(),
+            coupon: Some(fields.text("coupon").to_owned()).filter(|code| !code.is_empty()),
+            method,
+            shown,
+            destination: delivery::destination(&fields)?,
+            rates: delivery::chosen_rates(&fields),
+        };
+        site.shop
+            .counter
+            .run(move |draft| place(draft, &checkout))
+            .await
     };
-    match site.shop.counter.run(rule).await {
+    match placed.await {
         Ok(order) => Ok(see(&format!("/orders/{}", order.id))),
         Err(refusal) => site.cart_page(&member, Some(&refusal), &fields).await,
     }
@@ -138,12 +151,17 @@ impl Site {
         let shelves = self.shop.records.many::<Shelf>(keys.collect()).await?;
         // Otherwise a price that was just changed could be shown as it was.
         self.shop.catalogue.follow().await?;
+        let settings = self.shop.catalogue.settings();
         let mut rows = Vec::with_capacity(cart.lines.len());
         for line in cart.lines {
             let key = Shelf::key(&line.item);
             let shelf = shelves.iter().find(|(found, _)| *found == key);
+            let item = self.shop.catalogue.item(line.item).await?;
             rows.push(Row {
-                item: self.shop.catalogue.item(line.item).await?,
+                is_sold: item
+                    .as_ref()
+                    .is_some_and(|it| !it.gone && settings.admits(&it.seller)),
+                item,
                 left: shelf.map_or(0, |(_, it)| it.free_for(member.party.id(), now())),
                 line,
             });
@@ -155,31 +173,21 @@ impl Site {
     async fn cart_page(&self, member: &Member, trouble: Option<&Refusal>, typed: &Fields) -> Page {
         let records = &self.shop.records;
         let cart = records.get::<Cart>(&member.party).await?;
-        let home = records
-            .get::<Home>(&member.party)
-            .await?
-            .unwrap_or_default();
         let rows = self.rows(cart.unwrap_or_default(), member).await?;
         let is_dearer = rows.iter().any(|row| row.price() > row.line.seen);
-        let currency = rows.iter().find_map(Row::currency);
-        let currency = currency.unwrap_or(self.shop.currency);
-        let total = rows.iter().fold(0_i64, |total, row| {
-            total.saturating_add(row.price().saturating_mul(row.line.quantity))
-        });
         let main = html! {
             h1 { "Your cart" }
             @if rows.is_empty() {
                 p.empty { "It is empty. " a href="/" { "Find something" } }
             } @else {
                 ul.lines { @for row in &rows { (self.row(row)) } }
-                p.total { "Together " strong { (times(total, 1, currency).to_string()) } }
                 @if is_dearer {
-                    form.notice method="post" action="/cart/agree" {
+                    form.notice.apart method="post" action="/cart/agree" {
                         p { "Something costs more than when you put it into the cart." }
                         button.strong { "Agree with the new prices" }
                     }
                 } @else {
-                    (self.checkout(&rows, typed, &home))
+                    (self.checkout(&rows, typed, &self.quote(&member.party, &rows, typed).await?))
                 }
             }
         };
@@ -239,13 +247,10 @@ impl Site {
         }
     }
 
-    fn checkout(&self, rows: &[Row], typed: &Fields, home: &Home) -> Markup {
+    fn checkout(&self, rows: &[Row], typed: &Fields, quote: &Quote<'_>) -> Markup {
         let lines = rows.iter();
         let shown = Shown::new(lines.map(|row| (row.line.item, row.line.quantity, row.price())));
-        let address = match typed.text("address") {
-            "" => &*home.address,
-            address => address,
-        };
+        let settings = self.shop.catalogue.settings();
         // A refused key may belong to an earlier order. A new one cannot order twice, because an
         // order empties the cart.
         let key = self.shop.new_key();
@@ -255,33 +260,37 @@ impl Site {
         let chosen = chosen.filter(|name| name.is_empty() || self.payments.named(name).is_some());
         let chosen = chosen.unwrap_or_else(|| providers.first().map_or("", |it| &*it.name));
         html! {
-            form.checkout method="post" action="/cart/order" {
+            form.checkout.columns method="post" action="/cart/order" {
                 input type="hidden" name="key" value=(key);
                 input type="hidden" name="shown" value=(shown.to_string());
-                h2 { "Order" }
-                label {
-                    "Where does it go?"
-                    textarea name="address" rows="4" required maxlength="1000" autocomplete="street-address"
-                        dir="auto" { (address) }
-                }
-                label {
-                    "Coupon, if you have one"
-                    input name="coupon" value=(typed.text("coupon")) maxlength="100" autocomplete="off";
-                }
-                fieldset {
-                    legend { "How do you pay?" }
-                    @for provider in providers {
+                div.goods { h2 { "Delivery address" } (quote.address()) }
+                div.goods.part {
+                    h2 { "Your order" }
+                    div.filters {
+                        label.wide {
+                            "Coupon, if you have one"
+                            input name="coupon" value=(typed.text("coupon")) maxlength="100" autocomplete="off" data-review;
+                        }
+                        // As the first button, it also keeps Enter from placing the order.
+                        button formaction="/cart/review" formnovalidate data-review { "Update total" }
+                    }
+                    (quote.totals(&settings.price_note))
+                    fieldset {
+                        legend { "How do you pay?" }
+                        @for provider in providers {
+                            label.choice {
+                                input type="radio" name="pay" value=(provider.name) checked[*provider.name == *chosen];
+                                (provider.title)
+                            }
+                        }
                         label.choice {
-                            input type="radio" name="pay" value=(provider.name) checked[*provider.name == *chosen];
-                            (provider.title)
+                            input type="radio" name="pay" value="" checked[chosen.is_empty()];
+                            "Directly to the seller"
                         }
                     }
-                    label.choice {
-                        input type="radio" name="pay" value="" checked[chosen.is_empty()];
-                        "Directly to the seller"
-                    }
+                    (legal::consent(&settings))
+                    button.strong { "Order now" }
                 }
-                button.strong { "Order now" }
             }
         }
     }

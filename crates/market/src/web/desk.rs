@@ -1,24 +1,29 @@
 //! The seller's dashboard: orders to ship, items, coupons and terms.
 
-mod coupons;
+pub(super) mod coupons;
 mod goods;
+pub(super) mod order;
+pub(super) mod rates;
 
 use std::sync::Arc;
 
-use axum::extract::State;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts as RequestParts;
+use axum::response::Response;
 use market_core::coupon::{Coupon, Issued};
-use market_core::delivery::{cancel, ship};
-use market_core::order::{Order, OrderId, PartState};
+use market_core::order::{Order, PartState, Pay};
+use market_core::report::Status;
 use market_core::sale::{Sale, Todo};
 use market_core::words::{Terms, edit_terms, set_terms};
-use market_core::{Draft, Money, Party, Refusal};
+use market_core::{Draft, Party, Refusal};
 use maud::{Markup, html};
 
 pub(super) use coupons::{end as end_coupon, issue};
-pub(super) use goods::{blank, change, edit, remove, sell};
+pub(super) use goods::{add_variant, blank, change, edit, remove, sell};
 
 use super::fields::{Asked, Fields};
-use super::frame::{date, more};
+use super::frame::{self, date, more};
+use super::orders::destination;
 use super::visitor::{ADMIN, Member};
 use super::{Page, Site, see};
 use crate::catalogue::OfferPage;
@@ -27,22 +32,57 @@ use crate::catalogue::OfferPage;
 const SALES_MAX: usize = 100;
 const ITEMS_MAX: usize = 1_000;
 
+/// The navigation of a seller's pages.
+pub(super) fn tabs(current: &str) -> Markup {
+    let pages = [
+        ("/desk", "Overview"),
+        ("/desk/orders", "Orders"),
+        ("/desk/shipping", "Shipping rates"),
+    ];
+    frame::tabs("Your shop", &pages, current)
+}
+
+/// A member as a seller. In single-owner mode, an administrator acts as the owner's party.
+pub(super) struct Seller(pub(super) Member);
+
+impl FromRequestParts<Arc<Site>> for Seller {
+    type Rejection = Response;
+
+    async fn from_request_parts(
+        parts: &mut RequestParts,
+        site: &Arc<Site>,
+    ) -> Result<Self, Response> {
+        let mut member = Member::from_request_parts(parts, site).await?;
+        if let Some(owner) = &site.shop.catalogue.settings().owner
+            && member.person.has_role(ADMIN)
+        {
+            member.party = owner.clone();
+        }
+        Ok(Self(member))
+    }
+}
+
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Seller(member): Seller,
     Asked(asked): Asked,
 ) -> Page {
-    site.desk_page(&member, &asked, None, None).await
+    site.desk_page(&member, &asked, None).await
 }
 
 /// Somebody wants to sell.
-pub(super) async fn open(State(site): State<Arc<Site>>, member: Member) -> Page {
+pub(super) async fn open(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
+    site.shop.catalogue.settings().check_seller(&member.party)?;
     site.make_seller(&member.person.name).await?;
     Ok(see("/desk/new"))
 }
 
 /// Says what buyers are told.
-pub(super) async fn tell(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
+pub(super) async fn tell(
+    State(site): State<Arc<Site>>,
+    Seller(member): Seller,
+    fields: Fields,
+) -> Page {
     site.check_seller(&member).await?;
     let (seller, text) = (member.party.clone(), fields.text("terms").to_owned());
     let shown = fields.get("shown").map(str::to_owned);
@@ -52,37 +92,7 @@ pub(super) async fn tell(State(site): State<Arc<Site>>, member: Member, fields: 
     };
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/desk")),
-        Err(refusal) => {
-            let (cursors, typed) = (Fields::default(), fields.get("terms"));
-            site.desk_page(&member, &cursors, Some(&refusal), typed)
-                .await
-        }
-    }
-}
-
-/// A seller has sent their part of an order, or can't.
-pub(super) async fn handle(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
-    site.check_seller(&member).await?;
-    let seller = member.party.clone();
-    let buyer = Party::of_id(fields.text("buyer"));
-    let buyer = buyer.ok_or_else(|| Refusal::Unknown("such buyer".into()))?;
-    let id = (buyer, OrderId::typed(fields.text("order")));
-    let is_sent = fields.text("do") == "sent";
-    let rule = move |draft: &mut Draft<'_>| {
-        if is_sent {
-            ship(draft, &seller, &id)?;
-            return Ok(Vec::new());
-        }
-        cancel(draft, &seller, &id)
-    };
-    match site.shop.counter.run(rule).await {
-        Ok(fans) => {
-            for fan in fans {
-                site.shop.tell(Some(fan));
-            }
-            Ok(see("/desk"))
-        }
-        Err(refusal) => site.desk_refusal(&member, &refusal).await,
+        Err(refusal) => site.desk_page(&member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -119,22 +129,13 @@ impl Site {
         Ok(Parts { parts, next })
     }
 
-    async fn desk_refusal(&self, member: &Member, refusal: &Refusal) -> Page {
-        self.desk_page(member, &Fields::default(), Some(refusal), None)
-            .await
-    }
-
-    /// Renders the page. `cursors` has the positions `open`, `done` and `items` of its three lists.
-    async fn desk_page(
-        &self,
-        member: &Member,
-        cursors: &Fields,
-        trouble: Option<&Refusal>,
-        typed_terms: Option<&str>,
-    ) -> Page {
+    /// Renders the page. `fields` has the cursors `open`, `done` and `items`, or a refused form.
+    async fn desk_page(&self, member: &Member, fields: &Fields, trouble: Option<&Refusal>) -> Page {
         let seller = &member.party;
         let frame = self.frame(&member.visitor()).await?;
+        let admission = self.shop.catalogue.settings().check_seller(seller);
         if self.check_seller(member).await.is_err() {
+            admission?;
             let main = html! {
                 h1 { "Sell" }
                 p { "Put something on sale: it takes a minute, and costs nothing." }
@@ -143,10 +144,10 @@ impl Site {
             return Ok(frame.page("Sell", &main));
         }
         let (open, done) = tokio::try_join!(
-            self.parts(seller, Todo::Open, cursors.text("open")),
-            self.parts(seller, Todo::Done, cursors.text("done")),
+            self.parts(seller, Todo::Open, fields.text("open")),
+            self.parts(seller, Todo::Done, fields.text("done")),
         )?;
-        let after = cursors.text("items").parse().unwrap_or(0);
+        let after = fields.text("items").parse().unwrap_or(0);
         let offers = self.shop.catalogue.page_of_seller(seller, after, ITEMS_MAX);
         let offers = offers.await?;
         let issued = self.shop.records.get::<Issued>(seller).await?;
@@ -158,7 +159,11 @@ impl Site {
         }
         let terms = self.shop.records.get::<Terms>(seller).await?;
         let main = html! {
+            (tabs("/desk"))
             h1 { "Your shop" }
+            @if admission.is_err() {
+                p.notice { "This shop now sells only its owner\u{2019}s items. You can still complete your orders." }
+            }
             section {
                 h2 { "To send" }
                 @if open.parts.is_empty() { p.quiet { "Nothing waits to be sent." } }
@@ -166,10 +171,10 @@ impl Site {
                 (more("/desk?open=", open.next, "More orders to send"))
             }
             (on_sale(&offers))
-            (coupons::section(&coupons, self.shop.currency))
-            (words(&terms.unwrap_or_default(), typed_terms))
+            (coupons::section(&coupons, self.shop.currency, fields))
+            (words(&terms.unwrap_or_default(), fields.get("terms")))
             @if !done.parts.is_empty() {
-                details open[cursors.has("done")] {
+                details open[fields.has("done")] {
                     summary { "Sent before" }
                     ul.lines { @for part in &done.parts { (sent(part, seller)) } }
                     (more("/desk?done=", done.next, "Earlier orders"))
@@ -180,16 +185,15 @@ impl Site {
     }
 }
 
-/// What the seller is owed for a part, and where it goes.
+/// What the seller is owed for a part, and how and where it goes.
 fn payment_and_address(order: &Order, seller: &Party) -> Markup {
-    let mine = order.lines.iter().filter(|line| line.seller == *seller);
-    let total = mine.map(market_core::order::Line::total).sum();
     html! {
-        p { strong { (Money::new(total, order.currency).to_string()) } " "
-            @if order.pay == market_core::order::Pay::Direct { span.few { "The buyer pays you directly." } }
+        p { strong { (order.refundable(seller).to_string()) } " "
+            @if order.pay == Pay::Direct { span.few { "The buyer pays you directly." } }
             @else { "Paid." }
         }
-        p.text dir="auto" { (order.address) }
+        @if let Some(charge) = order.details.shipping.get(seller) { p { "Shipping: " bdi { (charge.method) } } }
+        (destination(order))
     }
 }
 
@@ -210,11 +214,13 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
         article.part {
             (part_lines(part, seller))
             (payment_and_address(order, seller))
-            form method="post" action="/desk/orders" {
+            form.inline method="post" action="/desk/orders" {
                 input type="hidden" name="buyer" value=(buyer.id());
                 input type="hidden" name="order" value=(order.id.as_str());
+                input name="carrier" placeholder="Carrier" aria-label="Carrier" maxlength="100" size="10" dir="auto";
+                input name="number" placeholder="Tracking number" aria-label="Tracking number" maxlength="100";
                 button.strong name="do" value="sent" { "I have sent it" }
-                button name="do" value="cancel" { "I can\u{2019}t deliver it" }
+                button name="do" value="cancel" data-confirm="Cancel your part of this order?" { "I can\u{2019}t deliver it" }
             }
         }
     }
@@ -222,13 +228,19 @@ fn to_send(part: &Part, seller: &Party) -> Markup {
 
 fn part_lines(part: &Part, seller: &Party) -> Markup {
     let Part { buyer, order } = part;
-    let mine = order.lines.iter().filter(|line| line.seller == *seller);
     html! {
         div {
-            p { strong { (order.id.as_str()) } " for " bdi { (buyer.name()) } ", " (date(order.at))
-                @if order.part(seller) == PartState::Cancelled { " " span.out { "cancelled" } }
+            p { a.name href=(order::link(buyer, &order.id)) { (order.id.as_str()) } " for " bdi { (buyer.name()) } ", " (date(order.at))
+                " " (order::badge(Status::of(order, seller)))
             }
-            ul { @for line in mine { li dir="auto" { (line.quantity) " \u{d7} " (line.name) } } }
+            ul {
+                @for line in order.lines_of(seller) {
+                    li {
+                        (line.quantity) " \u{d7} " bdi { (line.name) }
+                        @if let Some(sku) = order.details.skus.get(&line.item) { " " bdi.quiet { (sku) } }
+                    }
+                }
+            }
         }
     }
 }
@@ -243,6 +255,7 @@ fn on_sale(page: &OfferPage) -> Markup {
                     @let item = &offer.item;
                     li {
                         a.name dir="auto" href=(format_args!("/desk/items/{}", item.id)) { (item.name) }
+                        p.quiet { bdi { (offer.listing().sku) } }
                         p { @if offer.left == 0 { span.out { "Sold out" } } @else { (offer.left) " left" } }
                         p.price { (offer.price.to_string()) }
                     }
@@ -257,7 +270,7 @@ fn words(terms: &Terms, typed: Option<&str>) -> Markup {
     html! {
         section {
             h2 { "What buyers read with their order" }
-            form method="post" action="/desk/terms" {
+            form.goods method="post" action="/desk/terms" {
                 input type="hidden" name="shown" value=(terms.text);
                 label {
                     "How to pay you, and how to reach you"

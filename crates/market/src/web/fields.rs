@@ -6,12 +6,13 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use market_core::{Currency, Money, Refusal};
+use maud::{Markup, html};
 use url::form_urlencoded;
 
 use super::oops::Oops;
 
 /// The fields of a form, by their names.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Fields(BTreeMap<String, String>);
 
 /// The fields behind the question mark of an address.
@@ -42,6 +43,32 @@ impl Fields {
         self.0.get(name).map(String::as_str)
     }
 
+    /// Iterates over the fields whose names start with `prefix`, without it.
+    pub(super) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let all = self.0.iter();
+        all.filter_map(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
+    }
+
+    /// The value for a refused form's field: the typed one if the user changed what was [`shown`],
+    /// and else the `current` one, so that saving again does not undo other changes.
+    pub(super) fn merged<'a>(&'a self, name: &str, current: &'a str) -> &'a str {
+        let shown = self.raw(&format!("shown-{name}"));
+        self.get(name).filter(|it| *it != shown).unwrap_or(current)
+    }
+
+    /// An amount in the currency's smallest unit, unless the field is empty.
+    pub(super) fn optional_money(
+        &self,
+        name: &str,
+        currency: Currency,
+    ) -> Result<Option<i64>, Refusal> {
+        let money = self.has(name).then(|| self.money(name, currency));
+        Ok(money.transpose()?.map(|money| money.minor))
+    }
+
     /// A whole number.
     pub(super) fn number(&self, name: &str, label: &str) -> Result<i64, Refusal> {
         let text = self.text(name);
@@ -58,6 +85,13 @@ impl Fields {
     /// An amount of money, as people write it.
     pub(super) fn money(&self, name: &str, currency: Currency) -> Result<Money, Refusal> {
         Money::parse(self.text(name), currency)
+    }
+}
+
+impl<'a> FromIterator<(&'a str, String)> for Fields {
+    fn from_iter<I: IntoIterator<Item = (&'a str, String)>>(fields: I) -> Self {
+        let fields = fields.into_iter();
+        Self(fields.map(|(name, it)| (name.to_owned(), it)).collect())
     }
 }
 
@@ -78,6 +112,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Asked {
         let query = parts.uri.query().unwrap_or_default();
         Ok(Self(Fields::read(query.as_bytes())))
     }
+}
+
+/// The hidden field that records which value a form showed, for a three-way merge.
+pub(super) fn shown(name: &str, value: &str) -> Markup {
+    html! { input type="hidden" name=(format_args!("shown-{name}")) value=(value); }
 }
 
 /// A text as it stands in an address.

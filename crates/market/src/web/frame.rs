@@ -2,13 +2,17 @@
 //!
 //! `maud` escapes all user text, and `dir="auto"` isolates its writing direction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::{Request, State};
 use axum::http::header;
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use market_core::cart::Cart;
 use market_core::goods::{Category, Item, Rating};
 use market_core::notice::{Heard, Inbox};
+use market_core::settings::Settings;
 use market_core::{Moment, Refusal};
 use maud::{DOCTYPE, Markup, html};
 
@@ -16,6 +20,23 @@ use super::Site;
 use super::fields::in_address;
 use super::oops::{sentence, status};
 use super::visitor::{ADMIN, SELLER, Visitor, party_of};
+
+tokio::task_local! {
+    /// The settings for the request that is being served. An error page is rendered where no
+    /// state is at hand, and still shows the shop's name.
+    static SETTINGS: Arc<Settings>;
+}
+
+/// Middleware that makes the cached settings available to every [`Frame`].
+pub(super) async fn with_settings(
+    State(site): State<Arc<Site>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    SETTINGS
+        .scope(site.shop.catalogue.settings(), next.run(request))
+        .await
+}
 
 /// What the frame tells about who asks.
 #[derive(Debug, Default)]
@@ -45,10 +66,13 @@ impl Site {
         )?;
         let last = inbox.unwrap_or_default().last;
         let lines = cart.unwrap_or_default().lines;
+        let settings = self.shop.catalogue.settings();
+        let owner = settings.owner.as_ref();
         Ok(Frame {
             name: Some(person.name.clone()),
             is_admin: person.has_role(ADMIN),
-            is_seller: person.has_role(SELLER),
+            is_seller: person.has_role(SELLER)
+                || owner.is_some_and(|owner| *owner == party || person.has_role(ADMIN)),
             cart: lines.iter().map(|line| line.quantity).sum(),
             news: last.saturating_sub(heard.unwrap_or_default().last),
             last,
@@ -60,6 +84,7 @@ impl Site {
 impl Frame {
     /// A whole page.
     pub(super) fn page(&self, title: &str, main: &Markup) -> Response {
+        let settings = SETTINGS.try_with(Arc::clone).unwrap_or_default();
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -67,19 +92,23 @@ impl Frame {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     meta name="color-scheme" content="light dark";
-                    title { (title) " \u{b7} Kontiki Market" }
+                    title { (title) " \u{b7} " (settings.name) }
                     link rel="stylesheet" href="/style.css";
                     link rel="icon" href="/icon.svg" type="image/svg+xml";
                     script src="/live.js" defer data-after=[self.name.as_ref().map(|_| self.last)] {}
                 }
                 body {
                     a.skip href="#main" { "To the content" }
-                    (self.top())
+                    (self.top(&settings))
                     main #main { (main) }
                     footer {
-                        p {
+                        p { strong dir="auto" { (settings.name) } " " bdi { (settings.contact) } }
+                        nav aria-label="About the shop" {
+                            @for kind in &settings.pages {
+                                a href=(format_args!("/legal/{}", kind.slug())) { (kind.title()) }
+                            }
                             @if self.is_seller { a href="/desk" { "Your shop" } }
-                            @else { "You have something to sell? " a href="/desk" { "Open a shop of your own" } }
+                            @else if settings.owner.is_none() { a href="/desk" { "Open a shop of your own" } }
                         }
                     }
                     div #told role="status" {}
@@ -111,10 +140,10 @@ impl Frame {
         response
     }
 
-    fn top(&self) -> Markup {
+    fn top(&self, settings: &Settings) -> Markup {
         html! {
             header.top {
-                a.brand href="/" { (sail()) "Market" }
+                a.brand href="/" { (sail()) bdi { (settings.name) } }
                 form.search action="/" role="search" {
                     input type="search" name="q" value=(self.searched) placeholder="Search everything"
                         aria-label="Search" maxlength="200" dir="auto";
@@ -126,8 +155,8 @@ impl Frame {
                         a href="/news" { "News" (count("news", self.news)) }
                         a href="/orders" { "Orders" }
                         a href="/wishes" { "Wishes" }
-                        a href="/desk" { "Sell" }
-                        @if self.is_admin { a href="/books" { "Books" } }
+                        @if self.is_seller || settings.owner.is_none() { a href="/desk" { "Sell" } }
+                        @if self.is_admin { a href="/admin/orders" { "Admin" } }
                         a.me href="/me" dir="auto" { (name) }
                     } @else {
                         a href="/cart" { "Cart" }
@@ -189,6 +218,17 @@ pub(super) fn stars(rating: Rating) -> Markup {
     }
 }
 
+/// The navigation among related pages, each given as its path and title.
+pub(super) fn tabs(label: &str, pages: &[(&str, &str)], current: &str) -> Markup {
+    html! {
+        nav.tabs aria-label=(label) {
+            @for (path, title) in pages {
+                a href=(path) aria-current=[(*path == current).then_some("page")] { (title) }
+            }
+        }
+    }
+}
+
 /// Links to the next page of a list, if there is a cursor. `link` is the URL up to the cursor.
 pub(super) fn more(link: &str, cursor: Option<impl ToString>, label: &str) -> Markup {
     html! {
@@ -226,7 +266,7 @@ mod tests {
             searched: "\"><img src=x>".to_owned(),
             ..Frame::default()
         };
-        let page = frame.top().into_string();
+        let page = frame.top(&Settings::default()).into_string();
         assert!(
             !page.contains("<script>") && !page.contains("<img"),
             "{page}"

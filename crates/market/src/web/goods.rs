@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use market_core::goods::Category;
-use market_core::search::{Found, Order, Query};
+use market_core::goods::Rating;
+use market_core::search::{Counts, Order, Query};
+use market_core::settings::Settings;
+use market_core::shipping::Rates;
 use market_core::wish::Wish;
 use market_core::{Currency, Money, Party, Refusal};
 use maud::{Markup, html};
@@ -16,7 +18,7 @@ use super::frame::{more, picture, stars};
 use super::oops::Oops;
 use super::visitor::{ADMIN, Visitor};
 use super::{Page, Site};
-use crate::catalogue::Offer;
+use crate::catalogue::{Offer, Product};
 
 /// Items on a page.
 const PAGE: usize = 24;
@@ -32,17 +34,9 @@ const ORDERS: [(&str, Order, &str); 3] = [
     ("cheap", Order::Cheapest, "Cheapest"),
 ];
 
-/// An amount that may be left out.
-fn limit(asked: &Fields, name: &str, currency: Currency) -> Result<Option<i64>, Refusal> {
-    if !asked.has(name) {
-        return Ok(None);
-    }
-    Ok(Some(asked.money(name, currency)?.minor))
-}
-
 fn price(asked: &Fields, currency: Currency) -> Result<RangeInclusive<i64>, Refusal> {
-    let least = limit(asked, "from", currency)?;
-    let most = limit(asked, "to", currency)?;
+    let least = asked.optional_money("from", currency)?;
+    let most = asked.optional_money("to", currency)?;
     Ok(least.unwrap_or(0)..=most.unwrap_or(i64::MAX))
 }
 
@@ -61,32 +55,44 @@ pub(super) async fn catalogue(
     let order = ORDERS.iter().find(|(word, ..)| *word == asked.text("by"));
     let query = Query {
         text: asked.text("q").to_owned(),
-        category: Category::named(asked.text("in")),
+        category: None,
         price,
         order: order.map_or(Order::Best, |(_, order, _)| *order),
         after: asked.text("after").parse().ok(),
         most: PAGE,
     };
-    let (offers, found) = site.shop.catalogue.search(&query).await?;
-    let title = match asked.text("q") {
-        "" => "Everything",
-        words => words,
+    let catalogue = &site.shop.catalogue;
+    let (products, found, counts) = catalogue.search(&query, asked.get("in")).await?;
+    let settings = catalogue.settings();
+    let title = match (asked.text("q"), settings.categories.named(asked.text("in"))) {
+        ("", Some(category)) => settings.categories.name(category),
+        ("", None) => "Everything",
+        (words, _) => words,
     };
+    let is_front = ["q", "in", "from", "to", "after"]
+        .iter()
+        .all(|it| !asked.has(it));
     let main = html! {
-        (narrow(&asked, &query, &found))
-        @if offers.is_empty() {
+        @if is_front && !settings.tagline.is_empty() {
+            div.hero { h1 dir="auto" { (settings.name) } p dir="auto" { (settings.tagline) } }
+        }
+        (narrow(&asked, &query, &settings, &counts))
+        @if products.is_empty() {
             p.empty {
-                @if asked.has("q") || asked.has("from") || asked.has("to") {
+                @if !is_front {
                     "Nothing fits. " a href="/" { "Show everything" }
                 } @else {
-                    "There is nothing here yet. " a href="/desk/new" { "Sell the first thing" }
+                    "There is nothing here yet. "
+                    @if visitor.party().is_some_and(|it| settings.admits(&it)) || settings.owner.is_none() {
+                        a href="/desk/new" { "Sell the first thing" }
+                    }
                 }
             }
         }
-        @if found.is_near && !offers.is_empty() {
+        @if found.is_near && !products.is_empty() {
             p.quiet { "Nothing has all of these words. This comes nearest:" }
         }
-        (cards(&offers))
+        (cards(&products, asked.text("q")))
         @if let Some(next) = found.next {
             p.more { a.button rel="next" href=(address(&asked, &[("after", &next.to_string())])) { "More" } }
         }
@@ -114,22 +120,21 @@ fn address(asked: &Fields, changes: &[(&str, &str)]) -> String {
     address
 }
 
-fn narrow(asked: &Fields, query: &Query, found: &Found) -> Markup {
-    let all: usize = found.counts.values().sum();
+fn narrow(asked: &Fields, query: &Query, settings: &Settings, counts: &Counts) -> Markup {
+    let all: usize = counts.values().sum();
+    let current = settings.categories.named(asked.text("in"));
     let is_open = asked.has("from") || asked.has("to") || asked.has("by");
-    let kinds = Category::ALL.into_iter().filter_map(|kind| {
-        let count = found.counts.get(&kind)?;
-        Some((kind, *count))
-    });
+    let categories = settings.categories.iter();
+    let categories = categories.filter_map(|(id, name)| Some((id, name, counts.get(&id)?)));
     html! {
         nav.kinds aria-label="Categories" {
-            a href=(address(asked, &[("in", "")])) aria-current=[query.category.is_none().then_some("true")] {
+            a href=(address(asked, &[("in", "")])) aria-current=[current.is_none().then_some("true")] {
                 "All " span.quiet { (all) }
             }
-            @for (kind, count) in kinds {
-                a href=(address(asked, &[("in", kind.name())]))
-                    aria-current=[(query.category == Some(kind)).then_some("true")] {
-                    (kind.name()) " " span.quiet { (count) }
+            @for (id, name, count) in categories {
+                a href=(address(asked, &[("in", name)]))
+                    aria-current=[(current == Some(id)).then_some("true")] {
+                    bdi { (name) } " " span.quiet { (count) }
                 }
             }
         }
@@ -154,22 +159,37 @@ fn narrow(asked: &Fields, query: &Query, found: &Found) -> Markup {
     }
 }
 
-/// Items side by side.
-pub(super) fn cards(offers: &[Offer]) -> Markup {
-    html! {
-        ul.cards {
-            @for offer in offers {
-                @let item = &offer.item;
-                li.card {
-                    a href=(format_args!("/items/{}", item.id)) {
-                        (picture(item))
-                        h2 dir="auto" { (item.name) }
-                        p.price { (offer.price.to_string()) }
-                        p { (stars(item.rating)) (left(offer.left)) }
+/// A grid of products. Each links to the variant with this SKU, or to the first one in stock.
+fn cards(products: &[Product], sku: &str) -> Markup {
+    let card = |variants: &Product| {
+        let first = variants.first()?;
+        let has_sku = |it: &&Offer| !sku.is_empty() && it.listing().sku.eq_ignore_ascii_case(sku);
+        let target = variants.iter().find(has_sku);
+        let target = target.or_else(|| variants.iter().find(|it| it.left > 0));
+        let cheapest = variants.iter().min_by_key(|it| it.price.minor)?.price;
+        Some(html! {
+            li.card {
+                a href=(format_args!("/items/{}", target.unwrap_or(first).item.id)) {
+                    (picture(&first.item))
+                    h2 dir="auto" { (first.product()) }
+                    p.price {
+                        @if variants.iter().any(|it| it.price != cheapest) { span.quiet { "from " } }
+                        (cheapest.to_string())
+                        @if variants.len() > 1 { " " span.tag { (variants.len()) " options" } }
                     }
+                    p { (stars(rating(variants))) (left(variants.iter().map(|it| it.left).sum())) }
                 }
             }
-        }
+        })
+    };
+    html! { ul.cards { @for card in products.iter().filter_map(card) { (card) } } }
+}
+
+/// The ratings of all variants together.
+fn rating(variants: &[Offer]) -> Rating {
+    Rating {
+        stars: variants.iter().map(|it| it.item.rating.stars).sum(),
+        count: variants.iter().map(|it| it.item.rating.count).sum(),
     }
 }
 
@@ -211,39 +231,52 @@ impl Site {
             }
             None => false,
         };
-        let item = &offer.item;
+        let (item, listing) = (&offer.item, offer.listing());
+        let catalogue = &self.shop.catalogue;
+        let variants = catalogue
+            .products(std::slice::from_ref(item))
+            .await?
+            .concat();
+        let settings = catalogue.settings();
+        let rates = self.shop.records.get::<Rates>(&item.seller).await?;
+        let category = settings.categories.name(listing.category_of(item));
         let is_mine = party.as_ref() == Some(&item.seller);
         let is_admin = visitor.person.as_ref().is_some_and(|it| it.has_role(ADMIN));
         let main = html! {
             article.item {
                 (picture(item))
                 div {
-                    h1 dir="auto" { (item.name) }
-                    p { (stars(item.rating)) }
+                    p.crumbs { a dir="auto" href=(format_args!("/?in={}", in_address(category))) { (category) } }
+                    h1 dir="auto" { (offer.product()) }
+                    p { (stars(rating(&variants))) }
                     p.price { (offer.price.to_string()) }
-                    @if item.gone {
+                    @if !settings.price_note.is_empty() { p.quiet dir="auto" { (settings.price_note) } }
+                    @if offer.product() != &*item.name { (options(&variants, id)) }
+                    @if item.gone || !settings.admits(&item.seller) {
                         p.out { "This is no longer sold." }
+                    } @else if is_mine {
+                        p { (offer.left) " left" }
                     } @else {
-                        @if is_mine {
-                            p { (offer.left) " left" }
+                        @if item.seller.address().is_some() {
+                            p.quiet { "This seller takes orders only through the gRPC service." }
                         } @else {
-                            @if item.seller.address().is_some() {
-                                p.quiet { "This seller takes orders only through the gRPC service." }
-                            } @else {
-                                (buy(id, offer.left))
+                            (buy(id, offer.left))
+                        }
+                        (wish_button(id, is_wished))
+                    }
+                    @if !item.gone && (is_mine || is_admin) {
+                        p { a.button href=(format_args!("/desk/items/{id}")) { "Change it" } }
+                    }
+                    @if !listing.sku.is_empty() { p.quiet { "SKU " bdi { (listing.sku) } } }
+                    @if settings.owner.is_none() {
+                        p.quiet {
+                            "Sold by "
+                            a dir="auto" href=(format_args!("/sellers?name={}", in_address(item.seller.id()))) {
+                                (item.seller.name())
                             }
-                            (wish_button(id, is_wished))
-                        }
-                        @if is_mine || is_admin {
-                            p { a.button href=(format_args!("/desk/items/{id}")) { "Change it" } }
                         }
                     }
-                    p.quiet {
-                        (item.category.name()) ", sold by "
-                        a dir="auto" href=(format_args!("/sellers?name={}", in_address(item.seller.id()))) {
-                            (item.seller.name())
-                        }
-                    }
+                    (super::desk::rates::summary(&rates.unwrap_or_default()))
                 }
                 @if !item.description.is_empty() {
                     section {
@@ -255,6 +288,20 @@ impl Site {
         };
         let frame = self.frame(visitor).await?;
         Ok(frame.page_with(&item.name, trouble, &main))
+    }
+}
+
+/// Links to the variants of a product.
+fn options(variants: &[Offer], current: u64) -> Markup {
+    html! {
+        nav.options aria-label="Variants" {
+            @for variant in variants {
+                @let id = variant.item.id;
+                a.sold-out[variant.left == 0] href=(format_args!("/items/{id}")) dir="auto"
+                    aria-current=[(id == current).then_some("true")]
+                    title=[(variant.left == 0).then_some("Sold out")] { (variant.listing().option) }
+            }
+        }
     }
 }
 
@@ -299,12 +346,23 @@ pub(super) async fn seller(
     let catalogue = &site.shop.catalogue;
     let after = asked.text("after").parse().unwrap_or(0);
     let page = catalogue.page_of_seller(&seller, after, SELLER_MAX).await?;
+    if !catalogue.settings().admits(&seller) {
+        return Err(Oops::not_found());
+    }
+    let mut items: Vec<_> = page.offers.into_iter().map(|offer| offer.item).collect();
+    items.retain(|item| {
+        catalogue
+            .variants(item)
+            .first()
+            .is_some_and(|it| it.id == item.id)
+    });
+    let products = catalogue.products(&items).await?;
     let link = format!("/sellers?name={}&after=", in_address(seller.id()));
     let frame = site.frame(&visitor).await?;
     let main = html! {
         h1 dir="auto" { (seller.name()) }
-        @if page.offers.is_empty() { p.empty { "Nothing on sale here." } }
-        (cards(&page.offers))
+        @if page.count == 0 { p.empty { "Nothing on sale here." } }
+        (cards(&products, ""))
         (more(&link, page.next, "More"))
     };
     Ok(frame.page(seller.name(), &main))

@@ -8,9 +8,45 @@ for (const time of document.querySelectorAll('time[datetime]')) {
   }
 }
 
+// Updates the checkout's shipping rates and totals in place. If that fails, the server still
+// refuses an order whose charges the page did not show.
+let reviews = 0;
+const review = async (form) => {
+  const turn = ++reviews;
+  const body = new URLSearchParams(new FormData(form));
+  const reply = await fetch('/cart/review', { method: 'POST', body });
+  const page = new DOMParser().parseFromString(await reply.text(), 'text/html');
+  if (turn !== reviews) return;
+  const shown = (root) => root.querySelector('.checkout [name=shown]')?.value;
+  if (shown(page) !== shown(document)) {
+    // The cart has changed, so its lines need updating too.
+    form.action = '/cart/review';
+    form.submit();
+    return;
+  }
+  const focused = document.activeElement.closest('#review input')?.name;
+  document.getElementById('review').replaceChildren(...page.getElementById('review').children);
+  [...document.querySelectorAll('#review :checked')].find((it) => it.name === focused)?.focus();
+};
+document.addEventListener('change', (event) => {
+  if (event.target.hasAttribute('data-review')) review(event.target.form);
+});
+
 // A form that is on its way isn't sent twice; the server would know, but people wonder.
 document.addEventListener('submit', (event) => {
   const form = event.target;
+  const question = event.submitter?.dataset.confirm;
+  if (question && !confirm(question)) {
+    event.preventDefault();
+    return;
+  }
+  if (event.submitter?.hasAttribute('data-review')) {
+    event.preventDefault();
+    review(form);
+    return;
+  }
+  // A search or a download can be repeated.
+  if (form.method !== 'post') return;
   if (form.dataset.sent) {
     event.preventDefault();
     return;

@@ -64,9 +64,9 @@ fn summary(order: &Order) -> String {
     names.join(" \u{b7} ")
 }
 
-/// The order's total, struck through where cancellations have changed it.
+/// The order's total, struck through where cancellations or refunds have changed it.
 fn amount(order: &Order) -> Markup {
-    let (total, remaining) = (order.total(), order.remaining());
+    let (total, remaining) = (order.total(), net(order));
     html! {
         @if order.is_cancelled() {
             s { (total.to_string()) }
@@ -75,6 +75,14 @@ fn amount(order: &Order) -> Markup {
             (remaining.to_string())
         }
     }
+}
+
+/// The total after cancellations and refunds.
+fn net(order: &Order) -> Money {
+    Money::new(
+        order.remaining().minor - order.refunded().minor,
+        order.currency,
+    )
 }
 
 /// The order's status, in a few words.
@@ -86,6 +94,14 @@ fn state(order: &Order) -> &'static str {
     }
     if !order.is_settled() {
         return "Not paid yet";
+    }
+    if order.refunded().minor > 0 && !has(PartState::Open) {
+        let is_full = net(order).minor == 0;
+        return if is_full {
+            "Refunded"
+        } else {
+            "Sent, partly refunded"
+        };
     }
     match (has(PartState::Open), has(PartState::Cancelled)) {
         (true, false) => "Being prepared",
@@ -192,7 +208,7 @@ impl Site {
         };
         let is_due = matches!(order.pay, Pay::Due { .. });
         let was_declined = is_due && records.get::<Declined>(&key).await?.is_some();
-        let mut terms = Vec::new();
+        let (mut terms, settings) = (Vec::new(), self.shop.catalogue.settings());
         for (seller, _) in order.sellers() {
             terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
         }
@@ -203,13 +219,14 @@ impl Site {
             (self.payment(&order))
             @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
                 section.part {
-                    h2 dir="auto" { (seller.name()) }
+                    @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
                     p { (part_state(&order, part)) }
                     ul.lines {
                         @for line in order.lines.iter().filter(|line| line.seller == *seller) {
                             (row(&order, line, stars_of(line)))
                         }
                     }
+                    (part_details(&order, seller))
                     @if !terms.is_empty() && part != PartState::Cancelled {
                         details open[order.pay == Pay::Direct] {
                             summary { "What the seller says to you" }
@@ -220,7 +237,7 @@ impl Site {
             }
             (sums(&order))
             @if !order.address.is_empty() {
-                section { h2 { "It goes to" } p.text dir="auto" { (order.address) } }
+                section { h2 { "It goes to" } (destination(&order)) }
             }
             @if can_be_taken_back(&order) {
                 form method="post" action=(format_args!("/orders/{id}/cancel")) {
@@ -236,7 +253,10 @@ impl Site {
         if order.is_cancelled() {
             return html! { p.notice { "This order is cancelled. There is nothing to pay." } };
         }
-        let total = order.remaining();
+        let total = net(order);
+        if total.minor == 0 && order.refunded().minor > 0 {
+            return html! { p.notice { "This order has been refunded in full." } };
+        }
         html! {
             @match &order.pay {
                 Pay::Direct => p.notice { "It is yours. Pay " strong { (total.to_string()) } " directly to the seller." },
@@ -297,6 +317,44 @@ fn row(order: &Order, line: &Line, stars: Option<u64>) -> Markup {
                 }
             }
             p.price { (money(line.total())) }
+        }
+    }
+}
+
+/// The delivery address and phone number.
+pub(super) fn destination(order: &Order) -> Markup {
+    let address = order.details.destination.as_ref();
+    let phone = address.map(|it| &it.phone).filter(|it| !it.is_empty());
+    html! {
+        p.text dir="auto" { (order.address) }
+        @if let Some(phone) = phone { p.quiet { "Phone " bdi { (phone) } } }
+    }
+}
+
+/// The shipping charge, the tracking number and the refunds of a seller's part.
+pub(super) fn part_details(order: &Order, seller: &Party) -> Markup {
+    let money = |minor| Money::new(minor, order.currency).to_string();
+    html! {
+        dl.sums {
+            @if let Some(charge) = order.details.shipping.get(seller) {
+                dt { "Shipping: " bdi { (charge.method) } }
+                dd { @if charge.price == 0 { "Free" } @else { (money(charge.price)) } }
+            }
+            @for refund in order.refunds_of(seller) {
+                @let units: i64 = refund.returned.values().sum();
+                dt {
+                    "Refund" @if !refund.reason.is_empty() { ": " bdi { (refund.reason) } }
+                    br;
+                    span.quiet.small { (refund.id) ", " (date(refund.at)) @if units > 0 { ", " (units) " returned" } }
+                }
+                dd { "\u{2212}" (money(refund.amount)) }
+            }
+        }
+        @if let Some(tracking) = order.details.tracking.get(seller) {
+            p.notice {
+                "Tracking: " strong { bdi { (tracking.label()) } }
+                @if !tracking.url.is_empty() { " " a href=(tracking.url) rel="noreferrer" { "Follow the parcel" } }
+            }
         }
     }
 }

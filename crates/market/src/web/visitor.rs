@@ -190,14 +190,26 @@ pub(super) fn sign_in_first(back: &str) -> Response {
 impl Site {
     /// Gives an account the seller role, unless it has it.
     pub(crate) async fn make_seller(&self, name: &str) -> Result<(), PeopleError> {
+        self.set_role(name, SELLER, true).await
+    }
+
+    /// Grants or revokes a role.
+    pub(super) async fn set_role(
+        &self,
+        name: &str,
+        role: &str,
+        is_held: bool,
+    ) -> Result<(), PeopleError> {
         // Concurrent changes of one account conflict, and an import makes hundreds at once.
         let _turn = self.visitors.role_change.lock().await;
         let people = &self.visitors.people;
         let person = people.find(name).await?.ok_or(PeopleError::Unknown)?;
-        if !person.has_role(SELLER) {
-            let mut roles: Vec<&str> = person.roles.iter().map(String::as_str).collect();
-            roles.push(SELLER);
-            people.set_roles(name, &roles).await?;
+        if person.has_role(role) != is_held {
+            let roles = person.roles.iter().map(String::as_str);
+            let roles = roles
+                .filter(|it| *it != role)
+                .chain(is_held.then_some(role));
+            people.set_roles(name, &Vec::from_iter(roles)).await?;
         }
         Ok(())
     }
@@ -205,7 +217,8 @@ impl Site {
     /// Makes sure that somebody may sell.
     pub(super) async fn check_seller(&self, member: &Member) -> Result<(), Refusal> {
         let is_seller = |person: &Person| person.has_role(SELLER);
-        if is_seller(&member.person) {
+        let settings = self.shop.catalogue.settings();
+        if is_seller(&member.person) || settings.owner.as_ref() == Some(&member.party) {
             return Ok(());
         }
         // What was known a moment ago may be old: it is for half a second after somebody opened a shop.

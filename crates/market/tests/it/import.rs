@@ -3,7 +3,6 @@
 use core::fmt::Write as _;
 
 use market::import::{Report, export, run};
-use market_core::Moment;
 use market_core::import::export::write;
 use market_core::import::{Options, plan};
 
@@ -15,9 +14,7 @@ use crate::world::Running;
 async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
     let options = Options {
         seller: "ann".to_owned(),
-        mappings: Vec::new(),
-        default_quantity: None,
-        now: Moment::default(),
+        ..Options::default()
     };
     let office = market::client::office(&market.address).unwrap();
     let plan = plan(text, &options).unwrap();

@@ -8,51 +8,74 @@ use market_core::coupon::{self, Coupon, Off};
 use market_core::{Currency, Draft, Money, Party, Refusal};
 use maud::{Markup, html};
 
+use super::Seller;
 use crate::counter::now;
 use crate::web::fields::Fields;
 use crate::web::frame::date;
-use crate::web::visitor::Member;
 use crate::web::{Page, Site, see};
 
 /// The longest time a coupon may be good for, in days.
 const DAYS_MAX: i64 = 3_650;
 
-pub(super) fn section(coupons: &[(Box<str>, Coupon)], currency: Currency) -> Markup {
+pub(super) fn section(
+    coupons: &[(Box<str>, Coupon)],
+    currency: Currency,
+    typed: &Fields,
+) -> Markup {
     html! {
         section {
             h2 { "Coupons" }
-            ul.lines {
-                @for (code, coupon) in coupons {
-                    @let has_ended = coupon.until.is_some_and(|until| until <= now());
-                    li {
-                        div {
-                            strong { (code) } " takes " (off(coupon.off)) " off"
-                            @if coupon.least > 0 { " orders of " (Money::new(coupon.least, currency).to_string()) " or more" }
-                            @if let Some(until) = coupon.until {
-                                @if has_ended { ", ended " } @else { ", until " }
-                                (date(until))
-                            }
-                        }
-                        @if !has_ended {
-                            form method="post" action="/desk/coupons/end" {
-                                button name="code" value=(code) { "End it now" }
-                            }
-                        }
-                        p.quiet { "Used " (coupon.used) " of " (coupon.uses_max) " times" }
-                    }
+            ul.lines { @for (code, coupon) in coupons { (row(code, coupon, currency, "/desk/coupons/end")) } }
+            (form("/desk/coupons", typed, &html! {}))
+        }
+    }
+}
+
+/// A coupon, with a button that posts its code to `end_action`.
+pub(in crate::web) fn row(
+    code: &str,
+    coupon: &Coupon,
+    currency: Currency,
+    end_action: &str,
+) -> Markup {
+    let has_ended = coupon.until.is_some_and(|until| until <= now());
+    html! {
+        li {
+            div {
+                strong { (code) } " takes " (off(coupon.off)) " off"
+                @if coupon.least > 0 { " orders of " (Money::new(coupon.least, currency).to_string()) " or more" }
+                @if let Some(until) = coupon.until {
+                    @if has_ended { ", ended " } @else { ", until " }
+                    (date(until))
                 }
+                p.quiet { "Used " (coupon.used) " of " (coupon.uses_max) " times, for items of " bdi { (coupon.seller.name()) } }
             }
-            details {
-                summary { "Make a coupon" }
-                form.goods method="post" action="/desk/coupons" {
-                    label { "Code" input name="code" required maxlength="40" autocomplete="off"; }
-                    label { "Takes off, such as 10% or 5.00" input name="off" required autocomplete="off"; }
-                    label { "For orders of at least" input name="least" inputmode="decimal"; }
-                    label { "How often in all" input type="number" name="uses" value="100" min="1" required; }
-                    label { "How often for one buyer" input type="number" name="each" value="1" min="1" required; }
-                    label { "Good for so many days" input type="number" name="days" value="30" min="1" max=(DAYS_MAX) required; }
-                    button { "Make it" }
+            @if !has_ended {
+                form method="post" action=(end_action) { button name="code" value=(code) { "End it now" } }
+            }
+        }
+    }
+}
+
+/// The form for a new coupon, with `extra` fields. It keeps the values of a refused attempt.
+pub(in crate::web) fn form(action: &str, typed: &Fields, extra: &Markup) -> Markup {
+    let is_retry = typed.get("off").is_some();
+    let value = |name: &str| typed.get(name).filter(|_| is_retry);
+    html! {
+        details open[is_retry] {
+            summary { "Make a coupon" }
+            form.goods method="post" action=(action) {
+                label { "Code" input name="code" value=[value("code")] required maxlength="40" autocomplete="off"; }
+                (extra)
+                label { "Takes off, such as 10% or 5.00" input name="off" value=[value("off")] required autocomplete="off"; }
+                label { "For orders of at least" input name="least" value=[value("least")] inputmode="decimal"; }
+                label { "How often in all" input type="number" name="uses" value=(value("uses").unwrap_or("100")) min="1" required; }
+                label { "How often for one buyer" input type="number" name="each" value=(value("each").unwrap_or("1")) min="1" required; }
+                label {
+                    "Good for so many days"
+                    input type="number" name="days" value=(value("days").unwrap_or("30")) min="1" max=(DAYS_MAX) required;
                 }
+                button { "Make it" }
             }
         }
     }
@@ -65,7 +88,11 @@ fn off(off: Off) -> String {
     }
 }
 
-fn read(fields: &Fields, seller: Party, currency: Currency) -> Result<Coupon, Refusal> {
+pub(in crate::web) fn read(
+    fields: &Fields,
+    seller: Party,
+    currency: Currency,
+) -> Result<Coupon, Refusal> {
     let off = fields.text("off");
     let off = match off.strip_suffix('%') {
         Some(percent) => {
@@ -75,11 +102,7 @@ fn read(fields: &Fields, seller: Party, currency: Currency) -> Result<Coupon, Re
         }
         None => Off::Amount(Money::parse(off, currency)?),
     };
-    let least = if fields.has("least") {
-        fields.money("least", currency)?.minor
-    } else {
-        0
-    };
+    let least = fields.optional_money("least", currency)?.unwrap_or(0);
     let count = |name: &str, label: &str| -> Result<u64, Refusal> {
         let count = u64::try_from(fields.number(name, label)?).ok();
         count.ok_or_else(|| Refusal::invalid(format!("{label}: write a number above 0")))
@@ -102,7 +125,7 @@ fn read(fields: &Fields, seller: Party, currency: Currency) -> Result<Coupon, Re
 
 pub(in crate::web) async fn issue(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Seller(member): Seller,
     fields: Fields,
 ) -> Page {
     site.check_seller(&member).await?;
@@ -114,19 +137,19 @@ pub(in crate::web) async fn issue(
     };
     match made.await {
         Ok(()) => Ok(see("/desk")),
-        Err(refusal) => site.desk_refusal(&member, &refusal).await,
+        Err(refusal) => site.desk_page(&member, &fields, Some(&refusal)).await,
     }
 }
 
 pub(in crate::web) async fn end(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Seller(member): Seller,
     fields: Fields,
 ) -> Page {
     let (seller, code) = (member.party.clone(), fields.text("code").to_owned());
     let rule = move |draft: &mut Draft<'_>| coupon::end(draft, &seller, &code);
     match site.shop.counter.run(rule).await {
         Ok(()) => Ok(see("/desk")),
-        Err(refusal) => site.desk_refusal(&member, &refusal).await,
+        Err(refusal) => site.desk_page(&member, &fields, Some(&refusal)).await,
     }
 }

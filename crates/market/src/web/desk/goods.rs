@@ -1,125 +1,219 @@
-//! The forms for listing and editing items.
+//! The forms for listing and editing items and their variants.
 
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use market_core::edit::{Baseline, Outcome, fields_of, save};
-use market_core::goods::{self, Category, Change, Goods};
+use market_core::category::{Categories, CategoryId};
+use market_core::edit::{Baseline, fields_of};
+use market_core::goods::{self, Category, Goods};
+use market_core::listing::{self, Form, Listing, NewVariant, Outcome};
 use market_core::{Currency, Draft, Refusal};
 use maud::{Markup, html};
 
-use crate::web::fields::Fields;
+use super::Seller;
+use crate::catalogue::Offer;
+use crate::web::fields::{Fields, shown};
 use crate::web::oops::Oops;
 use crate::web::visitor::Member;
 use crate::web::{Page, Site, see};
 
-/// An item as a form has it.
-#[derive(Default)]
-struct Typed {
-    name: String,
-    category: String,
-    description: String,
-    quantity: String,
-    price: String,
-    /// The [`Baseline`] of an edit form; empty for a new item.
-    shown: String,
+/// The fields of a form that shows these values.
+fn fields_from(form: &Form) -> Fields {
+    let Form { goods, listing, .. } = form;
+    let category = |listing: &Listing| listing.category.map(|id| format!("#{id}"));
+    let product = listing.product(&goods.name);
+    let mut fields = vec![
+        ("name", product.unwrap_or(&goods.name).to_owned()),
+        ("option", product.map_or("", |_| &listing.option).to_owned()),
+        ("sku", listing.sku.to_string()),
+        ("category", category(listing).unwrap_or_default()),
+        ("description", goods.description.clone()),
+        ("quantity", goods.quantity.to_string()),
+        ("price", goods.price.decimal()),
+    ];
+    if let Some((baseline, listing)) = &form.shown {
+        fields.extend([
+            ("shown", baseline.to_string()),
+            ("shown-option", listing.option.to_string()),
+            ("shown-sku", listing.sku.to_string()),
+            ("shown-category", category(listing).unwrap_or_default()),
+        ]);
+    }
+    fields.into_iter().collect()
 }
 
-impl Typed {
-    fn of(fields: &Fields) -> Self {
-        let text = |name| fields.raw(name).to_owned();
-        Self {
-            name: text("name"),
-            category: text("category"),
-            description: text("description"),
-            quantity: text("quantity"),
-            price: text("price"),
-            shown: text("shown"),
-        }
-    }
-
-    fn of_goods(goods: Goods, shown: Baseline) -> Self {
-        Self {
-            name: goods.name,
-            category: goods.category.name().to_owned(),
-            description: goods.description,
-            quantity: goods.quantity.to_string(),
-            price: goods.price.decimal(),
-            shown: shown.to_string(),
-        }
-    }
+/// Parses a category: pages post `#ID`, and scripts may post its name.
+fn category(text: &str, categories: &Categories) -> Option<CategoryId> {
+    let id = text.strip_prefix('#').and_then(|id| id.parse().ok());
+    let id = id.or_else(|| categories.named(text));
+    id.or_else(|| Category::named(text).map(CategoryId::from))
 }
 
-fn read(fields: &Fields, currency: Currency) -> Result<Goods, Refusal> {
-    let category = Category::named(fields.text("category"));
-    Ok(Goods {
-        name: fields.text("name").to_owned(),
-        category: category.ok_or_else(|| Refusal::invalid("what kind of thing is it?"))?,
-        description: fields.text("description").to_owned(),
-        quantity: fields.number("quantity", "How many")?,
-        price: fields.money("price", currency)?,
+/// Parses an item's form. Listing fields that a script leaves out keep their `current` values.
+fn read(
+    fields: &Fields,
+    current: &Listing,
+    categories: &Categories,
+    currency: Currency,
+) -> Result<Form, Refusal> {
+    let listing = |prefix: &str| {
+        let get = |name: &str| fields.get(&format!("{prefix}{name}"));
+        let chosen = get("category").map(|text| category(text, categories));
+        Listing {
+            option: get("option").unwrap_or(&current.option).into(),
+            sku: get("sku").unwrap_or(&current.sku).into(),
+            category: chosen.unwrap_or(current.category),
+        }
+    };
+    let (typed, name) = (listing(""), fields.text("name"));
+    let chosen = typed
+        .category
+        .ok_or_else(|| Refusal::invalid("choose a category"))?;
+    let baseline = fields.has("shown").then(|| fields.text("shown").parse());
+    Ok(Form {
+        shown: baseline.transpose()?.map(|it| (it, listing("shown-"))),
+        goods: Goods {
+            name: fields
+                .get("option")
+                .map_or_else(|| name.to_owned(), |_| typed.name(name)),
+            category: chosen.classic(),
+            description: fields.text("description").to_owned(),
+            quantity: fields.number("quantity", "How many")?,
+            price: fields.money("price", currency)?,
+        },
+        listing: typed,
     })
 }
 
-fn form(action: &str, typed: &Typed, currency: Currency, button: &str, least: i64) -> Markup {
+fn form(action: &str, typed: &Fields, categories: &Categories, currency: Currency) -> Markup {
+    let is_new = action == "/desk/new";
+    let chosen = category(typed.text("category"), categories);
+    let chosen = chosen.map_or(CategoryId::OTHERS, |id| categories.resolve(id));
     html! {
         form.goods method="post" action=(action) {
-            @if !typed.shown.is_empty() { input type="hidden" name="shown" value=(typed.shown); }
-            label { "Name" input name="name" value=(typed.name) required maxlength="200" dir="auto"; }
+            @if let Some(baseline) = typed.get("shown") { input type="hidden" name="shown" value=(baseline); }
+            @for (name, value) in typed.with_prefix("shown-") { (shown(name, value)) }
+            label { "Name" input name="name" value=(typed.raw("name")) required maxlength="200" dir="auto"; }
             label {
-                "Kind"
+                "Category"
                 select name="category" {
-                    @for kind in Category::ALL {
-                        option selected[typed.category == kind.name()] { (kind.name()) }
+                    @for (id, name) in categories.iter() {
+                        option value=(format_args!("#{id}")) selected[id == chosen] { (name) }
                     }
                 }
             }
-            label {
-                "Price of one, in " (currency.code())
-                input name="price" value=(typed.price) required inputmode="decimal" autocomplete="off";
+            label { "Description" textarea name="description" rows="6" dir="auto" { (typed.raw("description")) } }
+            div.pair {
+                label {
+                    "Price, in " (currency.code())
+                    input name="price" value=(typed.raw("price")) required inputmode="decimal" autocomplete="off";
+                }
+                label {
+                    "Stock"
+                    input type="number" name="quantity" value=(typed.raw("quantity")) required min=(u8::from(is_new));
+                }
             }
-            label {
-                "How many there are"
-                input type="number" name="quantity" value=(typed.quantity) required min=(least);
+            div.pair {
+                label { "Variant (optional)" input name="option" value=(typed.raw("option")) maxlength="100" placeholder="M, Blue" dir="auto"; }
+                label { "SKU (optional)" input name="sku" value=(typed.raw("sku")) maxlength="100" autocomplete="off" dir="auto"; }
             }
-            label {
-                "More about it"
-                textarea name="description" rows="8" dir="auto" { (typed.description) }
+            button.strong { @if is_new { "Put it on sale" } @else { "Save" } }
+        }
+    }
+}
+
+/// The product's variants, and the form that adds one.
+fn variants(offer: &Offer, all: &[Offer], typed: &Fields) -> Markup {
+    let (id, is_variant) = (offer.item.id, offer.product() != &*offer.item.name);
+    let price = offer.price.decimal();
+    html! {
+        aside.part {
+            h2 { "Variants" }
+            @if is_variant {
+                p.quiet.small { "A new name, category or description applies to all of them." }
+                ul.lines {
+                    @for variant in all {
+                        li {
+                            div {
+                                @if variant.item.id == id { strong dir="auto" { (variant.listing().option) } }
+                                @else { a.name dir="auto" href=(format_args!("/desk/items/{}", variant.item.id)) { (variant.listing().option) } }
+                                p.quiet.small { bdi { (variant.listing().sku) } " " (variant.left) " left" }
+                            }
+                            p.price { (variant.price.to_string()) }
+                        }
+                    }
+                }
+            } @else {
+                p.quiet { "Sell it in several sizes or colours, each with its own price, stock and SKU." }
             }
-            button.strong { (button) }
+            details open[typed.get("new-option").is_some()] {
+                summary { "Add a variant" }
+                form.goods method="post" action=(format_args!("/desk/items/{id}/variants")) {
+                    @if !is_variant {
+                        label { "The existing item is" input name="first-option" value=(typed.raw("first-option")) required placeholder="S" dir="auto"; }
+                    }
+                    label { "The new variant is" input name="new-option" value=(typed.raw("new-option")) required placeholder="M" dir="auto"; }
+                    div.pair {
+                        label { "Price" input name="new-price" value=(typed.get("new-price").unwrap_or(&price)) required inputmode="decimal"; }
+                        label { "Stock" input type="number" name="new-quantity" value=(typed.raw("new-quantity")) required min="0"; }
+                    }
+                    label { "SKU (optional)" input name="new-sku" value=(typed.raw("new-sku")) autocomplete="off" dir="auto"; }
+                    button { "Add the variant" }
+                }
+            }
         }
     }
 }
 
 impl Site {
-    async fn new_page(&self, member: &Member, typed: &Typed, trouble: Option<&Refusal>) -> Page {
-        let form = form("/desk/new", typed, self.shop.currency, "Put it on sale", 1);
+    async fn new_page(&self, member: &Member, typed: &Fields, trouble: Option<&Refusal>) -> Page {
+        let settings = self.shop.catalogue.settings();
+        let form = form("/desk/new", typed, &settings.categories, self.shop.currency);
         let main = html! { h1 { "Sell something" } (form) };
         let frame = self.frame(&member.visitor()).await?;
         Ok(frame.page_with("Sell something", trouble, &main))
     }
 
+    /// Returns an item on sale that the member may edit.
+    async fn editable(&self, member: &Member, id: u64) -> Result<Offer, Refusal> {
+        let offer = self.shop.catalogue.offer(id).await?;
+        let offer = offer.ok_or_else(|| Refusal::no_item(id))?;
+        if !member.may_change(&offer.item.seller) {
+            return Err(Refusal::Forbidden("this is another seller's".into()));
+        }
+        if offer.item.gone {
+            let name = offer.item.name.clone();
+            return Err(Refusal::Gone { item: id, name });
+        }
+        Ok(offer)
+    }
+
+    /// `typed` holds the item's form or the new variant's, as it was submitted; or nothing.
     async fn edit_page(
         &self,
         member: &Member,
         id: u64,
-        typed: Option<Typed>,
+        typed: &Fields,
         trouble: Option<&Refusal>,
     ) -> Page {
-        let offer = self.shop.catalogue.offer(id).await?;
-        let offer = offer.filter(|offer| !offer.item.gone);
-        let offer = offer.ok_or_else(|| Refusal::no_item(id))?;
+        let (offer, catalogue) = (self.editable(member, id).await?, &self.shop.catalogue);
         let item = &offer.item;
-        if !member.may_change(&item.seller) {
-            return Err(Refusal::Forbidden("this is another seller's".into()).into());
-        }
+        let all = catalogue
+            .products(std::slice::from_ref(item))
+            .await?
+            .concat();
         let shelf = self.shop.records.get::<goods::Shelf>(&id).await?;
         let stock = shelf.map_or(0, |shelf| shelf.stock);
-        let typed = typed.unwrap_or_else(|| {
-            let goods = fields_of(item, stock);
-            let shown = Baseline::of(&goods);
-            Typed::of_goods(goods, shown)
+        let (goods, listing) = (
+            fields_of(item, stock),
+            offer.listing().explicit(item.category),
+        );
+        let stored = fields_from(&Form {
+            shown: Some((Baseline::of(&goods), listing.clone())),
+            goods,
+            listing,
         });
+        let values = typed.get("name").map_or(&stored, |_| typed);
         let action = format!("/desk/items/{id}");
         let main = html! {
             h1 { "Change it" }
@@ -127,9 +221,12 @@ impl Site {
             @if offer.left < stock {
                 p.quiet { (stock - offer.left) " of " (stock) " are in carts, or being paid." }
             }
-            (form(&action, &typed, item.price.currency, "Save", 0))
+            div.columns {
+                (form(&action, values, &catalogue.settings().categories, item.price.currency))
+                (variants(&offer, &all, typed))
+            }
             details.apart {
-                summary { "Take it off sale" }
+                summary { @if all.len() > 1 { "Take this variant off sale" } @else { "Take it off sale" } }
                 form method="post" action=(format_args!("{action}/remove")) {
                     p { "Nobody can buy it any more, and it can't be put back." }
                     button { "Take it off for good" }
@@ -141,30 +238,35 @@ impl Site {
     }
 }
 
-pub(in crate::web) async fn blank(State(site): State<Arc<Site>>, member: Member) -> Page {
-    if site.check_seller(&member).await.is_err() {
+pub(in crate::web) async fn blank(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
+    let is_admitted = site.shop.catalogue.settings().admits(&member.party);
+    if !is_admitted || site.check_seller(&member).await.is_err() {
         return Ok(see("/desk"));
     }
-    site.new_page(&member, &Typed::default(), None).await
+    site.new_page(&member, &Fields::default(), None).await
 }
 
 pub(in crate::web) async fn sell(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Seller(member): Seller,
     fields: Fields,
 ) -> Page {
     site.check_seller(&member).await?;
     let sold = async {
-        let (goods, seller) = (read(&fields, site.shop.currency)?, member.party.clone());
-        let rule = move |draft: &mut Draft<'_>| goods::sell(draft, &seller, &goods);
+        let (settings, seller) = (site.shop.catalogue.settings(), member.party.clone());
+        let form = read(
+            &fields,
+            &Listing::default(),
+            &settings.categories,
+            site.shop.currency,
+        )?;
+        let (goods, listing) = (form.goods.checked()?, form.listing);
+        let rule = move |draft: &mut Draft<'_>| listing::create(draft, &seller, &goods, &listing);
         site.shop.counter.run(rule).await
     };
     match sold.await {
         Ok(id) => Ok(see(&format!("/items/{id}"))),
-        Err(refusal) => {
-            let typed = Typed::of(&fields);
-            site.new_page(&member, &typed, Some(&refusal)).await
-        }
+        Err(refusal) => site.new_page(&member, &fields, Some(&refusal)).await,
     }
 }
 
@@ -177,22 +279,8 @@ pub(in crate::web) async fn edit(
     member: Member,
     Path(id): Path<String>,
 ) -> Page {
-    site.edit_page(&member, number(&id)?, None, None).await
-}
-
-impl Site {
-    /// The seller in whose name somebody changes an item.
-    async fn owner(&self, member: &Member, id: u64) -> Result<market_core::Party, Refusal> {
-        let item = self.shop.catalogue.item(id).await?;
-        let item = item.ok_or_else(|| Refusal::no_item(id))?;
-        // Whoever may not is told by the rule.
-        let is_his = member.may_change(&item.seller);
-        Ok(if is_his {
-            item.seller.clone()
-        } else {
-            member.party.clone()
-        })
-    }
+    site.edit_page(&member, number(&id)?, &Fields::default(), None)
+        .await
 }
 
 pub(in crate::web) async fn change(
@@ -202,44 +290,57 @@ pub(in crate::web) async fn change(
     fields: Fields,
 ) -> Page {
     let id = number(&id)?;
-    let seller = site.owner(&member, id).await?;
+    let offer = site.editable(&member, id).await?;
     let changed = async {
-        let item = site.shop.catalogue.item(id).await?;
-        let currency = item.map_or(site.shop.currency, |item| item.price.currency);
-        let goods = read(&fields, currency)?;
-        if fields.has("shown") {
-            let shown: Baseline = fields.text("shown").parse()?;
-            let rule = move |draft: &mut Draft<'_>| save(draft, &seller, id, shown, &goods);
-            return site.shop.counter.run(rule).await;
-        }
-        // A script that posts no baseline sets every field.
-        let change = Change {
-            name: Some(goods.name),
-            category: Some(goods.category),
-            description: Some(goods.description),
-            price: Some(goods.price.minor),
-            quantity: Some(goods.quantity),
-        };
-        let rule = move |draft: &mut Draft<'_>| goods::update(draft, &seller, id, &change);
-        site.shop.counter.run(rule).await.map(Outcome::Saved)
+        let (settings, seller) = (site.shop.catalogue.settings(), offer.item.seller.clone());
+        let current = offer.listing().explicit(offer.item.category);
+        let form = read(
+            &fields,
+            &current,
+            &settings.categories,
+            offer.price.currency,
+        )?;
+        let rule = move |draft: &mut Draft<'_>| listing::save(draft, &seller, id, &form);
+        site.shop.counter.run(rule).await
     };
     match changed.await {
-        Ok(Outcome::Saved(fan)) => {
-            site.shop.tell(fan);
+        Ok(Outcome::Saved(fans)) => {
+            for fan in fans {
+                site.shop.tell(Some(fan));
+            }
             Ok(see(&format!("/items/{id}")))
         }
-        Ok(Outcome::Conflict {
-            reason,
-            merged,
-            baseline,
-        }) => {
-            let typed = Some(Typed::of_goods(merged, baseline));
-            site.edit_page(&member, id, typed, Some(&reason)).await
+        Ok(Outcome::Conflict(reason, form)) => {
+            site.edit_page(&member, id, &fields_from(&form), Some(&reason))
+                .await
         }
-        Err(refusal) => {
-            let typed = Some(Typed::of(&fields));
-            site.edit_page(&member, id, typed, Some(&refusal)).await
-        }
+        Err(refusal) => site.edit_page(&member, id, &fields, Some(&refusal)).await,
+    }
+}
+
+pub(in crate::web) async fn add_variant(
+    State(site): State<Arc<Site>>,
+    member: Member,
+    Path(id): Path<String>,
+    fields: Fields,
+) -> Page {
+    let id = number(&id)?;
+    let offer = site.editable(&member, id).await?;
+    let added = async {
+        let new = NewVariant {
+            first_option: fields.text("first-option").to_owned(),
+            option: fields.text("new-option").to_owned(),
+            sku: fields.text("new-sku").to_owned(),
+            price: fields.money("new-price", offer.price.currency)?.minor,
+            quantity: fields.number("new-quantity", "Stock")?,
+        };
+        let seller = offer.item.seller.clone();
+        let rule = move |draft: &mut Draft<'_>| listing::add_variant(draft, &seller, id, &new);
+        site.shop.counter.run(rule).await
+    };
+    match added.await {
+        Ok(new) => Ok(see(&format!("/desk/items/{new}"))),
+        Err(refusal) => site.edit_page(&member, id, &fields, Some(&refusal)).await,
     }
 }
 
@@ -249,9 +350,12 @@ pub(in crate::web) async fn remove(
     Path(id): Path<String>,
 ) -> Page {
     let id = number(&id)?;
-    let seller = site.owner(&member, id).await?;
-    let rule = move |draft: &mut Draft<'_>| goods::withdraw(draft, &seller, id);
-    match site.shop.counter.run(rule).await {
+    let removed = async {
+        let seller = site.editable(&member, id).await?.item.seller.clone();
+        let rule = move |draft: &mut Draft<'_>| goods::withdraw(draft, &seller, id);
+        site.shop.counter.run(rule).await
+    };
+    match removed.await {
         Ok(fan) => {
             site.shop.tell(fan);
             Ok(see("/desk"))

@@ -1,0 +1,96 @@
+//! Lists and exports the web shop's orders.
+//!
+//! Orders are keyed by buyer, so both scan all of them. An index by date would cost every purchase
+//! a write, and would lack the orders that earlier versions stored.
+
+use std::collections::BTreeMap;
+
+use market_core::notice::whose;
+use market_core::order::{Order, OrderId};
+use market_core::report::{Filter, rows};
+use market_core::{Key, Moment, Party, Refusal, decode};
+
+use crate::records::Records;
+
+/// Orders in one export, which is sorted in memory.
+const EXPORT_ORDERS_MAX: usize = 200_000;
+
+/// An order's position in a list by date.
+pub(crate) type Position = (Moment, OrderId);
+
+/// One page of orders, newest first.
+#[derive(Debug)]
+pub(crate) struct OrderPage {
+    /// Each order with its buyer.
+    pub(crate) orders: Vec<(Party, Order)>,
+    /// The number of matching orders on all pages.
+    pub(crate) count: usize,
+    /// The `before` of the next page.
+    pub(crate) next: Option<Position>,
+}
+
+impl Records {
+    /// Returns the `most` newest matching orders that precede `before`.
+    pub(crate) async fn orders(
+        &self,
+        filter: &Filter,
+        before: Option<&Position>,
+        most: usize,
+    ) -> Result<OrderPage, Refusal> {
+        let (mut newest, mut count, mut has_more) = (BTreeMap::new(), 0, false);
+        let visit = |buyer: Party, order: Order| {
+            let position = (order.at, order.id.clone());
+            count += 1;
+            if before.is_none_or(|before| position < *before) {
+                newest.insert(position, (buyer, order));
+            }
+            if newest.len() > most {
+                has_more = newest.pop_first().is_some();
+            }
+            Ok(())
+        };
+        self.scan_orders(filter, visit).await?;
+        Ok(OrderPage {
+            next: newest.keys().next().filter(|_| has_more).cloned(),
+            orders: newest.into_values().rev().collect(),
+            count,
+        })
+    }
+
+    /// Returns the CSV rows of each matching order, oldest first.
+    pub(crate) async fn export_orders(&self, filter: &Filter) -> Result<Vec<String>, Refusal> {
+        let mut all = BTreeMap::new();
+        let visit = |buyer: Party, order: Order| {
+            if all.len() == EXPORT_ORDERS_MAX {
+                let why = format!("an export has at most {EXPORT_ORDERS_MAX} orders: choose dates");
+                return Err(Refusal::Limit(why.into()));
+            }
+            let parts = filter.parts(&buyer, &order).into_iter();
+            let text: String = parts.map(|seller| rows(&buyer, &order, seller)).collect();
+            all.insert((order.at, order.id, buyer), text);
+            Ok(())
+        };
+        self.scan_orders(filter, visit).await?;
+        Ok(all.into_values().collect())
+    }
+
+    async fn scan_orders(
+        &self,
+        filter: &Filter,
+        mut visit: impl FnMut(Party, Order) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        // The ids of accounts start with `u`, which skips the classic buyers' orders.
+        let mut pages = self.under(Key::prefixes("order").map(|prefix| prefix + "u"));
+        while let Some(page) = pages.next().await? {
+            for (key, found) in page {
+                let key = String::from_utf8_lossy(&key);
+                let order: Order = decode(&key, &found.value)?;
+                let buyer = whose(&key).ok_or_else(|| Refusal::Damaged((*key).into()))?;
+                if !filter.parts(&buyer, &order).is_empty() {
+                    visit(buyer, order)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

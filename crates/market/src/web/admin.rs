@@ -1,0 +1,100 @@
+//! The administrator's pages: their routes, navigation and access check.
+
+mod categories;
+mod coupons;
+mod settings;
+mod users;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, FromRequestParts};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use market_core::limits::LEGAL_PAGE_BYTES_MAX;
+use market_core::settings::Settings;
+use market_core::{Draft, Refusal};
+use maud::{Markup, html};
+
+use super::oops::Oops;
+use super::visitor::{ADMIN, Member};
+use super::{Page, Site, frame, order_list, see};
+
+const TABS: [(&str, &str); 6] = [
+    ("/admin/orders", "Orders"),
+    ("/admin/users", "Users"),
+    ("/admin/categories", "Categories"),
+    ("/admin/coupons", "Coupons"),
+    ("/admin/settings", "Settings"),
+    ("/books", "Books"),
+];
+
+pub(super) fn routes() -> Router<Arc<Site>> {
+    // A form encodes a byte as up to three, and a line break as six.
+    let legal_limit = DefaultBodyLimit::max(6 * LEGAL_PAGE_BYTES_MAX);
+    let legal = get(settings::page).post(settings::save_page);
+    Router::new()
+        .route("/admin", get(async || see("/admin/orders")))
+        .route("/admin/orders", get(order_list::all))
+        .route("/admin/users", get(users::list).post(users::act))
+        .route(
+            "/admin/categories",
+            get(categories::list).post(categories::act),
+        )
+        .route("/admin/coupons", get(coupons::list).post(coupons::act))
+        .route("/admin/settings", get(settings::show).post(settings::save))
+        .route("/admin/legal/{slug}", legal.layer(legal_limit))
+}
+
+/// The navigation of the administrator's pages.
+pub(super) fn tabs(current: &str) -> Markup {
+    frame::tabs("Administration", &TABS, current)
+}
+
+/// A signed-in administrator. Extracting it refuses all other visitors.
+pub(super) struct Admin(pub(super) Member);
+
+impl<S: Send + Sync> FromRequestParts<S> for Admin {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Response> {
+        let member = Member::from_request_parts(parts, state).await?;
+        if !member.person.has_role(ADMIN) {
+            let refusal = Refusal::Forbidden("this page is for administrators".into());
+            return Err(Oops::from(refusal).into_response());
+        }
+        Ok(Self(member))
+    }
+}
+
+impl Site {
+    /// Renders `main` below the tab with the path `tab`.
+    async fn admin_page(
+        &self,
+        member: &Member,
+        (tab, title): (&str, &str),
+        trouble: Option<&Refusal>,
+        main: &Markup,
+    ) -> Page {
+        let main = html! { (tabs(tab)) h1 { (title) } (main) };
+        let frame = self.frame(&member.visitor()).await?;
+        Ok(frame.page_with(title, trouble, &main))
+    }
+
+    /// The settings as they are stored now.
+    async fn fresh_settings(&self) -> Result<Arc<Settings>, Refusal> {
+        self.shop.catalogue.follow().await?;
+        Ok(self.shop.catalogue.settings())
+    }
+
+    /// Changes the settings, and refreshes this server's copy for the next page.
+    async fn change_settings(
+        &self,
+        change: impl Fn(&mut Settings) -> Result<(), Refusal> + Send + 'static,
+    ) -> Result<(), Refusal> {
+        let rule = move |draft: &mut Draft<'_>| market_core::settings::change(draft, &change);
+        self.shop.counter.run(rule).await?;
+        self.shop.catalogue.follow().await
+    }
+}

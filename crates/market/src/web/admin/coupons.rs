@@ -1,0 +1,93 @@
+//! All sellers' coupons.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use market_core::coupon::{self, Coupon};
+use market_core::{Draft, Key, Refusal, decode};
+use maud::html;
+
+use super::Admin;
+use crate::web::desk::coupons::{form, read, row};
+use crate::web::fields::{Asked, Fields};
+use crate::web::frame::more;
+use crate::web::visitor::{Member, party_of};
+use crate::web::{Page, Site, see};
+
+const PATH: &str = "/admin/coupons";
+
+/// Coupons on a page.
+const SHOWN_MAX: usize = 100;
+
+pub(super) async fn list(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    Asked(asked): Asked,
+) -> Page {
+    site.coupons_page(&member, &asked, None).await
+}
+
+/// Issues a coupon for a seller, or ends one.
+pub(super) async fn act(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    fields: Fields,
+) -> Page {
+    let (shop, code) = (&site.shop, fields.text("code").to_owned());
+    let done = async {
+        if fields.get("off").is_some() {
+            let seller = party_of(&site.person(fields.text("seller")).await?);
+            let coupon = read(&fields, seller, shop.currency)?;
+            let rule = move |draft: &mut Draft<'_>| coupon::issue(draft, &code, &coupon);
+            return shop.counter.run(rule).await;
+        }
+        let found = shop.records.get::<Coupon>(&code).await?;
+        let found = found.ok_or_else(|| Refusal::Unknown(format!("coupon {code}").into()))?;
+        let rule = move |draft: &mut Draft<'_>| coupon::end(draft, &found.seller, &code);
+        shop.counter.run(rule).await
+    };
+    match done.await {
+        Ok(()) => Ok(see(PATH)),
+        Err(refusal) => site.coupons_page(&member, &fields, Some(&refusal)).await,
+    }
+}
+
+impl Site {
+    async fn coupons_page(
+        &self,
+        member: &Member,
+        asked: &Fields,
+        trouble: Option<&Refusal>,
+    ) -> Page {
+        let (mut coupons, mut has_more) = (BTreeMap::new(), false);
+        let mut pages = self.shop.records.under(Key::prefixes("coupon"));
+        while let Some(page) = pages.next().await? {
+            for (key, found) in page {
+                let key = Key::from(&*String::from_utf8_lossy(&key));
+                if let Some(code) = key.first_part().filter(|it| **it > *asked.text("after")) {
+                    coupons.insert(code, decode::<Coupon>(key.as_str(), &found.value)?);
+                }
+                if coupons.len() > SHOWN_MAX {
+                    has_more = coupons.pop_last().is_some();
+                }
+            }
+        }
+        let next = coupons.keys().next_back().filter(|_| has_more);
+        let settings = self.shop.catalogue.settings();
+        let seller = settings.owner.as_ref().map_or("", |owner| owner.name());
+        let seller = html! {
+            label { "For the items of this seller" input name="seller" value=(asked.get("seller").unwrap_or(seller)) required dir="auto"; }
+        };
+        let main = html! {
+            @if coupons.is_empty() { p.empty { "There are no coupons yet." } }
+            ul.lines {
+                @for (code, coupon) in &coupons { (row(code, coupon, self.shop.currency, PATH)) }
+            }
+            (more(&format!("{PATH}?after="), next, "More coupons"))
+            (form(PATH, asked, &seller))
+        };
+        self.admin_page(member, (PATH, "Coupons"), trouble, &main)
+            .await
+    }
+}

@@ -1,0 +1,169 @@
+//! The forms for the shop's settings and legal pages.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use market_core::settings::{self, Legal, LegalPage, Settings};
+use market_core::{Draft, Party, Refusal};
+use maud::html;
+
+use super::Admin;
+use crate::web::fields::{Asked, Fields, shown};
+use crate::web::visitor::{Member, party_of};
+use crate::web::{Page, Site, legal, see};
+
+const PATH: &str = "/admin/settings";
+
+pub(super) async fn show(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    Asked(asked): Asked,
+) -> Page {
+    let (typed, is_saved) = (Fields::default(), asked.has("saved"));
+    site.settings_page(&member, &typed, None, is_saved).await
+}
+
+pub(super) async fn save(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    fields: Fields,
+) -> Page {
+    match site.save_settings(&fields).await {
+        Ok(()) => Ok(see(&format!("{PATH}?saved=yes"))),
+        Err(refusal) => {
+            site.settings_page(&member, &fields, Some(&refusal), false)
+                .await
+        }
+    }
+}
+
+fn read(fields: &Fields, prefix: &str, owner: Option<Party>) -> Settings {
+    let text = |name: &str| fields.text(&format!("{prefix}{name}")).into();
+    Settings {
+        name: text("name"),
+        tagline: text("tagline"),
+        contact: text("contact"),
+        price_note: text("price-note"),
+        owner,
+        ..Settings::default()
+    }
+}
+
+impl Site {
+    async fn save_settings(&self, fields: &Fields) -> Result<(), Refusal> {
+        let shown = read(fields, "shown-", Party::of_id(fields.text("owner-id")));
+        let owner = match fields.text("owner") {
+            name if name == fields.text("shown-owner") => shown.owner.clone(),
+            "" => None,
+            name => Some(party_of(&self.person(name).await?)),
+        };
+        let typed = read(fields, "", owner);
+        self.change_settings(move |settings| settings.merge(&shown, &typed))
+            .await
+    }
+
+    async fn settings_page(
+        &self,
+        member: &Member,
+        typed: &Fields,
+        trouble: Option<&Refusal>,
+        is_saved: bool,
+    ) -> Page {
+        let settings = self.fresh_settings().await?;
+        let owner = settings.owner.as_ref();
+        let field = |name: &str, label: &str, current: &str, hint: &str| {
+            html! {
+                label {
+                    (label)
+                    input name=(name) value=(typed.merged(name, current)) required[name == "name"] dir="auto";
+                    small { (hint) }
+                }
+                (shown(name, current))
+            }
+        };
+        let main = html! {
+            @if is_saved { p.notice role="status" { "Saved." } }
+            div.columns {
+                form.goods method="post" action=(PATH) {
+                    (field("name", "Shop name", &settings.name, "Shown on every page."))
+                    (field("tagline", "Tagline", &settings.tagline, "Shown with the name on the front page."))
+                    (field("contact", "Contact", &settings.contact, "Shown at the foot of every page."))
+                    (field("price-note", "Price note", &settings.price_note,
+                        "Shown beside prices, such as \u{201c}Prices include VAT\u{201d}. The shop does not calculate tax."))
+                    (field("owner", "Single owner", owner.map_or("", Party::name),
+                        "An account name. Only its items are sold, and administrators manage them with it. \
+                         Leave it empty to let every member sell."))
+                    input type="hidden" name="owner-id" value=[owner.map(Party::id)];
+                    button.strong { "Save" }
+                }
+                aside.part {
+                    h2 { "Legal pages" }
+                    ul.lines {
+                        @for kind in Legal::ALL {
+                            li {
+                                a.name href=(format_args!("/admin/legal/{}", kind.slug())) { (kind.title()) }
+                                @if settings.pages.contains(&kind) { span.tag.shipped { "published" } } @else { span.tag { "empty" } }
+                            }
+                        }
+                    }
+                }
+            }
+        };
+        self.admin_page(member, (PATH, "Settings"), trouble, &main)
+            .await
+    }
+
+    async fn legal_form(
+        &self,
+        member: &Member,
+        kind: Legal,
+        typed: Option<&str>,
+        trouble: Option<&Refusal>,
+    ) -> Page {
+        let page = self.shop.records.get::<LegalPage>(&kind).await?;
+        let page = page.unwrap_or_default();
+        let main = html! {
+            @if !page.text.is_empty() {
+                p { a href=(format_args!("/legal/{}", kind.slug())) target="_blank" { "See the published page" } }
+            }
+            form.goods.wide method="post" action=(format_args!("/admin/legal/{}", kind.slug())) {
+                input type="hidden" name="revision" value=(page.revision);
+                label {
+                    "Text"
+                    textarea name="text" rows="22" dir="auto" { (typed.unwrap_or(&page.text)) }
+                    small { "Plain text. A line that starts with # and a space is a heading. An empty page is not published." }
+                }
+                button.strong { "Save" }
+            }
+        };
+        self.admin_page(member, (PATH, kind.title()), trouble, &main)
+            .await
+    }
+}
+
+pub(super) async fn page(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    Path(slug): Path<String>,
+) -> Page {
+    site.legal_form(&member, legal::kind(&slug)?, None, None)
+        .await
+}
+
+pub(super) async fn save_page(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    Path(slug): Path<String>,
+    fields: Fields,
+) -> Page {
+    let (kind, shown) = (legal::kind(&slug)?, fields.id("revision")?);
+    let text = fields.text("text").to_owned();
+    let rule = move |draft: &mut Draft<'_>| settings::save_page(draft, kind, shown, &text);
+    if let Err(refusal) = site.shop.counter.run(rule).await {
+        return site
+            .legal_form(&member, kind, fields.get("text"), Some(&refusal))
+            .await;
+    }
+    site.shop.catalogue.follow().await?;
+    Ok(see(&format!("{PATH}?saved=yes")))
+}

@@ -1,0 +1,185 @@
+//! The list of accounts: roles, password resets and deletion.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::State;
+use kv::accounts::{PeopleError, Person};
+use market_core::{Key, Party, Refusal};
+use maud::{Markup, html};
+
+use super::Admin;
+use crate::web::fields::{Asked, Fields, in_address};
+use crate::web::frame::more;
+use crate::web::visitor::{ADMIN, Member, SELLER, party_of};
+use crate::web::{Page, Site, check_password, see};
+
+const PATH: &str = "/admin/users";
+
+/// Names that are looked up for one page.
+const SHOWN_MAX: usize = 50;
+
+pub(super) async fn list(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    Asked(asked): Asked,
+) -> Page {
+    site.users_page(&member, &asked, None).await
+}
+
+pub(super) async fn act(
+    State(site): State<Arc<Site>>,
+    Admin(member): Admin,
+    fields: Fields,
+) -> Page {
+    match site.change_user(&member, &fields).await {
+        Ok(()) => Ok(see(&format!(
+            "{PATH}?q={}&saved=yes",
+            in_address(fields.text("q"))
+        ))),
+        Err(refusal) => site.users_page(&member, &fields, Some(&refusal)).await,
+    }
+}
+
+fn refusal(error: PeopleError) -> Refusal {
+    match error {
+        PeopleError::Store(error) => Refusal::Unavailable(error.to_string().into()),
+        error => Refusal::invalid(error.to_string()),
+    }
+}
+
+impl Site {
+    /// Finds the account with a name that a form gives.
+    pub(super) async fn person(&self, name: &str) -> Result<Person, Refusal> {
+        let found = self.visitors.people.find(name).await.map_err(refusal)?;
+        found.ok_or_else(|| Refusal::invalid(format!("there is no account {name:?}")))
+    }
+
+    async fn change_user(&self, admin: &Member, fields: &Fields) -> Result<(), Refusal> {
+        let people = &self.visitors.people;
+        let party = Party::of_id(fields.text("user"));
+        let party = party.ok_or_else(|| Refusal::Unknown("such account".into()))?;
+        let name = party.name();
+        let found = people.find(name).await.map_err(refusal)?;
+        // Another account may have taken the name since the page was shown.
+        if found.as_ref().map(party_of).as_ref() != Some(&party) {
+            let why = format!("the account {name} has been deleted");
+            return Err(Refusal::State(why.into()));
+        }
+        if party == admin.party {
+            let why = "another administrator must do this to your own account";
+            return Err(Refusal::State(why.into()));
+        }
+        match fields.text("do") {
+            "promote" => self.set_role(name, ADMIN, true).await.map_err(refusal),
+            "demote" => self.set_role(name, ADMIN, false).await.map_err(refusal),
+            "password" => {
+                let password = fields.raw("password");
+                check_password(password)?;
+                people.reset_password(name, password).await.map_err(refusal)
+            }
+            "delete" => {
+                self.clear(&party).await?;
+                people.remove(name).await.map(drop).map_err(refusal)
+            }
+            _ => Err(Refusal::invalid(
+                "the form names no action: reload the page",
+            )),
+        }
+    }
+
+    /// Returns the accounts whose names contain `part`, and the cursor of the next page.
+    ///
+    /// Accounts cannot be listed, but the market has a record for every name that was registered.
+    async fn users(
+        &self,
+        part: &str,
+        after: &str,
+    ) -> Result<(Vec<Person>, Option<String>), Refusal> {
+        let (part, mut names, mut has_more) = (part.to_lowercase(), BTreeSet::new(), false);
+        let mut pages = self.shop.records.under(Key::prefixes("lives"));
+        while let Some(page) = pages.next().await? {
+            for (key, _) in page {
+                let name = Key::from(&*String::from_utf8_lossy(&key)).first_part();
+                let name = name.map(|name| name.to_lowercase());
+                names.extend(name.filter(|name| **name > *after && name.contains(&part)));
+                if names.len() > SHOWN_MAX {
+                    has_more = names.pop_last().is_some();
+                }
+            }
+        }
+        let mut people: Vec<Person> = Vec::new();
+        for name in &names {
+            match self.visitors.people.find(name).await {
+                Ok(found) => people.extend(found.filter(|person| !people.contains(person))),
+                Err(error @ PeopleError::Store(_)) => return Err(refusal(error)),
+                // A sign-up with an invalid name also leaves a record.
+                Err(_) => {}
+            }
+        }
+        Ok((people, names.pop_last().filter(|_| has_more)))
+    }
+
+    async fn users_page(&self, admin: &Member, asked: &Fields, trouble: Option<&Refusal>) -> Page {
+        let part = asked.text("q");
+        let (people, next) = self.users(part, asked.text("after")).await?;
+        let settings = self.shop.catalogue.settings();
+        let main = html! {
+            @if asked.has("saved") { p.notice role="status" { "Done." } }
+            form.filters action=(PATH) {
+                label.wide { "Name" input type="search" name="q" value=(part) dir="auto"; }
+                button.strong { "Show" }
+            }
+            @if people.is_empty() && next.is_none() { p.empty { "No accounts match." } }
+            ul.lines {
+                @for person in &people {
+                    @let party = party_of(person);
+                    li {
+                        div {
+                            strong { bdi { (person.name) } } " "
+                            @if settings.owner.as_ref() == Some(&party) { span.tag.shipped { "owner" } " " }
+                            @if person.has_role(ADMIN) { span.tag.open { "administrator" } " " }
+                            @if person.has_role(SELLER) { span.tag { "seller" } }
+                        }
+                        a href=(format_args!("/admin/orders?q={}", in_address(&person.name))) { "Orders" }
+                        @if party != admin.party { (actions(person, part)) }
+                    }
+                }
+            }
+            (more(&format!("{PATH}?q={}&after=", in_address(part)), next, "More users"))
+        };
+        self.admin_page(admin, (PATH, "Users"), trouble, &main)
+            .await
+    }
+}
+
+fn actions(person: &Person, part: &str) -> Markup {
+    let user = html! {
+        input type="hidden" name="user" value=(party_of(person).id());
+        input type="hidden" name="q" value=(part);
+    };
+    let question = format!(
+        "Delete {} and withdraw their items? This cannot be undone.",
+        person.name
+    );
+    html! {
+        details.manage {
+            summary { "Manage" }
+            form.inline method="post" action=(PATH) {
+                (user)
+                input type="password" name="password" required minlength="8" autocomplete="new-password"
+                    placeholder="New password" aria-label="New password";
+                button name="do" value="password" { "Set password" }
+            }
+            form.inline method="post" action=(PATH) {
+                (user)
+                @if person.has_role(ADMIN) {
+                    button name="do" value="demote" { "Revoke administrator" }
+                } @else {
+                    button name="do" value="promote" { "Make administrator" }
+                }
+                button name="do" value="delete" data-confirm=(question) { "Delete account" }
+            }
+        }
+    }
+}

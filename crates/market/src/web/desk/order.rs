@@ -1,0 +1,279 @@
+//! One order as its seller or an administrator manages it: shipping, cancellation and refunds.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use market_core::delivery::cancel;
+use market_core::order::{Order, OrderId, PartState, Pay};
+use market_core::payment::Refund;
+use market_core::refund::{Request, grant};
+use market_core::report::Status;
+use market_core::shipping::{Tracking, ship_tracked};
+use market_core::wish::FanId;
+use market_core::{Draft, Key, Money, Party, Refusal};
+use maud::{Markup, html};
+
+use super::Seller;
+use crate::web::fields::{Asked, Fields, in_address, shown};
+use crate::web::frame::date;
+use crate::web::orders::{destination, part_details};
+use crate::web::visitor::Member;
+use crate::web::{Page, Site, see};
+
+/// The prefix of the fields with the units to restock, by item.
+const RESTOCK: &str = "restock-";
+
+/// Pending refund tasks of one order that its page adds up.
+const PENDING_MAX: usize = 1_000;
+
+/// The address of an order's page.
+pub(in crate::web) fn link(buyer: &Party, order: &OrderId) -> String {
+    let (buyer, order) = (in_address(buyer.id()), in_address(order.as_str()));
+    format!("/desk/order?buyer={buyer}&order={order}")
+}
+
+fn order_id(fields: &Fields) -> Result<(Party, OrderId), Refusal> {
+    let buyer = Party::of_id(fields.text("buyer"));
+    let buyer = buyer.ok_or_else(|| Refusal::Unknown("such buyer".into()))?;
+    Ok((buyer, OrderId::typed(fields.text("order"))))
+}
+
+pub(in crate::web) async fn show(
+    State(site): State<Arc<Site>>,
+    Seller(member): Seller,
+    Asked(asked): Asked,
+) -> Page {
+    let (id, none) = (order_id(&asked)?, Fields::default());
+    site.managed_page(&member, &id, &none, None).await
+}
+
+/// Ships, cancels or refunds a seller's part of an order.
+pub(in crate::web) async fn act(
+    State(site): State<Arc<Site>>,
+    Seller(member): Seller,
+    fields: Fields,
+) -> Page {
+    let id = order_id(&fields)?;
+    // Only the order's own page names the seller.
+    let named = Party::of_id(fields.text("seller")).filter(|it| member.may_change(it));
+    let back = named
+        .as_ref()
+        .map_or_else(|| "/desk".to_owned(), |_| link(&id.0, &id.1));
+    let seller = named.unwrap_or_else(|| member.party.clone());
+    match site.act_on(seller, id.clone(), &fields).await {
+        Ok(fans) => {
+            for fan in fans {
+                site.shop.tell(Some(fan));
+            }
+            Ok(see(&back))
+        }
+        Err(refusal) => {
+            site.managed_page(&member, &id, &fields, Some(&refusal))
+                .await
+        }
+    }
+}
+
+fn tracking(fields: &Fields, prefix: &str) -> Tracking {
+    let text = |name: &str| fields.text(&format!("{prefix}{name}")).into();
+    Tracking {
+        carrier: text("carrier"),
+        number: text("number"),
+        url: text("url"),
+    }
+}
+
+impl Site {
+    async fn act_on(
+        &self,
+        seller: Party,
+        id: (Party, OrderId),
+        fields: &Fields,
+    ) -> Result<Vec<FanId>, Refusal> {
+        let counter = &self.shop.counter;
+        match fields.text("do") {
+            "sent" => {
+                let (shown, typed) = (tracking(fields, "shown-"), tracking(fields, ""));
+                let rule =
+                    move |draft: &mut Draft<'_>| ship_tracked(draft, &seller, &id, &shown, &typed);
+                counter.run(rule).await.map(|()| Vec::new())
+            }
+            "cancel" => counter.run(move |draft| cancel(draft, &seller, &id)).await,
+            "refund" => {
+                let currency = fields.text("currency").parse()?;
+                let mut request = Request {
+                    shown: usize::try_from(fields.id("refunds")?).unwrap_or(usize::MAX),
+                    amount: fields.optional_money("amount", currency)?.unwrap_or(0),
+                    reason: fields.text("reason").to_owned(),
+                    ..Request::default()
+                };
+                for (item, _) in fields.with_prefix(RESTOCK).filter(|it| !it.1.is_empty()) {
+                    let units = fields.number(&format!("{RESTOCK}{item}"), "Units to restock")?;
+                    let item = item
+                        .parse()
+                        .map_err(|_| Refusal::Unknown("such item".into()))?;
+                    request.returned.insert(item, units);
+                }
+                let rule = move |draft: &mut Draft<'_>| grant(draft, &seller, &id, &request);
+                counter.run(rule).await
+            }
+            _ => Err(Refusal::invalid(
+                "the form names no action: reload the page",
+            )),
+        }
+    }
+
+    async fn managed_page(
+        &self,
+        member: &Member,
+        id: &(Party, OrderId),
+        typed: &Fields,
+        trouble: Option<&Refusal>,
+    ) -> Page {
+        let (records, (buyer, number)) = (&self.shop.records, id);
+        let order = records.get::<Order>(id).await?;
+        let order = order.filter(|it| it.lines.iter().any(|line| member.may_change(&line.seller)));
+        let order = order.ok_or_else(|| Refusal::Unknown(format!("order {number}").into()))?;
+        let mut sellers = order.sellers();
+        sellers.retain(|(seller, _)| member.may_change(seller));
+        // Payments concern the whole order, so they are shown only with all its parts.
+        let is_whole = sellers.len() == order.sellers().len();
+        let prefix = Key::among("refund", &[number.as_str()]).prefix();
+        let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
+        let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
+        let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
+        let edited = edited.as_ref().unwrap_or(&member.party);
+        let main = html! {
+            h1 { "Order " (number.as_str()) }
+            p.quiet { "Placed by " bdi { (buyer.name()) } ", " (date(order.at)) }
+            div.columns {
+                div {
+                    @for (seller, _) in &sellers {
+                        (part(buyer, &order, seller, if *seller == edited { typed } else { &none }))
+                    }
+                }
+                aside {
+                    section.part { h2 { "Ship to" } (destination(&order)) }
+                    section.part {
+                        h2 { "Payment" }
+                        @match &order.pay {
+                            Pay::Direct => p { "The buyer pays the seller directly." },
+                            Pay::Due { provider, .. } => p { "Not paid yet (" (provider) ")." },
+                            Pay::Paid => p { "Paid." },
+                            Pay::Off => p { "Cancelled before it was paid." },
+                        }
+                        @for payment in order.payments.iter().filter(|_| is_whole) {
+                            p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
+                        }
+                        @if is_whole && pending > 0 {
+                            p.few { "The provider has yet to confirm " (Money::new(pending, order.currency).to_string()) " of refunds." }
+                        }
+                    }
+                }
+            }
+        };
+        let frame = self.frame(&member.visitor()).await?;
+        Ok(frame.page_with(&format!("Order {number}"), trouble, &main))
+    }
+}
+
+/// A status as a coloured label.
+pub(in crate::web) fn badge(status: Status) -> Markup {
+    html! { span.tag.(status.name()) { (status.name()) } }
+}
+
+fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup {
+    let status = Status::of(order, seller);
+    let money = |minor| Money::new(minor, order.currency).to_string();
+    let form = |fields: Markup| {
+        html! {
+            form.goods method="post" action="/desk/orders" {
+                input type="hidden" name="buyer" value=(buyer.id());
+                input type="hidden" name="order" value=(order.id.as_str());
+                input type="hidden" name="seller" value=(seller.id());
+                (fields)
+            }
+        }
+    };
+    let is_shipped = order.part(seller) == PartState::Shipped;
+    let is_exhausted = order.refundable(seller).minor == 0
+        && order
+            .lines_of(seller)
+            .all(|it| order.returned(it.item) == it.quantity);
+    html! {
+        section.part {
+            h2 { bdi { (seller.name()) } " " (badge(status)) }
+            ul.lines {
+                @for line in order.lines_of(seller) {
+                    li {
+                        div {
+                            a.name dir="auto" href=(format_args!("/items/{}", line.item)) { (line.name) }
+                            p { (line.quantity) " \u{d7} " (money(line.price))
+                                @if line.off > 0 { ", " (money(line.off)) " off" } }
+                            @if let Some(sku) = order.details.skus.get(&line.item) { p.quiet { "SKU " bdi { (sku) } } }
+                        }
+                        p.price { (money(line.total())) }
+                    }
+                }
+            }
+            (part_details(order, seller))
+            p.total { "Total " strong { (money(order.refundable(seller).minor)) } }
+            @if status == Status::Open { (form(parcel(order, seller, typed, "I have sent it"))) }
+            @if matches!(status, Status::Open | Status::Unpaid) {
+                details.apart {
+                    summary { "Cancel" }
+                    (form(html! {
+                        p { "The goods return to stock, and a payment is refunded." }
+                        button name="do" value="cancel" { "Cancel this part" }
+                    }))
+                }
+            }
+            @if is_shipped {
+                details open[typed.text("do") == "sent"] {
+                    summary { "Change the tracking number" }
+                    (form(parcel(order, seller, typed, "Save")))
+                }
+                @if !is_exhausted {
+                    details open[typed.text("do") == "refund"] { summary { "Refund" } (form(refund(order, seller, typed))) }
+                }
+            }
+        }
+    }
+}
+
+fn parcel(order: &Order, seller: &Party, typed: &Fields, button: &str) -> Markup {
+    let stored = order.details.tracking.get(seller).cloned();
+    let stored = stored.unwrap_or_default();
+    let field = |name: &str, label: &str, current: &str| {
+        html! { label { (label) input name=(name) value=(typed.merged(name, current)) dir="auto"; } (shown(name, current)) }
+    };
+    html! {
+        div.pair { (field("carrier", "Carrier", &stored.carrier)) (field("number", "Tracking number", &stored.number)) }
+        (field("url", "Tracking link (optional)", &stored.url))
+        button.strong name="do" value="sent" { (button) }
+    }
+}
+
+fn refund(order: &Order, seller: &Party, typed: &Fields) -> Markup {
+    let left = order.refundable(seller);
+    html! {
+        input type="hidden" name="refunds" value=(order.refunds_of(seller).count());
+        input type="hidden" name="currency" value=(order.currency.code());
+        label {
+            "Amount, up to " (left.to_string())
+            input name="amount" value=(typed.get("amount").unwrap_or(&left.decimal())) inputmode="decimal" autocomplete="off";
+            @if order.pay == Pay::Direct { small { "You were paid directly, so you return the money yourself." } }
+        }
+        @for line in order.lines_of(seller) {
+            @let (name, most) = (format!("{RESTOCK}{}", line.item), line.quantity - order.returned(line.item));
+            @if most > 0 {
+                label {
+                    span { "Back to stock: " bdi { (line.name) } }
+                    input type="number" name=(name) value=(typed.get(&name).unwrap_or("0")) min="0" max=(most);
+                }
+            }
+        }
+        label { "Reason, shown to the buyer (optional)" input name="reason" value=(typed.text("reason")) maxlength="300" dir="auto"; }
+        button.strong name="do" value="refund" { "Make the refund" }
+    }
+}
