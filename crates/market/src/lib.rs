@@ -34,6 +34,7 @@ pub mod import;
 mod integrations;
 mod mail;
 mod office;
+mod orders;
 mod pictures;
 mod records;
 mod server;

@@ -278,7 +278,7 @@ async fn attempt(site: &Site, mailer: &Mailer, mut mail: Mail) -> Result<(), Ref
     } else if mail.until <= now() {
         Err(Undelivered::new(format!("expired: {}", mail.error), true))
     } else {
-        let name = String::from("Kontiki Market");
+        let name = shop.catalogue.settings().name.clone();
         mailer.send(&mail, &name, &site.services.public_url).await
     };
     if let Err(Undelivered { reason, is_final }) = outcome {
@@ -296,4 +296,43 @@ async fn attempt(site: &Site, mailer: &Mailer, mut mail: Mail) -> Result<(), Ref
 
 fn invalid(why: &str) -> IntegrationError {
     IntegrationError(format!("e-mail: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use market_core::{Moment, Party};
+
+    use super::*;
+
+    #[test]
+    fn any_shop_name_stays_one_sender_and_one_subject() {
+        let mut config = MailConfig::new("127.0.0.1", "orders@shop.example");
+        config.security = MailSecurity::None;
+        let (mailer, at) = (Mailer::new(config).unwrap(), Moment::from_millis(0));
+        let mail = Mail {
+            party: Party::account("anna"),
+            number: 1,
+            to: "o'a+b@example.com".into(),
+            subject: "News".into(),
+            text: "Text".into(),
+            page: "/".into(),
+            at,
+            until: at,
+            due: at,
+            failures: 0,
+            error: "".into(),
+        };
+        for name in [
+            "Ann's \"Caf\u{e9}\", Ltd.",
+            "a <b@c.example>",
+            "\\ (\u{5e97}) \u{1f6d2}",
+        ] {
+            let message = mailer
+                .message(&mail, name, "")
+                .map_err(|it| it.reason)
+                .unwrap();
+            assert_eq!(message.envelope().from(), Some(&mailer.from.email));
+            assert_eq!(message.envelope().to().len(), 1);
+        }
+    }
 }

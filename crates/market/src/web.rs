@@ -4,6 +4,7 @@
 //! nothing. `live.js` adds notifications to an open page.
 
 mod account;
+mod admin;
 mod books;
 mod cart;
 mod desk;
@@ -11,12 +12,13 @@ mod email;
 mod fields;
 mod frame;
 mod goods;
+mod legal;
 mod news;
 mod oops;
+mod order_list;
 mod orders;
 mod pay;
 mod pictures;
-mod queues;
 mod stripe;
 mod visitor;
 
@@ -109,6 +111,11 @@ fn routes() -> Router<Arc<Site>> {
         .route("/sellers", get(goods::seller))
         .route("/cart", get(cart::show).post(cart::change))
         .route("/cart/agree", post(cart::accept))
+        .route("/legal/{slug}", get(legal::show))
+        .route(
+            "/cart/review",
+            get(async || see("/cart")).post(cart::review),
+        )
         .route("/cart/order", post(cart::order))
         .route("/orders", get(orders::list))
         .route("/orders/{id}", get(orders::show))
@@ -122,7 +129,13 @@ fn routes() -> Router<Arc<Site>> {
         .route("/desk/new", get(desk::blank).post(desk::sell))
         .route("/desk/items/{id}", get(desk::edit).post(desk::change))
         .route("/desk/items/{id}/remove", post(desk::remove))
-        .route("/desk/orders", post(desk::handle))
+        .route("/desk/items/{id}/variants", post(desk::add_variant))
+        .route("/desk/order", get(desk::order::show))
+        .route("/desk/orders", get(order_list::own).post(desk::order::act))
+        .route(
+            "/desk/shipping",
+            get(desk::rates::show).post(desk::rates::change),
+        )
         .route("/desk/coupons", post(desk::issue))
         .route("/desk/coupons/end", post(desk::end_coupon))
         .route("/desk/terms", post(desk::tell))
@@ -137,6 +150,7 @@ fn routes() -> Router<Arc<Site>> {
         .route("/payments/{provider}/refunds", get(pay::owed))
         .route("/payments/{provider}/refunded", post(pay::given_back))
         .merge(integration_routes())
+        .merge(admin::routes())
         .fallback(nowhere)
 }
 
@@ -152,7 +166,6 @@ fn integration_routes() -> Router<Arc<Site>> {
         .route("/me/email", post(email::change))
         .route("/forgot", get(email::forgot_form).post(email::forgot))
         .route("/reset", get(email::reset_form).post(email::reset))
-        .route("/admin/queues", get(queues::show).post(queues::mark))
 }
 
 async fn nowhere() -> Oops {
@@ -200,6 +213,7 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
+        .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .merge(pictures::files())
         .with_state(site)

@@ -7,7 +7,7 @@ use crate::draft::{Draft, Entity as _, Halt};
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, Pay};
 use crate::words::Terms;
-use crate::{Money, Party};
+use crate::{Money, Party, settings};
 
 /// What happened to an order in one request, as far as a recipient is concerned.
 #[derive(Debug)]
@@ -109,6 +109,10 @@ fn topics(draft: &Draft<'_>) -> Topics {
 fn confirmation(draft: &mut Draft<'_>, order: &Order) -> Result<String, Halt> {
     let (lines, total) = (lines(order, None), order.total());
     let mut text = format!("Thank you for your order.\n\n{lines}\nTotal: {total}\n");
+    let note = settings::current(draft)?.price_note.clone();
+    if !note.is_empty() {
+        text.push_str(&format!("{note}\n"));
+    }
     text.push_str(match order.pay {
         Pay::Direct => "Please pay the seller directly.\n",
         Pay::Due { .. } | Pay::Paid | Pay::Off => "We have received your payment.\n",
@@ -133,7 +137,7 @@ fn sale(order: &Order, buyer: &Party, seller: &Party) -> String {
     format!("{buyer} ordered:\n\n{lines}\n{payment}\n{destination}\nYour orders:")
 }
 
-/// Lists the lines of one seller, or of all.
+/// Lists the lines and the shipping charge of one seller, or of all.
 fn lines(order: &Order, seller: Option<&Party>) -> String {
     let money = |minor| Money::new(minor, order.currency);
     let is_listed = |line: &&Line| seller.is_none_or(|seller| line.seller == *seller);
@@ -145,6 +149,12 @@ fn lines(order: &Order, seller: Option<&Party>) -> String {
             text.push_str(&format!(" ({} off)", money(line.off)));
         }
         text.push('\n');
+    }
+    for (shipper, charge) in &order.details.shipping {
+        if seller.is_none_or(|seller| shipper == seller) {
+            let (method, price) = (&charge.method, money(charge.price));
+            text.push_str(&format!("Shipping ({method}): {price}\n"));
+        }
     }
     text
 }

@@ -113,7 +113,7 @@ pub(super) async fn manage(
     member: Member,
     Path(id): Path<u64>,
 ) -> Page {
-    let item = site.editable(&member, id).await?;
+    let item = site.editable(&member, id).await?.item;
     site.pictures_page(&member, &item, None).await
 }
 
@@ -124,7 +124,7 @@ pub(super) async fn arrange(
     Path(id): Path<u64>,
     fields: Fields,
 ) -> Page {
-    let item = site.editable(&member, id).await?;
+    let item = site.editable(&member, id).await?.item;
     let seller = item.seller.clone();
     let rule = move |draft: &mut Draft<'_>| match fields.get("first") {
         Some(picture) => promote(draft, &seller, id, picture),
@@ -143,7 +143,7 @@ pub(super) async fn upload(
     Path(id): Path<u64>,
     request: Request,
 ) -> Page {
-    let item = site.editable(&member, id).await?;
+    let item = site.editable(&member, id).await?.item;
     let busy = |_| Refusal::Limit("too many uploads are running: try again soon".into());
     let _permit = UPLOADS.try_acquire().map_err(busy)?;
     let outcome = timeout(UPLOAD_TIMEOUT, site.receive(&item, request)).await;
@@ -177,7 +177,7 @@ fn broken(error: &multer::Error) -> Refusal {
 
 impl Site {
     /// The pictures of an item's page.
-    pub(super) async fn gallery(&self, item: &Item) -> Result<Markup, Refusal> {
+    pub(super) async fn gallery(&self, item: &Arc<Item>) -> Result<Markup, Refusal> {
         let (owner, pictures) = self.pictures_of(item).await?;
         let url = |name| format!("/items/{owner}/pictures/{name}");
         Ok(html! {
@@ -206,13 +206,17 @@ impl Site {
 
     /// Returns the pictures to show for an item, and the item that has them: a variant without
     /// pictures borrows those of the first variant with any.
-    async fn pictures_of(&self, item: &Item) -> Result<(u64, Vec<Picture>), Refusal> {
+    async fn pictures_of(&self, item: &Arc<Item>) -> Result<(u64, Vec<Picture>), Refusal> {
         let records = &self.shop.records;
         let own = records.get::<Gallery>(&item.id).await?.unwrap_or_default();
         if !own.pictures.is_empty() {
             return Ok((item.id, own.pictures));
         }
-        let variants: Vec<u64> = Vec::new();
+        let variants = self.shop.catalogue.variants(item).into_iter();
+        let variants: Vec<u64> = variants
+            .map(|it| it.id)
+            .filter(|id| *id != item.id)
+            .collect();
         let galleries = records.many::<Gallery>(variants.iter().map(Gallery::key).collect());
         let mut galleries = galleries.await?.into_iter();
         let found = galleries.find(|(_, gallery)| !gallery.pictures.is_empty());
@@ -235,16 +239,6 @@ impl Site {
         };
         let content = content.ok_or_else(Oops::not_found)?;
         Ok(([(header::CONTENT_TYPE, kind)], content).into_response())
-    }
-
-    async fn editable(&self, member: &Member, id: u64) -> Result<Arc<Item>, Refusal> {
-        let offer = self.shop.catalogue.offer(id).await?;
-        let item = offer.map(|offer| offer.item).filter(|item| !item.gone);
-        let item = item.ok_or_else(|| Refusal::no_item(id))?;
-        if !member.may_change(&item.seller) {
-            return Err(Refusal::Forbidden("this item is another seller's".into()));
-        }
-        Ok(item)
     }
 
     async fn receive(&self, item: &Item, request: Request) -> Result<(), Refusal> {

@@ -228,6 +228,31 @@ async fn partial_refunds_happen_once_even_if_the_reply_and_the_key_are_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn equal_refunds_after_shipping_are_separate_refunds() {
+    let mut shop = Shop::with_order("EUR", &["10"]).await;
+    shop.complete().await;
+    shop.act_as_seller(0, "sent").await;
+    let number = shop.page.rsplit('/').next().unwrap();
+    // The second form is a repeated click on the first.
+    for (earlier, amount) in [("0", "2.50"), ("0", "2.50"), ("1", "2.50"), ("2", "5")] {
+        let order = [("buyer", "u:Anna"), ("order", number), ("do", "refund")];
+        let refund = [
+            ("currency", "EUR"),
+            ("refunds", earlier),
+            ("amount", amount),
+        ];
+        let answer = shop.sellers[0]
+            .post("/desk/orders", &[order, refund].concat())
+            .await;
+        assert_eq!(answer.status, 303, "{}", answer.text);
+    }
+    let mut amounts = shop.refunded().await;
+    amounts.sort_by_key(Value::as_i64);
+    assert_eq!(amounts, [250, 250, 500]);
+    shop.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancelling_expires_the_session_or_refunds_a_payment_that_crossed_it() {
     let mut shop = Shop::with_order("USD", &["5"]).await;
     shop.pay().await;

@@ -9,26 +9,24 @@ use market_core::stripe::{FAILED_REFUNDS, FailedRefund, settle};
 use market_core::{Draft, Refusal, decode};
 use maud::{Markup, html};
 
-use super::fields::{Asked, Fields};
-use super::frame::{date, more};
-use super::visitor::{ADMIN, Member};
-use super::{Page, Site, see};
+use super::Admin;
+use crate::web::fields::{Asked, Fields};
+use crate::web::frame::{date, more};
+use crate::web::{Page, Site, see};
 
 /// Entries of each list on a page.
 const SHOWN_MAX: usize = 100;
 
 pub(super) async fn show(
     State(site): State<Arc<Site>>,
-    member: Member,
+    Admin(member): Admin,
     Asked(asked): Asked,
 ) -> Page {
-    check_admin(&member)?;
     let records = &site.shop.records;
     let outbox = records.page::<Mail>(OUTBOX, asked.text("mail"), SHOWN_MAX);
     let pending = records.page::<Refund>(REFUNDS, asked.text("refunds"), SHOWN_MAX);
     let (outbox, pending, failed) = tokio::try_join!(outbox, pending, unsettled(&site))?;
     let main = html! {
-        h1 { "E-mail and refunds" }
         section {
             h2 { "Failed refunds" }
             @if failed.is_empty() { p.quiet { "None." } }
@@ -59,24 +57,16 @@ pub(super) async fn show(
             (more("/admin/queues?mail=", outbox.next, "More e-mail"))
         }
     };
-    let frame = site.frame(&member.visitor()).await?;
-    Ok(frame.page("E-mail and refunds", &main))
+    let tab = ("/admin/queues", "E-mail and refunds");
+    site.admin_page(&member, tab, None, &main).await
 }
 
 /// Marks a failed refund as settled.
-pub(super) async fn mark(State(site): State<Arc<Site>>, member: Member, fields: Fields) -> Page {
-    check_admin(&member)?;
+pub(super) async fn mark(State(site): State<Arc<Site>>, _: Admin, fields: Fields) -> Page {
     let id = fields.text("settled").to_owned();
     let rule = move |draft: &mut Draft<'_>| settle(draft, &id);
     site.shop.counter.run(rule).await?;
     Ok(see("/admin/queues"))
-}
-
-fn check_admin(member: &Member) -> Result<(), Refusal> {
-    if member.person.has_role(ADMIN) {
-        return Ok(());
-    }
-    Err(Refusal::Forbidden("this page is for administrators".into()))
 }
 
 async fn unsettled(site: &Site) -> Result<Vec<(String, FailedRefund)>, Refusal> {
