@@ -2,7 +2,7 @@
 
 Usage: smtp_server.py PORT none|starttls|tls DIRECTORY
 
-With encryption it needs DIRECTORY/tls.crt and tls.key, and requires the user "shop" with the
+With encryption it needs DIRECTORY/tls.crt and tls.key, and accepts the user "shop" with the
 password "secret". It has no mailbox "unknown@example.com", and answers the first message to
 "busy@example.com" with a temporary error. It runs until its standard input is closed.
 """
@@ -10,6 +10,7 @@ password "secret". It has no mailbox "unknown@example.com", and answers the firs
 import email
 import email.policy
 import json
+import logging
 import ssl
 import sys
 
@@ -53,6 +54,8 @@ def authenticate(
 
 def main() -> None:
     port, security, directory = sys.argv[1:]
+    # The tests fail handshakes on purpose.
+    logging.getLogger("mail.log").disabled = True
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     if security != "none":
         context.load_cert_chain(f"{directory}/tls.crt", f"{directory}/tls.key")
@@ -65,7 +68,7 @@ def main() -> None:
         ssl_context=context if security == "tls" else None,
         tls_context=context if security == "starttls" else None,
         require_starttls=security == "starttls",
-        auth_required=security != "none",
+        auth_required=security == "starttls",
         auth_require_tls=security != "tls",
         authenticator=authenticate,
     )

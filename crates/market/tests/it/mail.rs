@@ -265,7 +265,7 @@ async fn tls_verifies_the_server_and_the_password_is_checked() {
             "secret",
             "certificate",
         ),
-        ("tls", MailSecurity::Tls, "tls.crt", "wrong", "535"),
+        ("tls", MailSecurity::Tls, "tls.crt", "wrong", "(535)"),
     ] {
         let (port, home) = (free_ports(1), dir.path().join(name));
         let Some(mut smtp) = Smtp::start(port, name, dir.path()).await else {
