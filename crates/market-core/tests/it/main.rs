@@ -17,3 +17,5 @@ mod orders;
 mod search;
 mod shop;
 mod simulated;
+mod storefront;
+mod storefront_rules;

@@ -5,18 +5,21 @@ use core::fmt::Write as _;
 use market::import::{Report, export, run};
 use market_core::import::export::write;
 use market_core::import::{Options, plan};
+use market_proto::v1::CategoriesRequest;
 
 use crate::browser::Browser;
 use crate::pages::count_pages;
 use crate::web::{sell, seller};
 use crate::world::Running;
 
-async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
+pub(crate) async fn import(market: &Running, text: &str, is_dry_run: bool) -> Report {
+    let mut office = market::client::office(&market.address).unwrap();
+    let categories = office.categories(CategoriesRequest {}).await.unwrap();
     let options = Options {
         seller: "ann".to_owned(),
+        categories: categories.into_inner().names,
         ..Options::default()
     };
-    let office = market::client::office(&market.address).unwrap();
     let plan = plan(text, &options).unwrap();
     run(&office, "ann", plan, is_dry_run).await.unwrap()
 }

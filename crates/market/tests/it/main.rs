@@ -4,6 +4,7 @@
     reason = "tests: helpers are not recognised as such"
 )]
 
+mod admin;
 mod audit;
 mod browser;
 mod classic;

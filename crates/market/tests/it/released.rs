@@ -132,6 +132,10 @@ async fn check_pages(people: &People, expected: &Value) {
         ("ann", "/items/1", "3.50 of 5, from 2 buyers"),
         ("ann", "/items/5", "no longer sold"),
         ("admin", "/books?audit=yes", "Everything fits."),
+        ("admin", "/admin/users", "Bj\u{f6}rn"),
+        ("admin", "/admin/orders", "Desk lamp"),
+        ("admin", "/admin/orders?csv=yes", "Desk lamp"),
+        ("admin", "/admin/coupons", "Used 1 of 5 times"),
         ("visitor", "/orders", "None yet."),
     ] {
         assert_shows(&page(name, path).await, shown);
