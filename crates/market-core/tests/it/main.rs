@@ -18,3 +18,5 @@ mod outbox;
 mod search;
 mod shop;
 mod simulated;
+mod storefront;
+mod storefront_rules;
