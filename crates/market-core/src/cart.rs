@@ -15,23 +15,23 @@ use crate::order::{Amend, Method, Order, OrderId, Purchase, Wanted, buy_with};
 use crate::reserved::put_shelf;
 use crate::{Moment, Party, Refusal, settings};
 
-/// Some units of an item in a cart.
+/// A cart line.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CartLine {
     /// The item.
     pub item: u64,
-    /// How many.
+    /// The number of units.
     pub quantity: i64,
     /// The price that the buyer saw.
     pub seen: i64,
-    /// Until then they are held.
+    /// The end of their reservation.
     pub until: Moment,
 }
 
 /// A cart.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Cart {
-    /// What is in it.
+    /// The lines.
     pub lines: Vec<CartLine>,
     /// The order that emptied it last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -123,12 +123,12 @@ pub fn add(
     set(draft, buyer, item, total, hold_for)
 }
 
-/// Puts so many units of an item into a cart, instead of what it has of them, and holds them. 0 takes them
-/// out.
+/// Sets the quantity of an item in a cart, and reserves the units. A quantity of 0 removes the
+/// line.
 ///
 /// # Errors
 ///
-/// When so many can't be had.
+/// When too few units are available, or the web shop does not sell the item.
 pub fn set(
     draft: &mut Draft<'_>,
     buyer: &Party,
@@ -186,7 +186,7 @@ pub fn set(
     Ok(())
 }
 
-/// The buyer agrees with what the items in the cart cost now.
+/// Accepts the current prices of the cart's items.
 ///
 /// # Errors
 ///
@@ -203,12 +203,12 @@ pub fn agree(draft: &mut Draft<'_>, buyer: &Party) -> Result<(), Halt> {
     Ok(())
 }
 
-/// Orders what is in the cart, once: a second attempt gets the same order if it has the same key, and else
-/// hears that the cart was ordered.
+/// Orders the cart. A retry with the same idempotency key returns the same order; one with another
+/// key is refused, because the cart is empty.
 ///
 /// # Errors
 ///
-/// When any of it can't be had, or costs more than the buyer saw.
+/// When a line is unavailable, or costs more than the buyer saw.
 pub fn check_out(
     draft: &mut Draft<'_>,
     buyer: &Party,

@@ -10,11 +10,11 @@ use crate::limits::{COUPONS_MAX, HOLDS_MAX, WORD_BYTES_MAX};
 use crate::order::{Order, OrderId};
 use crate::{Moment, Money, Party, Refusal};
 
-/// What a coupon takes off.
+/// A coupon's discount.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Off {
-    /// So many hundredths.
+    /// A percentage.
     Percent(u8),
     /// An amount.
     Amount(Money),
@@ -23,35 +23,35 @@ pub enum Off {
 /// A use that waits for a payment.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Pending {
-    /// Whose.
+    /// The buyer.
     pub buyer: Party,
-    /// For which order.
+    /// The unpaid order.
     pub order: OrderId,
-    /// Until then it counts.
+    /// The time at which it expires.
     pub until: Moment,
 }
 
 /// A coupon.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Coupon {
-    /// Whose goods it is for.
+    /// The seller to whose items it applies.
     pub seller: Party,
-    /// What it takes off.
+    /// The discount.
     pub off: Off,
-    /// Orders of at least so much of the seller's goods.
+    /// The minimum price of the seller's lines.
     #[serde(default)]
     pub least: i64,
-    /// It ends then.
+    /// The time at which it ends.
     #[serde(default)]
     pub until: Option<Moment>,
-    /// How often it can be used.
+    /// The limit on uses in total.
     pub uses_max: u64,
-    /// How often one buyer can use it.
+    /// The limit on uses per buyer.
     pub buyer_uses_max: u64,
-    /// How often it was.
+    /// The number of uses by settled orders.
     #[serde(default)]
     pub used: u64,
-    /// Uses that may still come to nothing.
+    /// The uses by unpaid orders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<Pending>,
 }
@@ -88,15 +88,15 @@ impl Entity for Coupon {
     }
 }
 
-/// How often a buyer has used a coupon.
+/// One buyer's uses of a coupon.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CouponUse {
-    /// So often.
+    /// The number of uses.
     pub used: u64,
 }
 
 impl Entity for CouponUse {
-    /// The code, and who.
+    /// The code and the buyer.
     type Id = (Box<str>, Party);
 
     fn key((code, party): &(Box<str>, Party)) -> Key {
@@ -107,7 +107,7 @@ impl Entity for CouponUse {
 /// The codes of a seller's coupons.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Issued {
-    /// In the order in which they were made.
+    /// The codes, oldest first.
     pub codes: Vec<Box<str>>,
 }
 
@@ -119,11 +119,11 @@ impl Entity for Issued {
     }
 }
 
-/// Makes a coupon.
+/// Issues a coupon.
 ///
 /// # Errors
 ///
-/// When there is one of this code, or it makes no sense.
+/// When the code exists, or a value is invalid.
 pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), Halt> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     let code = code.trim();
@@ -259,7 +259,7 @@ pub(crate) fn claim(
     Ok(())
 }
 
-/// An order is off before it was paid: its coupon can be used again.
+/// Releases the coupon use of an order that is cancelled before payment.
 pub(crate) fn give_back(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> Result<(), Halt> {
     let Some(code) = &order.coupon else {
         return Ok(());

@@ -14,23 +14,23 @@ use crate::reserved::{Reserved, put_shelf};
 use crate::wish::{Fan, FanId, Wishers};
 use crate::{Moment, Money, Party, Refusal};
 
-/// What kind of thing it is.
+/// A category of the classic service.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Category {
-    /// With a plug or a battery.
+    /// Electronic devices.
     Electronics,
-    /// To wear.
+    /// Clothing and accessories.
     Fashion,
-    /// All else.
+    /// Everything else.
     Others,
 }
 
 impl Category {
-    /// All there are.
+    /// All categories.
     pub const ALL: [Self; 3] = [Self::Electronics, Self::Fashion, Self::Others];
 
-    /// As people read it.
+    /// The display name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl Category {
         }
     }
 
-    /// The category of this name, in any case.
+    /// Finds a category by name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let name = name.trim();
@@ -52,14 +52,14 @@ impl Category {
 /// The sum of all ratings, so that their average is exact.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Rating {
-    /// All stars together.
+    /// The sum of all stars.
     pub stars: u64,
-    /// From so many buyers.
+    /// The number of ratings.
     pub count: u64,
 }
 
 impl Rating {
-    /// The average; 0 if nobody rated.
+    /// The average; 0 without ratings.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "far below 2^53 for people")]
     pub fn average(self) -> f64 {
@@ -70,27 +70,27 @@ impl Rating {
     }
 }
 
-/// Something that is or was sold. How many there are is on its [`Shelf`].
+/// An item that is or was on sale. Its stock is in its [`Shelf`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Item {
-    /// Its number, from 1.
+    /// The id, counted from 1.
     pub id: u64,
-    /// Who sells it.
+    /// The seller.
     pub seller: Party,
-    /// Its name.
+    /// The name.
     pub name: Box<str>,
-    /// What kind of thing it is.
+    /// The classic category.
     pub category: Category,
-    /// More about it.
+    /// The description.
     pub description: Box<str>,
-    /// What a unit costs.
+    /// The unit price.
     pub price: Money,
-    /// What buyers think of it.
+    /// The buyers' ratings.
     #[serde(default)]
     pub rating: Rating,
-    /// When it was put on sale.
+    /// The time of listing.
     pub added: Moment,
-    /// Whether it was taken off. The record stays, for old orders and wishes.
+    /// Set once it is withdrawn. The record stays, for old orders and wishes.
     #[serde(default)]
     pub gone: bool,
 }
@@ -103,23 +103,23 @@ impl Entity for Item {
     }
 }
 
-/// Units that are kept for somebody, until a moment.
+/// A reservation of units, with a deadline.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Hold {
-    /// Whose cart, or which unpaid order.
+    /// The holder: a cart's buyer, or an unpaid order.
     pub by: Box<str>,
-    /// How many.
+    /// The number of units.
     pub quantity: i64,
-    /// When they are free again, by themselves.
+    /// The time at which it expires.
     pub until: Moment,
 }
 
-/// How many units there are of an item.
+/// An item's stock and reservations.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Shelf {
-    /// All that were not sold: the sum of the ledger's movements. Never negative.
+    /// The unsold units: the sum of the ledger's movements. Never negative.
     pub stock: i64,
-    /// Some of them are kept for somebody.
+    /// The reservations, including expired ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<Hold>,
 }
@@ -133,7 +133,7 @@ impl Entity for Shelf {
 }
 
 impl Shelf {
-    /// What somebody can have now: all but what is kept for others.
+    /// The units available to a holder: the stock minus others' reservations.
     #[must_use]
     pub fn free_for(&self, somebody: &str, now: Moment) -> i64 {
         let others = self.holds.iter();
@@ -141,13 +141,13 @@ impl Shelf {
         (self.stock - others.map(|hold| hold.quantity).sum::<i64>()).max(0)
     }
 
-    /// What anybody can have now.
+    /// The unreserved units.
     #[must_use]
     pub fn free(&self, now: Moment) -> i64 {
         self.free_for("", now)
     }
 
-    /// Keeps units for somebody, instead of what was kept for them before. 0 keeps none.
+    /// Replaces a holder's reservation. A quantity of 0 releases it.
     pub(crate) fn hold(&mut self, hold: Hold, now: Moment) -> Result<(), Kept> {
         self.holds
             .retain(|other| other.until > now && other.by != hold.by);
@@ -165,7 +165,7 @@ impl Shelf {
         Ok(())
     }
 
-    /// There are so many now. Where more are held, who came last loses some.
+    /// Sets the stock. If more is reserved, the latest reservations shrink.
     fn set(&mut self, stock: i64, now: Moment) {
         self.stock = stock;
         self.holds.retain(|hold| hold.until > now);
@@ -177,7 +177,7 @@ impl Shelf {
         self.holds.retain(|hold| hold.quantity > 0);
     }
 
-    /// Takes units for somebody, from what is kept for them first. On failure says what they can have.
+    /// Removes units, from the holder's reservation first. The error is the number available.
     pub(crate) fn take(&mut self, by: &str, quantity: i64, now: Moment) -> Result<(), i64> {
         let free = self.free_for(by, now);
         if quantity > free {
@@ -193,7 +193,7 @@ impl Shelf {
     }
 }
 
-/// Why units can't be kept for somebody.
+/// The reason why a reservation fails.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Kept {
     TooFew(i64),
@@ -203,9 +203,9 @@ pub(crate) enum Kept {
 /// Counts items, and their changes.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Catalogue {
-    /// The last item's number.
+    /// The highest item id.
     pub items: u64,
-    /// How often an item was added or changed. What changed last is in [`Edit`].
+    /// The number of changes so far. [`Edit`] records hold the latest ones.
     pub edits: u64,
 }
 
@@ -217,12 +217,12 @@ impl Entity for Catalogue {
     }
 }
 
-/// Which item a change was about. Only the last [`EDITS_KEPT`] are there.
+/// An entry of the change log, a ring of [`EDITS_KEPT`] records.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Edit {
     /// The change's number.
     pub edit: u64,
-    /// The item's.
+    /// The changed item.
     pub item: u64,
 }
 
@@ -253,27 +253,27 @@ pub(crate) fn log_edit(draft: &mut Draft<'_>, item: u64) -> Result<u64, Halt> {
     Ok(edit)
 }
 
-/// Something to sell.
+/// The fields of an item that a seller enters.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Goods {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// What kind of thing it is.
+    /// The classic category.
     pub category: Category,
-    /// More about it.
+    /// The description.
     pub description: String,
-    /// How many there are.
+    /// The stock.
     pub quantity: i64,
-    /// What a unit costs.
+    /// The unit price.
     pub price: Money,
 }
 
 impl Goods {
-    /// Texts without blanks around them, and all within its limits.
+    /// Normalizes the texts and validates all fields.
     ///
     /// # Errors
     ///
-    /// When something is missing, or too much.
+    /// When a field is empty or exceeds its limit.
     pub fn checked(mut self) -> Result<Self, Refusal> {
         self.name = normal_name(&self.name);
         self.description = self.description.trim().replace("\r\n", "\n");
@@ -332,7 +332,7 @@ pub(crate) fn check_quantity(quantity: i64, least: i64) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Puts something on sale; returns its number.
+/// Lists an item, and returns its id.
 ///
 /// # Errors
 ///
@@ -364,7 +364,7 @@ pub fn sell(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<u64,
     Ok(id)
 }
 
-/// As [`sell`], also of something that is sold out.
+/// As [`sell`], but allows a quantity of 0.
 ///
 /// # Errors
 ///
@@ -387,18 +387,18 @@ pub fn announce(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<
     Ok(id)
 }
 
-/// What a seller wants to be different; the rest stays.
+/// A partial update of an item; `None` keeps a field.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Change {
-    /// Another name.
+    /// A new name.
     pub name: Option<String>,
-    /// Another kind.
+    /// A new category.
     pub category: Option<Category>,
-    /// Another text.
+    /// A new description.
     pub description: Option<String>,
-    /// Another price, in the item's currency.
+    /// A new price, in the item's currency.
     pub price: Option<i64>,
-    /// So many there are now; 0 is sold out.
+    /// A new stock; 0 is sold out.
     pub quantity: Option<i64>,
 }
 
@@ -416,7 +416,7 @@ impl Change {
     }
 }
 
-/// Changes an item. Returns the task of telling those who wished for it, if there are any.
+/// Updates an item. Returns the task that notifies wishers, if there are any.
 ///
 /// # Errors
 ///
@@ -455,7 +455,7 @@ pub fn update(
     tell_wishers(draft, id, edit, fan)
 }
 
-/// Takes an item off. Orders and wishes keep its name.
+/// Withdraws an item from sale. Orders and wishes keep its name.
 ///
 /// # Errors
 ///

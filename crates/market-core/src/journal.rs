@@ -12,10 +12,10 @@ use crate::key::Key;
 use crate::order::OrderId;
 use crate::{Moment, Money, Party, Refusal};
 
-/// What the keys begin with that name the hours of which the ledger has entries.
+/// The key prefix of the markers for the hours that have ledger entries.
 pub const HOURS: &str = "market/{hour}/";
 
-/// Letters of a moment that name its hour.
+/// The length of a timestamp's prefix up to the hour.
 const HOUR: usize = "2026-12-20T04".len();
 
 /// The hour of a moment, both as texts.
@@ -23,12 +23,12 @@ pub(crate) fn hour(at: &str) -> &str {
     at.get(..HOUR).unwrap_or(at)
 }
 
-/// Where it is noted that the ledger has entries of an hour.
+/// The key of an hour's marker.
 pub(crate) fn hour_key(hour: &str) -> Key {
     Key::among("hour", &[hour])
 }
 
-/// Where the entries of a transaction stand. `turn` tells it from others of the same moment.
+/// The key of a transaction's entries. `turn` distinguishes transactions with one timestamp.
 pub(crate) fn key(at: Moment, turn: &str) -> Key {
     let at = at.to_string();
     key_of(hour(&at), &at, turn)
@@ -38,8 +38,8 @@ pub(crate) fn key_of(hour: &str, at: &str, turn: &str) -> Key {
     Key::tagged(&format!("journal.{hour}"), &[at, turn])
 }
 
-/// What the keys of an hour's entries begin with, by the key that names the hour: those of a date, which may have a
-/// time, or end early. Nothing if the hour isn't of that date.
+/// Returns the key prefix of the entries whose timestamp starts with `date`, in the hour whose
+/// marker has the key `hour`; `None` if that hour has none.
 #[must_use]
 pub fn prefix(hour: &str, date: &str) -> Option<String> {
     let hour = hour.strip_prefix(HOURS)?;
@@ -50,7 +50,7 @@ pub fn prefix(hour: &str, date: &str) -> Option<String> {
     date.starts_with(hour).then(|| prefix + date)
 }
 
-/// What moved.
+/// The kind of a movement.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -58,7 +58,7 @@ pub enum What {
     Listed,
     /// The seller set its quantity or price.
     Updated,
-    /// The seller took it off.
+    /// The seller withdrew it.
     Withdrawn,
     /// Units went to a buyer.
     Sold,
@@ -73,9 +73,9 @@ pub enum What {
 /// One movement.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Entry {
-    /// When.
+    /// The time.
     pub at: Moment,
-    /// What.
+    /// The kind.
     pub what: What,
     /// The item; 0 where money moved.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -83,17 +83,17 @@ pub struct Entry {
     /// Its name.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub name: Box<str>,
-    /// Units that came to the stock, or left it.
+    /// The change in stock.
     #[serde(default)]
     pub by: i64,
-    /// Units there are now.
+    /// The resulting stock.
     #[serde(default)]
     pub left: i64,
     /// The price of a unit, or the money that moved.
     pub money: Money,
-    /// Who did it.
+    /// The seller or the buyer.
     pub who: Party,
-    /// With which order.
+    /// The order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<OrderId>,
 }

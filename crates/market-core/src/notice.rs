@@ -7,10 +7,10 @@ use crate::key::{Key, digits, parts};
 use crate::order::OrderId;
 use crate::{Moment, Money, Party, Refusal};
 
-/// How many notices somebody has had.
+/// A recipient's notification counter.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Inbox {
-    /// The number of the last.
+    /// The latest sequence number.
     pub last: u64,
 }
 
@@ -23,20 +23,20 @@ impl Entity for Inbox {
 }
 
 impl Inbox {
-    /// What the keys of all inboxes begin with, wherever they are.
+    /// The key prefix of all inboxes, across all slots.
     pub const PREFIX: &str = "market/{inbox.";
 }
 
-/// Whose inbox stands under a key, or how far they have heard.
+/// Returns the party of a record whose key starts with one, such as an [`Inbox`].
 #[must_use]
 pub fn whose(key: &str) -> Option<Party> {
     Party::of_id(parts(key).1.first()?)
 }
 
-/// How far somebody who is called back has heard.
+/// A recipient's acknowledged position.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Heard {
-    /// The number of the last notice that was answered.
+    /// The last acknowledged sequence number.
     pub last: u64,
 }
 
@@ -48,88 +48,88 @@ impl Entity for Heard {
     }
 }
 
-/// Something that somebody is told.
+/// A notification.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Notice {
-    /// From 1, without a gap.
+    /// The sequence number, counted from 1 without gaps.
     pub number: u64,
-    /// When it happened.
+    /// The time of the event.
     pub at: Moment,
-    /// What.
+    /// The event.
     pub news: News,
 }
 
-/// What can be told.
+/// The events that parties are notified of.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum News {
-    /// To the seller: somebody bought.
+    /// To the seller: a sale.
     Sold {
-        /// What.
+        /// The item.
         item: u64,
-        /// How many.
+        /// The units sold.
         quantity: i64,
-        /// How many are left.
+        /// The remaining stock.
         left: i64,
-        /// For a unit.
+        /// The unit price.
         price: Money,
-        /// Who.
+        /// The buyer.
         buyer: Party,
-        /// With which order.
+        /// The order.
         order: OrderId,
     },
-    /// To the seller: an order, or the seller's part of it, is off.
+    /// To the seller: the buyer cancelled the order.
     Returned {
-        /// Who bought.
+        /// The buyer.
         buyer: Party,
-        /// With which order.
+        /// The order.
         order: OrderId,
     },
-    /// To who wished for it: its price or quantity was changed.
+    /// To a wisher: the item was updated.
     Changed {
-        /// What.
+        /// The item.
         item: u64,
-        /// How many there are.
+        /// The available units.
         left: i64,
-        /// What it costs.
+        /// The price.
         price: Money,
     },
-    /// To who wished for it: it costs less.
+    /// To a wisher: the price dropped.
     Cheaper {
-        /// What.
+        /// The item.
         item: u64,
-        /// How many there are.
+        /// The available units.
         left: i64,
-        /// What it cost.
+        /// The previous price.
         was: Money,
-        /// What it costs.
+        /// The price.
         price: Money,
     },
-    /// To who wished for it: there are some again.
+    /// To a wisher: the item is available again.
     Back {
-        /// What.
+        /// The item.
         item: u64,
-        /// How many there are.
+        /// The available units.
         left: i64,
-        /// What it costs.
+        /// The price.
         price: Money,
     },
-    /// To who wished for it: it is no longer sold.
+    /// To a wisher: the item was withdrawn.
     Gone {
-        /// What.
+        /// The item.
         item: u64,
     },
-    /// To the buyer: an order of theirs is in another state.
+    /// To the buyer: an order's state changed.
     Order {
-        /// Which.
+        /// The order.
         order: OrderId,
-        /// What happened, in words.
+        /// A description of the change.
         what: Box<str>,
     },
 }
 
 impl News {
-    /// The item that it is about, how many there were, and what it cost.
+    /// The event's item, with its available units and price at the time.
     #[must_use]
     pub const fn item(&self) -> Option<(u64, i64, Money)> {
         match *self {
@@ -147,14 +147,14 @@ impl News {
 }
 
 impl Notice {
-    /// Where a bundle of somebody's notices stands whose last has this number. The first bundle behind
+    /// The key of the bundle whose last notification has this number. The first bundle after
     /// the key of number n has the notice n + 1.
     #[must_use]
     pub fn key(party: &Party, last: u64) -> Key {
         Key::of("notice", &[party.id(), &digits(last)])
     }
 
-    /// What the keys of all of somebody's notices begin with.
+    /// The key prefix of a recipient's notifications.
     #[must_use]
     pub fn prefix(party: &Party) -> String {
         Key::of("notice", &[party.id()]).prefix()

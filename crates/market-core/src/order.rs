@@ -24,16 +24,16 @@ use crate::reserved::put_shelf;
 use crate::shipping::{Charge, Tracking};
 use crate::{Currency, Moment, Money, Party, Refusal, sale};
 
-/// An order's number, as people read it out: `7ZK3-9QWX-M2PD`.
+/// An order number, such as `7ZK3-9QWX-M2PD`.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct OrderId(Box<str>);
 
-/// Crockford's digits: none looks like another.
+/// Crockford's Base32 alphabet, which has no lookalike characters.
 const DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 impl OrderId {
-    /// The order that a buyer's request makes.
+    /// Derives the number from the buyer and the idempotency key.
     #[must_use]
     pub fn of(buyer: &Party, request: &str) -> Self {
         let hash = Sha256::new()
@@ -51,13 +51,13 @@ impl OrderId {
         Self(id.into())
     }
 
-    /// Reads a number as people type it.
+    /// Parses a typed number, ignoring case and surrounding spaces.
     #[must_use]
     pub fn typed(text: &str) -> Self {
         Self(text.trim().to_ascii_uppercase().into())
     }
 
-    /// Its digits.
+    /// The number as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -70,20 +70,20 @@ impl fmt::Display for OrderId {
     }
 }
 
-/// Some units of an item in an order, as they were agreed.
+/// An order line, with the name and price at checkout.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Line {
     /// The item.
     pub item: u64,
-    /// Its name then.
+    /// The item's name.
     pub name: Box<str>,
-    /// Who sold it.
+    /// The seller.
     pub seller: Party,
-    /// How many.
+    /// The number of units.
     pub quantity: i64,
-    /// The price of a unit then.
+    /// The unit price.
     pub price: i64,
-    /// What a coupon took off the line.
+    /// The line's share of a coupon's discount.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub off: i64,
 }
@@ -94,40 +94,40 @@ const fn is_zero(number: &i64) -> bool {
 }
 
 impl Line {
-    /// What it costs, all in all.
+    /// The line's total after the discount.
     #[must_use]
     pub const fn total(&self) -> i64 {
         self.price * self.quantity - self.off
     }
 }
 
-/// How far one seller is with an order.
+/// The state of one seller's part of an order.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PartState {
-    /// The seller has to send it.
+    /// Not shipped yet.
     #[default]
     Open,
-    /// It is on its way, or there.
+    /// Shipped.
     Shipped,
-    /// It is off.
+    /// Cancelled.
     Cancelled,
 }
 
-/// How an order is paid.
+/// An order's payment state.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Pay {
-    /// Buyer and seller settle it themselves, as in the original.
+    /// The buyer pays the seller directly, as in the classic service.
     Direct,
-    /// A provider is to say that it was paid, until a moment.
+    /// Waiting for a provider's webhook.
     Due {
-        /// Which.
+        /// The provider's name.
         provider: Box<str>,
-        /// Until then the goods are held.
+        /// The end of the goods' reservation.
         until: Moment,
     },
-    /// It was.
+    /// Paid through a provider.
     Paid,
     /// The order was cancelled before payment, or a late payment found the goods sold.
     Off,
@@ -136,31 +136,31 @@ pub enum Pay {
 /// An order.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Order {
-    /// Its number.
+    /// The order number.
     pub id: OrderId,
-    /// The key of the request that made it.
+    /// The idempotency key of the request that created it.
     pub request: Box<str>,
-    /// When.
+    /// The time of creation.
     pub at: Moment,
-    /// What was bought.
+    /// The lines, sorted by item.
     pub lines: Vec<Line>,
-    /// How far each seller is, where it isn't [`PartState::Open`].
+    /// The state of each seller's part, unless it is [`PartState::Open`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parts: BTreeMap<Party, PartState>,
-    /// In which money.
+    /// The currency of all amounts.
     pub currency: Currency,
     /// The coupon that was used; cleared when a cancellation returns its use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coupon: Option<Box<str>>,
-    /// How it is paid.
+    /// The payment state.
     pub pay: Pay,
-    /// What a provider took for it.
+    /// The payments that providers reported.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub payments: Vec<Payment>,
-    /// Where it goes.
+    /// The delivery address, as text.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub address: Box<str>,
-    /// The order that the same account made before.
+    /// The same account's previous order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<OrderId>,
     /// The web shop's additions.
@@ -196,10 +196,10 @@ impl Details {
     }
 }
 
-/// The last order of an account. Each names the one before it, so the newest are found without looking through all.
+/// The head of the linked list of an account's orders, newest first.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Latest {
-    /// Its number.
+    /// The order number.
     pub order: OrderId,
 }
 
@@ -212,7 +212,7 @@ impl Entity for Latest {
 }
 
 impl Entity for Order {
-    /// Who bought, and its number.
+    /// The buyer and the order number.
     type Id = (Party, OrderId);
 
     fn key((buyer, id): &(Party, OrderId)) -> Key {
@@ -264,7 +264,7 @@ impl Order {
         self.pay == Pay::Off || self.lines.iter().all(is_cancelled)
     }
 
-    /// The sellers, in the order of their first lines, and how far they are.
+    /// The sellers, in the order of their first lines, with the state of their parts.
     #[must_use]
     pub fn sellers(&self) -> Vec<(&Party, PartState)> {
         let mut sellers: Vec<(&Party, PartState)> = Vec::new();
@@ -276,13 +276,13 @@ impl Order {
         sellers
     }
 
-    /// How far a seller is.
+    /// The state of a seller's part.
     #[must_use]
     pub fn part(&self, seller: &Party) -> PartState {
         self.parts.get(seller).copied().unwrap_or_default()
     }
 
-    /// Whether it has an item that was paid, or needn't be, and not sent back.
+    /// Returns whether the order is settled and has this item in a part that is not cancelled.
     #[must_use]
     pub fn has_delivered(&self, item: u64) -> bool {
         let is_so =
@@ -290,72 +290,72 @@ impl Order {
         matches!(self.pay, Pay::Direct | Pay::Paid) && self.lines.iter().any(is_so)
     }
 
-    /// Whether the goods have left the stock.
+    /// Returns whether the order is paid or direct, so that its goods have left the stock.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
         matches!(self.pay, Pay::Direct | Pay::Paid)
     }
 }
 
-/// Who holds the goods of an unpaid order.
+/// The name under which an unpaid order reserves its goods.
 pub(crate) fn holder(id: &OrderId) -> String {
     format!("o:{id}")
 }
 
-/// Some units of an item that somebody wants.
+/// One line of a purchase request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Wanted {
     /// The item.
     pub item: u64,
-    /// How many.
+    /// The number of units.
     pub quantity: i64,
     /// The price that the buyer saw. A higher one is refused, a lower one taken.
     pub seen: Option<i64>,
 }
 
-/// How a buyer wants to pay.
+/// A payment method.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Method {
     /// Directly to the seller.
     Direct,
-    /// Through a provider, who will tell.
+    /// Through a provider, which reports the result later.
     Later {
-        /// Which.
+        /// The provider's name.
         provider: Box<str>,
-        /// How long the goods are held for it.
+        /// The duration of the goods' reservation.
         patience: Duration,
     },
-    /// A provider has taken the money for this very order.
+    /// A provider has already captured the payment for this order.
     Taken {
-        /// Which.
+        /// The provider's name.
         provider: Box<str>,
-        /// The provider's name for the payment.
+        /// The provider's reference for the payment.
         reference: Box<str>,
-        /// How much.
+        /// The captured amount.
         amount: Money,
     },
 }
 
-/// What somebody wants to buy.
+/// A purchase request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Purchase {
-    /// Who.
+    /// The buyer.
     pub buyer: Party,
-    /// A name for the request: sent again, it is the same order.
+    /// The idempotency key.
     pub request: String,
-    /// What.
+    /// The requested lines.
     pub wanted: Vec<Wanted>,
     /// A coupon's code.
     pub coupon: Option<String>,
-    /// How it is paid.
+    /// The payment method.
     pub method: Method,
 }
 
-/// Buys. The same request again gets the same order.
+/// Creates an order. Repeating the request returns the same order.
 ///
 /// # Errors
 ///
-/// When any of it can't be had: then nothing is bought.
+/// When any line is unavailable; then nothing is bought.
 pub fn buy(draft: &mut Draft<'_>, purchase: &Purchase) -> Result<Order, Halt> {
     buy_with(draft, purchase, &|_, _| Ok(()))
 }
@@ -462,7 +462,7 @@ fn settle(
     }
 }
 
-/// Lines of the same item are one: they draw on one stock.
+/// Merges lines of the same item, which draw on one stock.
 fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
     if wanted.is_empty() {
         return Err(Refusal::invalid("the order has no items"));
@@ -486,7 +486,7 @@ fn merged(wanted: &[Wanted]) -> Result<BTreeMap<u64, Wanted>, Refusal> {
     Ok(all)
 }
 
-/// The lines of an order at the prices of now, and their currency.
+/// Returns the order's lines at current prices, and their currency.
 fn agreed(
     draft: &mut Draft<'_>,
     wanted: &BTreeMap<u64, Wanted>,
@@ -582,7 +582,7 @@ pub(crate) fn hand_over(
     Ok(())
 }
 
-/// Whether an order's goods can be had now by who holds them, or by anybody.
+/// Returns whether the order's reservation and the free stock cover its goods.
 pub(crate) fn can_be_had(draft: &mut Draft<'_>, order: &Order) -> Result<bool, Halt> {
     let keys = order.lines.iter();
     draft.need(keys.flat_map(|line| [Shelf::key(&line.item), Inbox::key(&line.seller)]))?;
@@ -617,7 +617,7 @@ fn hold_all(
     Ok(())
 }
 
-/// Lets go of what is held for an unpaid order.
+/// Releases an unpaid order's reservation.
 pub(crate) fn release(draft: &mut Draft<'_>, order: &Order) -> Result<(), Halt> {
     let holder = holder(&order.id);
     for line in &order.lines {

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::Refusal;
 use crate::limits::WORD_BYTES_MAX;
 
-/// Somebody who sells or buys: known by the address where they listen, as in the original system, or by
-/// the name of their account.
+/// A seller or buyer: a classic client, identified by its listen address, or a web shop account,
+/// identified by its name.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct Party(Box<str>);
@@ -19,11 +19,11 @@ const ADDRESS: &str = "c:";
 const ACCOUNT: char = 'u';
 
 impl Party {
-    /// Who listens at `host:port`.
+    /// The classic client that listens at `host:port`.
     ///
     /// # Errors
     ///
-    /// When it is no address.
+    /// When the address is invalid.
     pub fn at(address: &str) -> Result<Self, Refusal> {
         let address = address.trim();
         let refuse = || {
@@ -50,13 +50,13 @@ impl Party {
         Ok(Self(format!("{ADDRESS}{address}").into()))
     }
 
-    /// Who has the first account of this name.
+    /// The first account with this name.
     #[must_use]
     pub fn account(name: &str) -> Self {
         Self::account_again(name, 1)
     }
 
-    /// Who has the account of this name when others had it before: the second, the third.
+    /// The account that is number `life` among those that have had this name.
     #[must_use]
     pub fn account_again(name: &str, life: u64) -> Self {
         let life = if life > 1 {
@@ -67,7 +67,7 @@ impl Party {
         Self(format!("{ACCOUNT}{life}:{name}").into())
     }
 
-    /// The address, of somebody who is known by one.
+    /// A classic client's address.
     #[must_use]
     pub fn address(&self) -> Option<&str> {
         self.0.strip_prefix(ADDRESS)
@@ -79,7 +79,7 @@ impl Party {
         self.0.split_once(':').map_or("", |(_, name)| name)
     }
 
-    /// Who has this id.
+    /// Parses an id.
     #[must_use]
     pub fn of_id(id: &str) -> Option<Self> {
         let (kind, _) = id.split_once(':')?;
@@ -88,7 +88,7 @@ impl Party {
         (is_account || id.starts_with(ADDRESS)).then(|| Self(id.into()))
     }
 
-    /// As it stands in keys and records.
+    /// The id in keys and records.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.0

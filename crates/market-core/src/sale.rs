@@ -7,26 +7,26 @@ use crate::key::{Key, digits};
 use crate::order::{Order, OrderId};
 use crate::{Moment, Party};
 
-/// Whether a seller has still to do something.
+/// Selects one of a seller's two lists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Todo {
-    /// The goods are to be sent. The oldest comes first.
+    /// Parts to ship, oldest first.
     Open,
-    /// They were, or it is off. The newest comes first.
+    /// Shipped and cancelled parts, newest first.
     Done,
 }
 
-/// A seller's part of an order. How far it is stands in the order.
+/// Refers to a seller's part of an order. The order holds its state.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Sale {
-    /// Who bought.
+    /// The buyer.
     pub buyer: Party,
-    /// With which order.
+    /// The order.
     pub order: OrderId,
 }
 
 impl Entity for Sale {
-    /// The seller, whether there is something to do, the order's date, and its number.
+    /// The seller, the list, the order's date and its number.
     type Id = (Party, Todo, Moment, OrderId);
 
     fn key((seller, todo, at, order): &Self::Id) -> Key {
@@ -39,7 +39,7 @@ impl Entity for Sale {
 }
 
 impl Sale {
-    /// What the keys of a seller's sales begin with.
+    /// The key prefix of one of a seller's lists.
     #[must_use]
     pub fn prefix(seller: &Party, todo: Todo) -> String {
         let todo = match todo {
@@ -50,12 +50,12 @@ impl Sale {
     }
 }
 
-/// Whoever is known by an address has no desk.
+/// Classic sellers have no dashboard.
 fn has_desk(seller: &Party) -> bool {
     seller.address().is_none()
 }
 
-/// The sellers of an order have something to do.
+/// Adds an order to its sellers' open lists.
 pub(crate) fn begin(draft: &mut Draft<'_>, buyer: &Party, order: &Order) {
     for (seller, _) in order.sellers() {
         if has_desk(seller) {
@@ -70,7 +70,7 @@ pub(crate) fn begin(draft: &mut Draft<'_>, buyer: &Party, order: &Order) {
     }
 }
 
-/// A seller has done what there was to do.
+/// Moves an order to a seller's completed list.
 pub(crate) fn end(
     draft: &mut Draft<'_>,
     seller: &Party,

@@ -15,13 +15,13 @@ use crate::notice::{Inbox, News};
 use crate::order::{Order, OrderId};
 use crate::{Moment, Money, Party, Refusal};
 
-/// What the keys of all tasks begin with.
+/// The key prefix of all fan-out tasks.
 pub const FANS: &str = "market/{fan}/";
 
-/// How many wished for an item, over time.
+/// Counts the wishes for an item.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Wishers {
-    /// All that were ever noted: page by page.
+    /// All wishes ever made, including removed ones. It determines the next wish's page.
     pub noted: u64,
 }
 
@@ -33,11 +33,11 @@ impl Entity for Wishers {
     }
 }
 
-/// Some of those who wish for an item.
+/// One page of an item's wishers.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(transparent)]
 pub struct WishPage {
-    /// Who.
+    /// The wishers.
     pub parties: Vec<Party>,
 }
 
@@ -55,14 +55,14 @@ impl Entity for WishPage {
 pub struct Wish {
     /// The page that has it.
     pub page: u64,
-    /// When it was made.
+    /// The time of the wish.
     pub at: Moment,
-    /// What the item cost then.
+    /// The item's price at that time.
     pub price: Money,
 }
 
 impl Entity for Wish {
-    /// Who, and the item.
+    /// The wisher and the item.
     type Id = (Party, u64);
 
     fn key((party, item): &(Party, u64)) -> Key {
@@ -71,14 +71,14 @@ impl Entity for Wish {
 }
 
 impl Wish {
-    /// What the keys of all of somebody's wishes begin with. Their ends are the items' numbers.
+    /// The key prefix of a party's wishes. The keys end in the items' ids.
     #[must_use]
     pub fn prefix(party: &Party) -> String {
         Key::of("wish", &[party.id()]).prefix()
     }
 }
 
-/// Notes a wish. Doing it twice is doing it once.
+/// Adds an item to a wish list. It is idempotent.
 ///
 /// # Errors
 ///
@@ -105,7 +105,7 @@ pub fn wish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Halt>
     Ok(())
 }
 
-/// Takes a wish back.
+/// Removes an item from a wish list.
 ///
 /// # Errors
 ///
@@ -123,7 +123,7 @@ pub fn unwish(draft: &mut Draft<'_>, buyer: &Party, item: u64) -> Result<(), Hal
     Ok(())
 }
 
-/// Which task: about which change of which item.
+/// Identifies a fan-out task.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct FanId {
     /// The item.
@@ -133,7 +133,7 @@ pub struct FanId {
 }
 
 impl FanId {
-    /// The task that stands under a key.
+    /// Parses a task's key.
     #[must_use]
     pub fn of_key(key: &str) -> Option<Self> {
         let (item, edit) = key.strip_prefix(FANS)?.split_once('/')?;
@@ -144,20 +144,20 @@ impl FanId {
     }
 }
 
-/// The task of telling who wished for an item that it was changed.
+/// The task that notifies an item's wishers of a change.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Fan {
-    /// What it cost before.
+    /// The price before the change.
     pub was: Money,
-    /// What it costs since.
+    /// The price after it.
     pub price: Money,
-    /// How many could be had then.
+    /// The units available after it.
     pub left: i64,
-    /// Whether there were none before.
+    /// Set if none were available before.
     pub back: bool,
-    /// Whether it was taken off.
+    /// Set if the item was withdrawn.
     pub gone: bool,
-    /// The next page to tell.
+    /// The next page of wishers to notify.
     pub page: u64,
 }
 
@@ -170,8 +170,8 @@ impl Entity for Fan {
 }
 
 impl Fan {
-    /// What this says to one who wished. The original tells every update and no removal; who has an
-    /// account hears what is worth it.
+    /// The notification for one wisher. Classic clients get every update and no withdrawal;
+    /// accounts get price drops, restocks and withdrawals.
     fn news(&self, party: &Party, item: u64) -> Option<News> {
         let Self {
             was, price, left, ..
@@ -196,7 +196,7 @@ impl Fan {
     }
 }
 
-/// Tells the next page of wishers; returns whether there are more.
+/// Notifies the next page of wishers; returns whether there are more.
 ///
 /// # Errors
 ///
@@ -225,7 +225,7 @@ pub fn tell(draft: &mut Draft<'_>, id: FanId) -> Result<bool, Halt> {
     Ok(true)
 }
 
-/// What somebody gave an item.
+/// One buyer's rating of an item.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Rated {
     /// From 1 to 5.
@@ -233,7 +233,7 @@ pub struct Rated {
 }
 
 impl Entity for Rated {
-    /// The item, and who.
+    /// The item and the buyer.
     type Id = (u64, Party);
 
     fn key((item, party): &(u64, Party)) -> Key {
@@ -287,8 +287,8 @@ pub(crate) fn retract_rating(
     Ok(())
 }
 
-/// Rates an item, once. `bought` names the order that proves that it was bought; the original asks for
-/// none.
+/// Rates an item, once per buyer. `bought` is the order that proves the purchase; classic buyers
+/// need none.
 ///
 /// # Errors
 ///
