@@ -10,11 +10,11 @@ use crate::limits::{COUPONS_MAX, HOLDS_MAX, WORD_BYTES_MAX};
 use crate::order::{Order, OrderId};
 use crate::{Moment, Money, Party, Refusal};
 
-/// What a coupon takes off.
+/// A coupon's discount.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Off {
-    /// So many hundredths.
+    /// A percentage.
     Percent(u8),
     /// An amount.
     Amount(Money),
@@ -23,37 +23,60 @@ pub enum Off {
 /// A use that waits for a payment.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Pending {
-    /// Whose.
+    /// The buyer.
     pub buyer: Party,
-    /// For which order.
+    /// The unpaid order.
     pub order: OrderId,
-    /// Until then it counts.
+    /// The time at which it expires.
     pub until: Moment,
 }
 
 /// A coupon.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Coupon {
-    /// Whose goods it is for.
+    /// The seller to whose items it applies.
     pub seller: Party,
-    /// What it takes off.
+    /// The discount.
     pub off: Off,
-    /// Orders of at least so much of the seller's goods.
+    /// The minimum price of the seller's lines.
     #[serde(default)]
     pub least: i64,
-    /// It ends then.
+    /// The time at which it ends.
     #[serde(default)]
     pub until: Option<Moment>,
-    /// How often it can be used.
+    /// The limit on uses in total.
     pub uses_max: u64,
-    /// How often one buyer can use it.
+    /// The limit on uses per buyer.
     pub buyer_uses_max: u64,
-    /// How often it was.
+    /// The number of uses by settled orders.
     #[serde(default)]
     pub used: u64,
-    /// Uses that may still come to nothing.
+    /// The uses by unpaid orders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<Pending>,
+}
+
+impl Coupon {
+    /// Returns the discount on `goods`, the price of its seller's lines. Usage limits are checked
+    /// only at checkout.
+    ///
+    /// # Errors
+    ///
+    /// When the coupon has ended or does not apply.
+    pub fn discount(&self, code: &str, goods: Money, now: Moment) -> Result<i64, Refusal> {
+        let refuse = |why: &str| Err(Refusal::State(format!("coupon {code}: {why}").into()));
+        if self.until.is_some_and(|end| end <= now) {
+            return refuse("it has ended");
+        }
+        if goods.minor == 0 || goods.minor < self.least {
+            return refuse("the order has too little of its seller's goods");
+        }
+        match self.off {
+            Off::Percent(percent) => Ok(share(goods.minor, i64::from(percent), 100)),
+            Off::Amount(off) if off.currency == goods.currency => Ok(off.minor.min(goods.minor)),
+            Off::Amount(_) => refuse("it is in another currency"),
+        }
+    }
 }
 
 impl Entity for Coupon {
@@ -65,15 +88,15 @@ impl Entity for Coupon {
     }
 }
 
-/// How often a buyer has used a coupon.
+/// One buyer's uses of a coupon.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct CouponUse {
-    /// So often.
+    /// The number of uses.
     pub used: u64,
 }
 
 impl Entity for CouponUse {
-    /// The code, and who.
+    /// The code and the buyer.
     type Id = (Box<str>, Party);
 
     fn key((code, party): &(Box<str>, Party)) -> Key {
@@ -84,7 +107,7 @@ impl Entity for CouponUse {
 /// The codes of a seller's coupons.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Issued {
-    /// In the order in which they were made.
+    /// The codes, oldest first.
     pub codes: Vec<Box<str>>,
 }
 
@@ -96,11 +119,11 @@ impl Entity for Issued {
     }
 }
 
-/// Makes a coupon.
+/// Issues a coupon.
 ///
 /// # Errors
 ///
-/// When there is one of this code, or it makes no sense.
+/// When the code exists, or a value is invalid.
 pub fn issue(draft: &mut Draft<'_>, code: &str, coupon: &Coupon) -> Result<(), Halt> {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     let code = code.trim();
@@ -156,25 +179,14 @@ pub(crate) fn redeem(
     until: Option<Moment>,
 ) -> Result<(), Halt> {
     let code = code.trim().to_uppercase();
-    let refuse = |why: &str| Halt::from(Refusal::State(format!("coupon {code}: {why}").into()));
     let user = (code.as_str().into(), buyer.clone());
     draft.need([Coupon::key(&code), CouponUse::key(&user)])?;
     let coupon = draft.get::<Coupon>(&code)?;
     let coupon = coupon.ok_or_else(|| Refusal::Unknown(format!("coupon {code}").into()))?;
-    if coupon.until.is_some_and(|end| end <= draft.now()) {
-        return Err(refuse("it has ended"));
-    }
     let lines = order.lines.iter_mut();
     let mut lines: Vec<_> = lines.filter(|line| line.seller == coupon.seller).collect();
     let sum: i64 = lines.iter().map(|line| line.total()).sum();
-    if sum == 0 || sum < coupon.least {
-        return Err(refuse("the order has too little of its seller's goods"));
-    }
-    let off = match coupon.off {
-        Off::Percent(percent) => share(sum, i64::from(percent), 100),
-        Off::Amount(amount) if amount.currency == order.currency => amount.minor.min(sum),
-        Off::Amount(_) => return Err(refuse("it is in another currency")),
-    };
+    let off = coupon.discount(&code, Money::new(sum, order.currency), draft.now())?;
     // What rounding leaves goes off the last line.
     let (mut left, mut rest) = (off, sum);
     for line in &mut lines {
@@ -247,7 +259,7 @@ pub(crate) fn claim(
     Ok(())
 }
 
-/// An order is off before it was paid: its coupon can be used again.
+/// Releases the coupon use of an order that is cancelled before payment.
 pub(crate) fn give_back(draft: &mut Draft<'_>, buyer: &Party, order: &Order) -> Result<(), Halt> {
     let Some(code) = &order.coupon else {
         return Ok(());

@@ -1,5 +1,8 @@
 //! Fictional sellers, items and ratings for `kontiki market demo`.
 
+mod artwork;
+mod shop;
+
 use std::sync::Arc;
 
 use kv::accounts::PeopleError;
@@ -14,6 +17,8 @@ use crate::web::{Site, party_of};
 pub const PASSWORD: &str = "play money";
 /// Somebody who hasn't bought anything yet.
 pub const BUYER: &str = "guest";
+/// The administrator.
+pub const ADMINISTRATOR: &str = "admin";
 
 /// Name, description, price, quantity.
 type Sample = (&'static str, &'static str, i64, i64);
@@ -249,9 +254,12 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
                 quantity: *quantity,
                 price: Money::new(*price, shop.currency),
             };
-            let seller = seller.clone();
-            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &seller, &goods);
+            let owner = seller.clone();
+            let rule = move |draft: &mut Draft<'_>| goods::announce(draft, &owner, &goods);
             let id = shop.counter.run(rule).await?;
+            if let Some(drawing) = artwork::of(name) {
+                site.add_artwork(&seller, id, drawing).await?;
+            }
             let given = STARS[usize::try_from(id).unwrap_or(0) % STARS.len()];
             for (port, stars) in (1..).zip(given) {
                 let party = Party::at(&format!("demo:{port}"))?;
@@ -260,7 +268,7 @@ pub(crate) async fn fill(site: &Arc<Site>) -> Result<(), DemoError> {
             }
         }
     }
-    Ok(())
+    shop::furnish(site).await
 }
 
 async fn join(site: &Site, name: &str, roles: &[&str]) -> Result<Party, PeopleError> {

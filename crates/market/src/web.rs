@@ -4,16 +4,22 @@
 //! nothing. `live.js` adds notifications to an open page.
 
 mod account;
+mod admin;
 mod books;
 mod cart;
 mod desk;
+mod email;
 mod fields;
 mod frame;
 mod goods;
+mod legal;
 mod news;
 mod oops;
+mod order_list;
 mod orders;
 mod pay;
+mod pictures;
+mod stripe;
 mod visitor;
 
 use core::future::Future;
@@ -36,6 +42,7 @@ use self::oops::Oops;
 pub(crate) use self::pay::Payments;
 pub use self::pay::{Provider, demo::provider as demo_provider};
 pub(crate) use self::visitor::{ADMIN, SELLER, Visitors, party_of};
+use crate::integrations::Services;
 use crate::shop::Shop;
 
 /// Bytes of a form: a description of the greatest length, each byte escaped.
@@ -51,6 +58,7 @@ pub(crate) struct Site {
     pub(crate) shop: Arc<Shop>,
     pub(crate) visitors: Visitors,
     pub(crate) payments: Payments,
+    pub(crate) services: Services,
 }
 
 /// A page, or why there is none.
@@ -103,6 +111,11 @@ fn routes() -> Router<Arc<Site>> {
         .route("/sellers", get(goods::seller))
         .route("/cart", get(cart::show).post(cart::change))
         .route("/cart/agree", post(cart::accept))
+        .route("/legal/{slug}", get(legal::show))
+        .route(
+            "/cart/review",
+            get(async || see("/cart")).post(cart::review),
+        )
         .route("/cart/order", post(cart::order))
         .route("/orders", get(orders::list))
         .route("/orders/{id}", get(orders::show))
@@ -116,7 +129,13 @@ fn routes() -> Router<Arc<Site>> {
         .route("/desk/new", get(desk::blank).post(desk::sell))
         .route("/desk/items/{id}", get(desk::edit).post(desk::change))
         .route("/desk/items/{id}/remove", post(desk::remove))
-        .route("/desk/orders", post(desk::handle))
+        .route("/desk/items/{id}/variants", post(desk::add_variant))
+        .route("/desk/order", get(desk::order::show))
+        .route("/desk/orders", get(order_list::own).post(desk::order::act))
+        .route(
+            "/desk/shipping",
+            get(desk::rates::show).post(desk::rates::change),
+        )
         .route("/desk/coupons", post(desk::issue))
         .route("/desk/coupons/end", post(desk::end_coupon))
         .route("/desk/terms", post(desk::tell))
@@ -130,7 +149,23 @@ fn routes() -> Router<Arc<Site>> {
         .route("/payments/{provider}", post(pay::hear))
         .route("/payments/{provider}/refunds", get(pay::owed))
         .route("/payments/{provider}/refunded", post(pay::given_back))
+        .merge(integration_routes())
+        .merge(admin::routes())
         .fallback(nowhere)
+}
+
+/// The pages for pictures, Stripe and e-mail.
+fn integration_routes() -> Router<Arc<Site>> {
+    Router::new()
+        .route(
+            "/desk/items/{id}/pictures",
+            get(pictures::manage).post(pictures::upload),
+        )
+        .route("/desk/items/{id}/pictures/arrange", post(pictures::arrange))
+        .route("/orders/{id}/paid", get(stripe::returned))
+        .route("/me/email", post(email::change))
+        .route("/forgot", get(email::forgot_form).post(email::forgot))
+        .route("/reset", get(email::reset_form).post(email::reset))
 }
 
 async fn nowhere() -> Oops {
@@ -178,7 +213,9 @@ pub(crate) async fn serve(
 ) -> io::Result<()> {
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
+        .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
+        .merge(pictures::files())
         .with_state(site)
         .merge(files())
         .layer(from_fn(guard));

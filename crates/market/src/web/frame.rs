@@ -2,20 +2,42 @@
 //!
 //! `maud` escapes all user text, and `dir="auto"` isolates its writing direction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::{Request, State};
 use axum::http::header;
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use market_core::cart::Cart;
-use market_core::goods::{Category, Item, Rating};
+use market_core::goods::Rating;
 use market_core::notice::{Heard, Inbox};
+use market_core::settings::Settings;
 use market_core::{Moment, Refusal};
 use maud::{DOCTYPE, Markup, html};
 
 use super::Site;
 use super::fields::in_address;
 use super::oops::{sentence, status};
+pub(super) use super::pictures::small as picture;
 use super::visitor::{ADMIN, SELLER, Visitor, party_of};
+
+tokio::task_local! {
+    /// The settings for the request that is being served. An error page is rendered where no
+    /// state is at hand, and still shows the shop's name.
+    static SETTINGS: Arc<Settings>;
+}
+
+/// Middleware that makes the cached settings available to every [`Frame`].
+pub(super) async fn with_settings(
+    State(site): State<Arc<Site>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    SETTINGS
+        .scope(site.shop.catalogue.settings(), next.run(request))
+        .await
+}
 
 /// What the frame tells about who asks.
 #[derive(Debug, Default)]
@@ -45,10 +67,13 @@ impl Site {
         )?;
         let last = inbox.unwrap_or_default().last;
         let lines = cart.unwrap_or_default().lines;
+        let settings = self.shop.catalogue.settings();
+        let owner = settings.owner.as_ref();
         Ok(Frame {
             name: Some(person.name.clone()),
             is_admin: person.has_role(ADMIN),
-            is_seller: person.has_role(SELLER),
+            is_seller: person.has_role(SELLER)
+                || owner.is_some_and(|owner| *owner == party || person.has_role(ADMIN)),
             cart: lines.iter().map(|line| line.quantity).sum(),
             news: last.saturating_sub(heard.unwrap_or_default().last),
             last,
@@ -60,6 +85,7 @@ impl Site {
 impl Frame {
     /// A whole page.
     pub(super) fn page(&self, title: &str, main: &Markup) -> Response {
+        let settings = SETTINGS.try_with(Arc::clone).unwrap_or_default();
         let page = html! {
             (DOCTYPE)
             html lang="en" {
@@ -67,19 +93,23 @@ impl Frame {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     meta name="color-scheme" content="light dark";
-                    title { (title) " \u{b7} Kontiki Market" }
+                    title { (title) " \u{b7} " (settings.name) }
                     link rel="stylesheet" href="/style.css";
                     link rel="icon" href="/icon.svg" type="image/svg+xml";
                     script src="/live.js" defer data-after=[self.name.as_ref().map(|_| self.last)] {}
                 }
                 body {
                     a.skip href="#main" { "To the content" }
-                    (self.top())
+                    (self.top(&settings))
                     main #main { (main) }
                     footer {
-                        p {
+                        p { strong dir="auto" { (settings.name) } " " bdi { (settings.contact) } }
+                        nav aria-label="About the shop" {
+                            @for kind in &settings.pages {
+                                a href=(format_args!("/legal/{}", kind.slug())) { (kind.title()) }
+                            }
                             @if self.is_seller { a href="/desk" { "Your shop" } }
-                            @else { "You have something to sell? " a href="/desk" { "Open a shop of your own" } }
+                            @else if settings.owner.is_none() { a href="/desk" { "Open a shop of your own" } }
                         }
                     }
                     div #told role="status" {}
@@ -111,10 +141,10 @@ impl Frame {
         response
     }
 
-    fn top(&self) -> Markup {
+    fn top(&self, settings: &Settings) -> Markup {
         html! {
             header.top {
-                a.brand href="/" { (sail()) "Market" }
+                a.brand href="/" { (sail()) bdi { (settings.name) } }
                 form.search action="/" role="search" {
                     input type="search" name="q" value=(self.searched) placeholder="Search everything"
                         aria-label="Search" maxlength="200" dir="auto";
@@ -126,8 +156,8 @@ impl Frame {
                         a href="/news" { "News" (count("news", self.news)) }
                         a href="/orders" { "Orders" }
                         a href="/wishes" { "Wishes" }
-                        a href="/desk" { "Sell" }
-                        @if self.is_admin { a href="/books" { "Books" } }
+                        @if self.is_seller || settings.owner.is_none() { a href="/desk" { "Sell" } }
+                        @if self.is_admin { a href="/admin/orders" { "Admin" } }
                         a.me href="/me" dir="auto" { (name) }
                     } @else {
                         a href="/cart" { "Cart" }
@@ -153,25 +183,6 @@ fn sail() -> Markup {
     }
 }
 
-/// A picture of what kind of thing an item is, in colours of its own.
-pub(super) fn picture(item: &Item) -> Markup {
-    let hue = item.id * 137 % 360;
-    let lines = match item.category {
-        Category::Electronics => "M68 26v20M92 26v20M56 46h48v14a24 24 0 0 1-48 0zM80 84v16",
-        Category::Fashion => "M62 30L40 42l8 18 10-5v37h44V55l10 5 8-18-22-12c-5 10-31 10-36 0z",
-        Category::Others => {
-            "M48 52h64v40H48zM44 38h72v14H44zM80 38v54M80 38c-8-18-28-12-20 0M80 38c8-18 28-12 20 0"
-        }
-    };
-    html! {
-        svg.picture viewBox="0 0 160 120" aria-hidden="true" {
-            rect width="160" height="120" fill=(format_args!("hsl({hue} 60% 86%)")) {}
-            path d=(lines) fill="none" stroke=(format_args!("hsl({hue} 45% 36%)"))
-                stroke-width="4" stroke-linejoin="round" stroke-linecap="round" {}
-        }
-    }
-}
-
 /// What buyers think of an item.
 pub(super) fn stars(rating: Rating) -> Markup {
     let average = rating.average();
@@ -184,6 +195,17 @@ pub(super) fn stars(rating: Rating) -> Markup {
                 span aria-hidden="true" { "\u{2605} " }
                 (format_args!("{average:.1}")) " "
                 span.quiet { "(" (rating.count) ")" }
+            }
+        }
+    }
+}
+
+/// The navigation among related pages, each given as its path and title.
+pub(super) fn tabs(label: &str, pages: &[(&str, &str)], current: &str) -> Markup {
+    html! {
+        nav.tabs aria-label=(label) {
+            @for (path, title) in pages {
+                a href=(path) aria-current=[(*path == current).then_some("page")] { (title) }
             }
         }
     }
@@ -226,7 +248,7 @@ mod tests {
             searched: "\"><img src=x>".to_owned(),
             ..Frame::default()
         };
-        let page = frame.top().into_string();
+        let page = frame.top(&Settings::default()).into_string();
         assert!(
             !page.contains("<script>") && !page.contains("<img"),
             "{page}"

@@ -4,12 +4,17 @@
     reason = "tests: helpers are not recognised as such"
 )]
 
+mod admin;
 mod audit;
 mod browser;
 mod classic;
 mod import;
+mod mail;
 mod notifications;
 mod pages;
+mod pictures;
 mod released;
+mod stripe;
+mod stripe_api;
 mod web;
 mod world;
