@@ -1,5 +1,6 @@
 //! `kontiki geo`: the multi-region store.
 
+mod backup;
 mod commands;
 mod serve;
 mod status;
@@ -10,13 +11,12 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use geo::proto::query_client::QueryClient;
-use geo::{Always, Client};
+use geo::{Always, Client, Signature, SignedStub};
 use listen::{Demand, Tls};
 use tonic::Code;
-use tonic::transport::Channel;
 
 use crate::error::Hint;
+use crate::secret;
 
 /// Arguments of `kontiki geo`.
 #[derive(Args, Debug)]
@@ -52,6 +52,10 @@ enum GeoCommand {
     Status(status::StatusArgs),
     /// Remove a region that will never return. Its coins pass to the remaining regions.
     Forget(commands::ForgetArgs),
+    /// Save a consistent backup of a running region.
+    Backup(backup::BackupArgs),
+    /// Create a region's data directory from a backup.
+    Restore(backup::RestoreArgs),
 }
 
 /// The connection flags of client commands.
@@ -65,22 +69,47 @@ struct At {
         value_name = "ADDR"
     )]
     address: String,
+    #[command(flatten)]
+    login: Login,
+}
+
+/// The TLS and authentication flags of a geo store's clients.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Login {
+    /// The user, if the store has users; the password is in `KONTIKI_PASSWORD`, or prompted for
+    #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]
+    user: Option<String>,
+    /// A file whose first line is the password
+    #[arg(long, env = "KONTIKI_PASSWORD_FILE", value_name = "FILE")]
+    password_file: Option<PathBuf>,
     /// Use TLS: ca.crt in this directory is the trusted CA, tls.crt and tls.key the client's identity
     #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
 }
 
+impl Login {
+    /// A client of the actor at `address`.
+    pub(crate) fn client(&self, address: &str) -> Result<Client> {
+        let mut client = Client::new(Always::new(address));
+        if let Some(dir) = &self.tls_dir {
+            client = client.with_tls(Tls::open(dir, Demand::Always)?);
+        }
+        if let Some(user) = &self.user {
+            let (file, question) = (self.password_file.as_ref(), format!("password of {user}"));
+            let password = secret::password("KONTIKI_PASSWORD", file, &question)?;
+            client = client.with_credentials(Signature::new(user, &password));
+        }
+        Ok(client)
+    }
+}
+
 impl At {
     fn client(&self) -> Result<Client> {
-        let client = Client::new(Always::new(&self.address));
-        Ok(match &self.tls_dir {
-            Some(dir) => client.with_tls(Tls::open(dir, Demand::Always)?),
-            None => client,
-        })
+        self.login.client(&self.address)
     }
 
-    fn stub(&self) -> Result<QueryClient<Channel>> {
-        self.answer(self.client()?.stub())
+    fn stub(&self) -> Result<SignedStub> {
+        self.answer(self.client()?.signed_stub())
     }
 
     /// An answer, or an error that says what to do.
@@ -94,6 +123,9 @@ impl At {
                 }
                 Code::Unimplemented => {
                     "this is the port for other regions: its actors are on the ports after it"
+                }
+                Code::Unauthenticated => {
+                    "name a user with --user; the password is in KONTIKI_PASSWORD, or prompted for"
                 }
                 Code::Aborted => "check the outcome before retrying, or retry with the same --idempotency-key",
                 _ => return anyhow::anyhow!("{}", status.message().to_owned()),
@@ -119,6 +151,8 @@ pub(crate) async fn run(args: GeoArgs) -> Result<ExitCode> {
         GeoCommand::Conflicts(args) => commands::conflicts(args).await,
         GeoCommand::Status(args) => status::run(args).await,
         GeoCommand::Forget(args) => commands::forget(args).await,
+        GeoCommand::Backup(args) => backup::backup(args).await,
+        GeoCommand::Restore(args) => backup::restore(&args),
     }
 }
 

@@ -13,6 +13,7 @@
 
 mod change;
 mod codec;
+mod counter;
 mod feed;
 mod fuzz;
 mod marks;
@@ -31,6 +32,7 @@ mod vector;
 
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
+pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};

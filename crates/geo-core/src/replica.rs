@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Reader, Writer};
+use crate::counter::CounterPart;
 use crate::message::{Down, Session};
 use crate::planted::planted;
 use crate::region::{AHEAD_MAX_MS, LOST_WRITERS_MAX, LostWrites};
@@ -335,6 +336,12 @@ impl Replica {
         self.identity.origin
     }
 
+    /// The ID of this replica's part of every counter.
+    #[must_use]
+    pub const fn writer(&self) -> u64 {
+        self.identity.writer
+    }
+
     /// The wall's clock, put right.
     #[must_use]
     pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
@@ -386,8 +393,13 @@ impl Replica {
 
     fn sum(&self, counter: &[u8]) -> i128 {
         let prefix = joined(counter, b"");
-        let parts = self.table.range(Space::Count, &prefix, None);
-        parts.map(|(_, entry)| i128::from(part_of(entry))).sum()
+        let keys = self.table.range(Space::Count, &prefix, None);
+        let parts = CounterPart::collect(keys.filter_map(|(name, entry)| {
+            let value = entry.value.as_deref()?;
+            Some((&name[prefix.len()..], entry.stamp.time, value))
+        }));
+        let amounts = parts.iter().filter_map(CounterPart::amount);
+        amounts.map(i128::from).sum()
     }
 
     /// The distinct names of the counters, sets or accounts in a space that follow `after`. The

@@ -250,6 +250,16 @@ impl Table {
         names.filter_map(move |name| Some(&self.slot(space, name)?.change))
     }
 
+    /// The keys of a kind from a bound on, in order, including deleted ones.
+    pub fn starting_at<'a>(
+        &'a self,
+        space: Space,
+        start: Bound<&[u8]>,
+    ) -> impl Iterator<Item = &'a Change> + use<'a> {
+        let names = self.kinds[space.number()].names.listed(start);
+        names.filter_map(move |name| Some(&self.slot(space, name)?.change))
+    }
+
     /// Every key of every kind, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Entry)> {
         self.all()

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use batch::{Answer, Answers, Batch, Collection, Event, Operation, Refusal};
-pub use hub::{Health, Hub, HubMessage};
-pub use query::{Query, QueryMessage, Unsent, WISH_AGAIN};
+pub use hub::{Health, Hub, HubMessage, Snapshot};
+pub(crate) use query::Mode;
+pub use query::{Query, QueryMessage, Transaction, Unsent, WISH_AGAIN};
 
 /// What to do when a record is durable, or can't be.
 pub type Receipt = Box<dyn FnOnce(Result<(), Arc<str>>) + Send>;

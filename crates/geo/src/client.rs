@@ -5,10 +5,15 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use listen::Tls;
 use listen::grpc::Connector;
 use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
@@ -58,9 +63,38 @@ pub type Session = Bytes;
 #[derive(Clone)]
 pub struct Client {
     router: Arc<dyn Router>,
-    connections: Arc<Mutex<BTreeMap<String, QueryClient<Channel>>>>,
+    connections: Arc<Mutex<BTreeMap<String, Channel>>>,
     session: Option<Arc<Mutex<Session>>>,
     tls: Option<Tls>,
+    signature: Signature,
+}
+
+/// A stub whose calls carry the client's credentials.
+pub type SignedStub = QueryClient<InterceptedService<Channel, Signature>>;
+
+/// Adds a user's name and password, if there are any, to every call.
+#[derive(Clone, Debug, Default)]
+pub struct Signature(Option<AsciiMetadataValue>);
+
+impl Signature {
+    /// The credentials of a user.
+    #[must_use]
+    pub fn new(user: &str, password: &str) -> Self {
+        let header = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        // Base64 is always a valid header value.
+        let mut header = header.parse::<AsciiMetadataValue>().ok();
+        header.iter_mut().for_each(|it| it.set_sensitive(true));
+        Self(header)
+    }
+}
+
+impl Interceptor for Signature {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(header) = &self.0 {
+            (request.metadata_mut()).insert("authorization", header.clone());
+        }
+        Ok(request)
+    }
 }
 
 impl Client {
@@ -72,6 +106,7 @@ impl Client {
             connections: Arc::default(),
             session: None,
             tls: None,
+            signature: Signature::default(),
         }
     }
 
@@ -90,6 +125,13 @@ impl Client {
         self
     }
 
+    /// Authenticates every call as a user.
+    #[must_use]
+    pub fn with_credentials(mut self, signature: Signature) -> Self {
+        self.signature = signature;
+        self
+    }
+
     /// What it has seen and written; empty without a session.
     #[must_use]
     pub fn session(&self) -> Session {
@@ -98,16 +140,41 @@ impl Client {
             .map_or_else(Bytes::new, |session| session.lock().clone())
     }
 
-    /// The stub for the next call, for what this type has no method for.
+    /// A stub for the next call, without the client's credentials.
     ///
     /// # Errors
     ///
-    /// When the router's address is none.
+    /// If the router's address is invalid.
     pub fn stub(&self) -> Result<QueryClient<Channel>, Status> {
+        Ok(QueryClient::new(self.channel()?).max_decoding_message_size(ANSWER_BYTES))
+    }
+
+    /// A stub for the next call, for the operations that this type has no method for.
+    ///
+    /// # Errors
+    ///
+    /// If the router's address is invalid.
+    pub fn signed_stub(&self) -> Result<SignedStub, Status> {
+        Ok(QueryClient::new(self.signed_channel()?).max_decoding_message_size(ANSWER_BYTES))
+    }
+
+    /// The connection for the next call, for other services on an actor's port.
+    ///
+    /// # Errors
+    ///
+    /// If the router's address is invalid.
+    pub fn signed_channel(&self) -> Result<InterceptedService<Channel, Signature>, Status> {
+        Ok(InterceptedService::new(
+            self.channel()?,
+            self.signature.clone(),
+        ))
+    }
+
+    fn channel(&self) -> Result<Channel, Status> {
         let address = self.router.next_address();
         let mut connections = self.connections.lock();
-        if let Some(stub) = connections.get(&address) {
-            return Ok(stub.clone());
+        if let Some(channel) = connections.get(&address) {
+            return Ok(channel.clone());
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint
@@ -120,9 +187,8 @@ impl Client {
             }
             None => endpoint.connect_lazy(),
         };
-        let stub = QueryClient::new(channel).max_decoding_message_size(ANSWER_BYTES);
-        connections.insert(address, stub.clone());
-        Ok(stub)
+        connections.insert(address, channel.clone());
+        Ok(channel)
     }
 
     fn saw(&self, seen: &Session) {
@@ -143,7 +209,7 @@ impl Client {
             key: key.into(),
             session: self.session(),
         };
-        let response = self.stub()?.get(request).await?.into_inner();
+        let response = self.signed_stub()?.get(request).await?.into_inner();
         self.saw(&response.session);
         Ok(Some(response.value).filter(|_| response.found))
     }
@@ -159,7 +225,7 @@ impl Client {
             value: value.into(),
             session: self.session(),
         };
-        let response = self.stub()?.put(request).await?.into_inner();
+        let response = self.signed_stub()?.put(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
     }
@@ -174,7 +240,7 @@ impl Client {
             key: key.into(),
             session: self.session(),
         };
-        let response = self.stub()?.delete(request).await?.into_inner();
+        let response = self.signed_stub()?.delete(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
     }
@@ -195,7 +261,7 @@ impl Client {
             limit: 0,
             session: self.session(),
         };
-        let response = self.stub()?.list(request).await?.into_inner();
+        let response = self.signed_stub()?.list(request).await?.into_inner();
         self.saw(&response.session);
         let entries = response
             .entries

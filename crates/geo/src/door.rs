@@ -1,40 +1,48 @@
 //! One actor's gRPC frontend.
 
+mod backup;
+mod guard;
 mod pipeline;
+mod users;
 mod watch;
+
+use std::sync::Arc;
 
 use actors::{ActorRef, AskError};
 use bytes::Bytes;
 use geo_core::{
     Access, AccountError, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, Space, VALUE_BYTES_MAX,
 };
+use tokio::sync::Semaphore;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::actors::{Answer, Collection, HubMessage, Operation, QueryMessage, Refusal};
 use crate::client::IDEMPOTENCY_KEY;
+use crate::journal::Failures;
 use crate::local::{Local, RESERVED, ask};
 use crate::proto as pb;
 use crate::proto::query_server::Query;
+pub(crate) use guard::Authenticate;
+use guard::caller;
+pub(crate) use users::UserService;
 
-/// Answers calls with the help of an actor.
+/// The permission for backups and for removing regions.
+const ADMINISTRATION: &str = "kontiki.admin";
+
+/// The `Query` service of one actor.
 #[derive(Clone, Debug)]
 pub(crate) struct Door {
-    actor: ActorRef<QueryMessage>,
-    /// The one that has the region's accounts.
-    purser: Local,
-    hub: ActorRef<HubMessage>,
+    pub(crate) actor: ActorRef<QueryMessage>,
+    /// The actor that owns the region's accounts.
+    pub(crate) purser: Local,
+    pub(crate) hub: ActorRef<HubMessage>,
+    pub(crate) disk: Arc<Failures>,
+    /// Limits the region's concurrent backups, each of which holds a snapshot.
+    pub(crate) backups: Arc<Semaphore>,
 }
 
 impl Door {
-    pub(crate) const fn new(
-        actor: ActorRef<QueryMessage>,
-        purser: Local,
-        hub: ActorRef<HubMessage>,
-    ) -> Self {
-        Self { actor, purser, hub }
-    }
-
     /// Has the actor do something, for a client with this session.
     async fn run(
         &self,
@@ -172,12 +180,14 @@ fn behind(after: Bytes) -> Option<Bytes> {
 #[tonic::async_trait]
 impl Query for Door {
     type PipelineStream = ReceiverStream<Result<pb::PipelineResponse, Status>>;
+    type BackupStream = ReceiverStream<Result<pb::BackupResponse, Status>>;
     type WatchStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
 
     async fn get(
         &self,
         request: Request<pb::GetRequest>,
     ) -> Result<Response<pb::GetResponse>, Status> {
+        caller(&request)?.allow("get", &[&request.get_ref().key])?;
         let request = request.into_inner();
         let (answer, session) = self
             .one(&request.session, Operation::Get(request.key))
@@ -196,6 +206,7 @@ impl Query for Door {
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
+        caller(&request)?.allow("set", &[&request.get_ref().key])?;
         let request = request.into_inner();
         let operation = Operation::Put(key(request.key)?, Some(value(&request.value)?));
         let (_, session) = self.one(&request.session, operation).await?;
@@ -206,6 +217,7 @@ impl Query for Door {
         &self,
         request: Request<pb::DeleteRequest>,
     ) -> Result<Response<pb::DeleteResponse>, Status> {
+        caller(&request)?.allow("del", &[&request.get_ref().key])?;
         let request = request.into_inner();
         let operation = Operation::Put(key(request.key)?, None);
         let (_, session) = self.one(&request.session, operation).await?;
@@ -216,6 +228,7 @@ impl Query for Door {
         &self,
         request: Request<pb::ListRequest>,
     ) -> Result<Response<pb::ListResponse>, Status> {
+        caller(&request)?.allow_prefix("get", &request.get_ref().prefix)?;
         let request = request.into_inner();
         let limit = match request.limit {
             0 => usize::MAX,
@@ -240,7 +253,8 @@ impl Query for Door {
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
     ) -> Result<Response<Self::PipelineStream>, Status> {
-        let answers = pipeline::start(self.actor.clone(), request.into_inner());
+        let caller = caller(&request)?.clone();
+        let answers = pipeline::start(self.actor.clone(), caller, request.into_inner());
         Ok(Response::new(ReceiverStream::new(answers)))
     }
 
@@ -248,7 +262,9 @@ impl Query for Door {
         &self,
         request: Request<pb::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let events = watch::start(self.actor.clone(), request.into_inner());
+        let caller = caller(&request)?.clone();
+        caller.allow_prefix("get", &request.get_ref().prefix)?;
+        let events = watch::start(self.actor.clone(), caller, request.into_inner());
         Ok(Response::new(ReceiverStream::new(events)))
     }
 
@@ -256,6 +272,7 @@ impl Query for Door {
         &self,
         request: Request<pb::AddRequest>,
     ) -> Result<Response<pb::AddResponse>, Status> {
+        caller(&request)?.allow("incrby", &[&request.get_ref().counter])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let operation = Operation::Add(key(request.counter)?, request.amount);
         let answer = match once {
@@ -272,6 +289,7 @@ impl Query for Door {
         &self,
         request: Request<pb::CountRequest>,
     ) -> Result<Response<pb::CountResponse>, Status> {
+        caller(&request)?.allow("get", &[&request.get_ref().counter])?;
         match self
             .one(b"", Operation::Count(request.into_inner().counter))
             .await?
@@ -285,6 +303,12 @@ impl Query for Door {
         &self,
         request: Request<pb::ChangeSetRequest>,
     ) -> Result<Response<pb::ChangeSetResponse>, Status> {
+        let body = request.get_ref();
+        for (command, members) in [("sadd", &body.add), ("srem", &body.remove)] {
+            if !members.is_empty() {
+                caller(&request)?.allow(command, &[&body.set])?;
+            }
+        }
         let request = request.into_inner();
         let set = key(request.set)?;
         let add = request.add.into_iter().map(|member| (member, true));
@@ -299,6 +323,7 @@ impl Query for Door {
         &self,
         request: Request<pb::MembersRequest>,
     ) -> Result<Response<pb::MembersResponse>, Status> {
+        caller(&request)?.allow("smembers", &[&request.get_ref().set])?;
         let request = request.into_inner();
         let operation = Operation::Members(request.set, behind(request.after));
         let (answer, session) = self.one(&request.session, operation).await?;
@@ -316,6 +341,7 @@ impl Query for Door {
         &self,
         request: Request<pb::DepositRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
+        caller(&request)?.allow("incrby", &[&request.get_ref().account])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
         self.pay(once, |_| {
@@ -328,6 +354,7 @@ impl Query for Door {
         &self,
         request: Request<pb::SpendRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
+        caller(&request)?.allow("decrby", &[&request.get_ref().account])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let account = key(request.account)?;
         self.pay(once, |asks| {
@@ -340,6 +367,8 @@ impl Query for Door {
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
+        caller(&request)?.allow("decrby", &[&request.get_ref().source])?;
+        caller(&request)?.allow("incrby", &[&request.get_ref().target])?;
         let (once, request) = (idempotency_key(&request)?, request.into_inner());
         let (source, target) = (key(request.source)?, key(request.target)?);
         let amount = request.amount;
@@ -353,6 +382,7 @@ impl Query for Door {
         &self,
         request: Request<pb::BalanceRequest>,
     ) -> Result<Response<pb::AccountResponse>, Status> {
+        caller(&request)?.allow("get", &[&request.get_ref().account])?;
         let account = request.into_inner().account;
         self.pay(None, |_| Operation::Balance(account.clone()))
             .await
@@ -362,6 +392,7 @@ impl Query for Door {
         &self,
         request: Request<pb::ListNamesRequest>,
     ) -> Result<Response<pb::ListNamesResponse>, Status> {
+        caller(&request)?.allow_prefix("scan", b"")?;
         let request = request.into_inner();
         let collection = match request.kind() {
             pb::Kind::Counter => Collection::Counters,
@@ -381,8 +412,9 @@ impl Query for Door {
 
     async fn conflicts(
         &self,
-        _: Request<pb::ConflictsRequest>,
+        request: Request<pb::ConflictsRequest>,
     ) -> Result<Response<pb::ConflictsResponse>, Status> {
+        caller(&request)?.allow_prefix("get", b"")?;
         let notes = self.hub.ask(HubMessage::Notes).await.map_err(gone)?;
         let conflicts = notes.into_iter().map(|note| {
             let side = |entry: geo_core::Entry| pb::Side {
@@ -407,9 +439,14 @@ impl Query for Door {
 
     async fn status(
         &self,
-        _: Request<pb::StatusRequest>,
+        request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
+        caller(&request)?.allow("info", &[])?;
         let health = self.hub.ask(HubMessage::Health).await.map_err(gone)?;
+        let mut warnings: Vec<_> = health.warnings.iter().map(ToString::to_string).collect();
+        if self.disk.is_recent() {
+            warnings.push("writes to the disk fail: see the region's log".to_owned());
+        }
         let status = health.status;
         let regions = status.peers.into_iter().map(|peer| pb::Region {
             name: peer.region.into(),
@@ -433,16 +470,29 @@ impl Query for Door {
             name_taken: status.namesake,
             set_aside: health.set_aside,
             loading: health.access == Access::Loading,
-            warnings: health.warnings.iter().map(ToString::to_string).collect(),
+            warnings,
             sent_bytes: status.told_bytes.1,
             silent: status.silent.into_iter().map(Into::into).collect(),
         }))
+    }
+
+    async fn backup(
+        &self,
+        request: Request<pb::BackupRequest>,
+    ) -> Result<Response<Self::BackupStream>, Status> {
+        let caller = caller(&request)?.clone();
+        caller.allow(ADMINISTRATION, &[])?;
+        let permit = Arc::clone(&self.backups).try_acquire_owned();
+        let busy = |_| Status::resource_exhausted("another backup of this region is running");
+        let pieces = backup::start(&self.hub, caller, permit.map_err(busy)?).await?;
+        Ok(Response::new(ReceiverStream::new(pieces)))
     }
 
     async fn forget(
         &self,
         request: Request<pb::ForgetRequest>,
     ) -> Result<Response<pb::ForgetResponse>, Status> {
+        caller(&request)?.allow(ADMINISTRATION, &[])?;
         let region = request.into_inner().region.into();
         let make = |reply| HubMessage::Forget(region, reply);
         let found = self.hub.ask(make).await.map_err(gone)?;

@@ -4,12 +4,13 @@ use core::fmt::{self, Write as _};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
 use axum::Router;
 use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
@@ -19,7 +20,9 @@ use listen::{Arrivals, Boxed, Listener, Speech, Stream};
 
 use crate::actors::{Health, HubMessage};
 use crate::journal::Failures;
+use crate::redis::Statistics;
 use crate::security::Security;
+use crate::users::{Authenticator, Denial};
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -29,6 +32,9 @@ pub(crate) struct Monitor {
     pub(crate) hub: ActorRef<HubMessage>,
     pub(crate) disk: Arc<Failures>,
     pub(crate) security: Security,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) redis: Arc<Statistics>,
+    pub(crate) expired: Arc<AtomicU64>,
 }
 
 struct Incoming(Arrivals);
@@ -67,14 +73,27 @@ async fn readyz(State(monitor): State<Monitor>) -> Response {
 async fn metrics(
     State(monitor): State<Monitor>,
     ConnectInfo(Caller(peer)): ConnectInfo<Caller>,
+    headers: HeaderMap,
 ) -> Response {
-    if !monitor.security.admits_client(&peer) {
-        return (StatusCode::FORBIDDEN, "a client certificate is required\n").into_response();
+    let credentials = headers
+        .get(header::AUTHORIZATION)
+        .map(HeaderValue::as_bytes);
+    let caller = monitor.authenticator.identify(peer, credentials).await;
+    if let Err(denial) = caller.and_then(|caller| caller.allow("info", &[])) {
+        let (text, challenge) = (format!("{denial}\n"), "Basic realm=\"kontiki\"");
+        return match denial {
+            Denial::Anonymous | Denial::Credentials => {
+                let challenge = [(header::WWW_AUTHENTICATE, challenge)];
+                (StatusCode::UNAUTHORIZED, challenge, text).into_response()
+            }
+            Denial::Forbidden(_) => (StatusCode::FORBIDDEN, text).into_response(),
+            Denial::Busy(_) | Denial::Unavailable(_) => unavailable(denial),
+        };
     }
     let Ok(health) = monitor.hub.ask(HubMessage::Health).await else {
         return unavailable("the region is stopping");
     };
-    let page = Metrics(health, monitor.disk.count()).to_string();
+    let page = Metrics(health, monitor).to_string();
     ([(header::CONTENT_TYPE, METRICS_TYPE)], page).into_response()
 }
 
@@ -82,8 +101,8 @@ fn unavailable(why: impl fmt::Display) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
 }
 
-/// A region's condition, and the number of failed disk writes.
-struct Metrics(Health, u64);
+/// The `/metrics` page.
+struct Metrics(Health, Monitor);
 
 /// A metric with one sample for each other region: name, help and value.
 type PeerMetric = (&'static str, &'static str, fn(&PeerStatus) -> f64);
@@ -114,59 +133,38 @@ const PEER_METRICS: [PeerMetric; 5] = [
     ),
 ];
 
+impl Metrics {
+    /// The metrics without labels: name, help and value.
+    #[rustfmt::skip]
+    fn samples(&self) -> [(&'static str, &'static str, u64); 14] {
+        let Self(health, monitor) = self;
+        let (status, redis) = (&health.status, &monitor.redis);
+        let is_loading = health.access == Access::Loading;
+        let users = monitor.authenticator.users().iter().len();
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        [
+            ("keys", "Keys that hold a value", status.keys),
+            ("tombstones", "Deletions that are not collected yet", status.deleted),
+            ("conflicts", "Conflicts that are remembered", status.conflicts),
+            ("loading", "1 while the region loads the store", is_loading.into()),
+            ("can_spend", "1 if the region may spend", status.is_confirmed.into()),
+            ("warnings", "Warnings about replication", health.warnings.len() as u64),
+            ("sent_bytes_total", "Bytes sent to other regions", status.told_bytes.1),
+            ("sent_packets_total", "Packets sent to other regions", status.packets),
+            ("malformed_packets_total", "Packets that were set aside", health.set_aside),
+            ("disk_failures_total", "Failed writes to the log", monitor.disk.count()),
+            ("users", "Users, including `default`", users as u64),
+            ("resp_connections", "Open Redis connections", load(&redis.clients)),
+            ("resp_commands_total", "Redis requests received", load(&redis.commands)),
+            ("expired_keys_total", "Expired keys reclaimed here", load(&monitor.expired)),
+        ]
+    }
+}
+
 impl fmt::Display for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(health, disk_failures) = self;
-        let status = &health.status;
-        let is_loading = health.access == Access::Loading;
-        for (name, help, value) in [
-            ("keys", "Keys that hold a value", status.keys),
-            (
-                "tombstones",
-                "Deletions that are not collected yet",
-                status.deleted,
-            ),
-            (
-                "conflicts",
-                "Conflicts that are remembered",
-                status.conflicts,
-            ),
-            (
-                "loading",
-                "1 while the region loads the store",
-                is_loading.into(),
-            ),
-            (
-                "can_spend",
-                "1 if the region may spend",
-                status.is_confirmed.into(),
-            ),
-            (
-                "warnings",
-                "Warnings that `geo status` shows",
-                health.warnings.len() as u64,
-            ),
-            (
-                "sent_bytes_total",
-                "Bytes sent to other regions",
-                status.told_bytes.1,
-            ),
-            (
-                "sent_packets_total",
-                "Packets sent to other regions",
-                status.packets,
-            ),
-            (
-                "malformed_packets_total",
-                "Packets that were set aside",
-                health.set_aside,
-            ),
-            (
-                "disk_failures_total",
-                "Failed writes to the log",
-                *disk_failures,
-            ),
-        ] {
+        let status = &self.0.status;
+        for (name, help, value) in self.samples() {
             describe(f, name, help)?;
             writeln!(f, "kontiki_geo_{name} {value}")?;
         }

@@ -17,14 +17,18 @@
 //! ```
 
 pub mod actors;
+pub mod backup;
 mod client;
 mod door;
+mod expiry;
 mod http;
 mod journal;
 mod local;
 mod place;
+mod redis;
 mod security;
 mod server;
+mod users;
 
 /// The messages and stubs of package `kontiki.geo.v1`.
 #[expect(
@@ -42,7 +46,9 @@ pub mod proto {
     tonic::include_proto!("kontiki.geo.v1");
 }
 
-pub use client::{Always, Client, IDEMPOTENCY_KEY, Router, Session, idempotent};
+pub use client::{
+    Always, Client, IDEMPOTENCY_KEY, Router, Session, Signature, SignedStub, idempotent,
+};
 pub use geo_core::AccountError;
 pub use journal::JournalError;
 pub use local::{Local, RESERVED};

@@ -2,16 +2,19 @@
 
 use core::time::Duration;
 
-use actors::{ActorRef, AskError};
+use actors::{ActorRef, AskError, Reply};
 use bytes::Bytes;
 use geo_core::{AccountError, CONTACT_WAIT, Session};
-use tokio::sync::mpsc;
+use geo_redis::Keyspace;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::actors::{Answer, Batch, Event, Operation, QueryMessage, Refusal, WISH_AGAIN};
+use crate::actors::{
+    Answer, Batch, Event, Mode, Operation, QueryMessage, Refusal, Transaction, WISH_AGAIN,
+};
 
 /// What names begin with that clients can't write to. They belong to services inside the region.
-pub const RESERVED: char = '@';
+pub const RESERVED: char = geo_redis::RESERVED;
 
 /// How long a payment waits for coins of other regions, and how often it looks.
 const COINS_PATIENCE: Duration = Duration::from_secs(3);
@@ -84,6 +87,42 @@ impl Local {
                 outcome => return outcome.map(|(answers, _)| answers),
             }
         }
+    }
+
+    pub(crate) const fn actor(&self) -> &ActorRef<QueryMessage> {
+        &self.purser
+    }
+
+    /// Runs a function on the Redis keyspace, and returns its result once its writes are durable.
+    pub(crate) async fn transact<T: Send + Sync + 'static>(
+        &self,
+        mode: Mode,
+        run: impl FnOnce(&mut Keyspace<'_>) -> T + Send + Sync + 'static,
+    ) -> Result<T, Refusal> {
+        let ran = self.transact_with(mode, None, |result, keys| *result = Some(run(keys)));
+        let (result, outcome) = ran.await.ok_or(Refusal::Unknown)?;
+        outcome.and_then(|()| result.ok_or(Refusal::Unknown))
+    }
+
+    /// As [`transact`](Self::transact), with a state that comes back after a refusal too. Returns
+    /// `None` if the actor has failed or stopped.
+    pub(crate) async fn transact_with<S: Send + Sync + 'static>(
+        &self,
+        mode: Mode,
+        mut state: S,
+        run: impl FnOnce(&mut S, &mut Keyspace<'_>) + Send + Sync + 'static,
+    ) -> Option<(S, Result<(), Refusal>)> {
+        let (sender, mut returned) = oneshot::channel();
+        let run = Box::new(move |keys: Option<&mut Keyspace<'_>>| {
+            if let Some(keys) = keys {
+                run(&mut state, keys);
+            }
+            // The caller may have left.
+            let _left = sender.send(state).is_err();
+        });
+        let transact = |reply: Reply<_>| QueryMessage::Transact(Transaction { mode, run, reply });
+        let outcome = self.purser.ask(transact).await.ok()?;
+        Some((returned.try_recv().ok()?, outcome.map(drop)))
     }
 
     /// Every change of the keys with a prefix from now on. It ends when more than `room` changes wait.

@@ -1,10 +1,10 @@
-//! Authentication on a region's ports, and TLS for connections to other regions.
+//! TLS on a region's ports, and the authentication of other regions.
 
 use std::sync::Arc;
 
 use actors::remote::Connect;
 use listen::grpc::{Connector, Peer};
-use listen::{Demand, Entrance, HTTP_REFUSAL, Identity, Reach, Speech, Tls, is_here};
+use listen::{Demand, Entrance, Guests, HTTP_REFUSAL, Identity, Reach, Speech, Tls, is_here};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
@@ -13,15 +13,12 @@ use tonic::{Request, Status};
 pub(crate) struct Security {
     pub(crate) reach: Reach,
     pub(crate) tls: Option<Tls>,
+    pub(crate) quotas: Option<Guests>,
 }
 
-/// Rejects gRPC calls from peers that may not use a port.
+/// Rejects calls on the replication port that do not come from a region.
 #[derive(Clone, Debug)]
-pub(crate) struct Guard {
-    pub(crate) security: Security,
-    /// The port is the one for other regions.
-    pub(crate) is_replication: bool,
-}
+pub(crate) struct RegionsOnly(pub(crate) Security);
 
 impl Security {
     pub(crate) fn entrance(&self, speech: Speech) -> Entrance {
@@ -34,9 +31,12 @@ impl Security {
         }
     }
 
-    /// Clients on other machines need a certificate, unless the network is trusted.
-    pub(crate) fn admits_client(&self, peer: &Peer) -> bool {
-        peer.identity.is_some() || self.is_trusted(peer)
+    /// The same with the per-client quotas.
+    pub(crate) fn client_entrance(&self, speech: Speech) -> Entrance {
+        Entrance {
+            guests: self.quotas.clone(),
+            ..self.entrance(speech)
+        }
     }
 
     /// Regions need a node certificate, except during a migration to TLS.
@@ -48,32 +48,20 @@ impl Security {
         }
     }
 
-    fn is_trusted(&self, peer: &Peer) -> bool {
+    /// Whether a peer is on this machine, or the operator has declared the network trusted.
+    pub(crate) fn is_trusted(&self, peer: &Peer) -> bool {
         self.reach == Reach::Anybody || peer.address.is_some_and(|it| is_here(it, peer.local))
     }
 }
 
-impl Interceptor for Guard {
+impl Interceptor for RegionsOnly {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let peer = request.extensions().get::<Peer>();
-        let (is_admitted, refusal) = if self.is_replication {
-            let is_admitted = peer.is_some_and(|peer| self.security.admits_region(peer));
-            (
-                is_admitted,
-                "this port is for other regions, and requires a node certificate",
-            )
-        } else {
-            let is_admitted = peer.is_some_and(|peer| self.security.admits_client(peer));
-            (
-                is_admitted,
-                "a client certificate is required: see `kontiki cert client`",
-            )
-        };
-        if is_admitted {
-            Ok(request)
-        } else {
-            Err(Status::unauthenticated(refusal))
+        if peer.is_some_and(|peer| self.0.admits_region(peer)) {
+            return Ok(request);
         }
+        let text = "this port is for other regions, and requires a node certificate";
+        Err(Status::unauthenticated(text))
     }
 }
 
@@ -105,16 +93,16 @@ mod tests {
         let security = Security {
             reach: Reach::Known,
             tls: None,
+            quotas: None,
         };
         let client = Identity::Client(b"ann"[..].into());
         for (peer, expected) in [
-            (peer("192.0.2.2:1", None), (false, false)),
-            (peer("192.0.2.2:1", Some(client)), (true, false)),
-            (peer("192.0.2.2:1", Some(Identity::Node)), (true, true)),
-            (peer("127.0.0.1:1", None), (true, true)),
+            (peer("192.0.2.2:1", None), false),
+            (peer("192.0.2.2:1", Some(client)), false),
+            (peer("192.0.2.2:1", Some(Identity::Node)), true),
+            (peer("127.0.0.1:1", None), true),
         ] {
-            let admitted = (security.admits_client(&peer), security.admits_region(&peer));
-            assert_eq!(admitted, expected, "{peer:?}");
+            assert_eq!(security.admits_region(&peer), expected, "{peer:?}");
         }
     }
 }

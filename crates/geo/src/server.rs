@@ -10,23 +10,27 @@ use actors::remote::{Node, RemoteRef};
 use actors::{ActorRef, Budget, Setup, Spawn as _, System, Traffic};
 use bytes::Bytes;
 use geo_core::{Config, GAP, Identity, Life, NAME_BYTES_MAX, Origin, State};
-use listen::{Arrivals, Boxed, Reach, Socket, Speech, Tls};
+use kv_proto::accounts::v1::accounts_server::AccountsServer;
+use listen::{Allowance, Arrivals, Boxed, Guests, Listener, Reach, Socket, Speech, Tls};
 use parking_lot::Mutex;
 use stdx::Instant;
 use thiserror::Error;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
 use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server as Grpc;
 
 use crate::actors::{Hub, HubMessage, Journal, Net, Query, QueryMessage, Unsent, Wall};
-use crate::door::Door;
+use crate::door::{Authenticate, Door, UserService};
+use crate::expiry::Expiry;
 use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
 use crate::local::Local;
 use crate::place::{Place, PlaceError};
 use crate::proto::query_server::QueryServer;
-use crate::security::{self, Guard, Security};
+use crate::redis::Frontend;
+use crate::security::{self, RegionsOnly, Security};
+use crate::users::Authenticator;
 
 /// The name under which other regions write to a hub.
 const HUB: &str = "region";
@@ -78,6 +82,10 @@ pub struct Options {
     pub tls: Option<Tls>,
     /// The `host:port` that serves `/metrics`, `/healthz` and `/readyz`.
     pub http_listen: Option<String>,
+    /// The `host:port` that serves Redis clients.
+    pub resp_listen: Option<String>,
+    /// Quotas for each client address.
+    pub client_allowance: Allowance,
 }
 
 impl Options {
@@ -103,6 +111,8 @@ impl Options {
             services: None,
             tls: None,
             http_listen: None,
+            resp_listen: None,
+            client_allowance: Allowance::default(),
         }
     }
 }
@@ -144,6 +154,7 @@ pub enum StartError {
 pub struct Server {
     address: SocketAddr,
     actors: Vec<SocketAddr>,
+    resp_address: Option<SocketAddr>,
     queries: Vec<ActorRef<QueryMessage>>,
     system: System,
     hub: ActorRef<HubMessage>,
@@ -167,9 +178,8 @@ impl Server {
             let sockets = bind(&options)?;
             let address = sockets[0].local_addr();
             let (seed, life, writer) = (random()?, random()?, random()?);
-            let http = (options.http_listen.as_deref())
-                .map(|address| listen::bind(address, options.reach)?.listener())
-                .transpose()?;
+            let http = bind_optional(options.http_listen.as_deref(), options.reach)?;
+            let resp = bind_optional(options.resp_listen.as_deref(), options.reach)?;
             let (place, disk, state) = load(&options, writer, seed).await?;
             let failures = disk.as_ref().map(|disk| Arc::clone(&disk.failures));
             let journal = disk.map(|disk| disk as Arc<dyn Journal>);
@@ -198,6 +208,7 @@ impl Server {
             let mut server = Self {
                 address,
                 actors: sockets[1..].iter().map(Socket::local_addr).collect(),
+                resp_address: resp.as_ref().map(Listener::local_addr),
                 queries: actors.clone(),
                 system,
                 hub: hub.clone(),
@@ -207,24 +218,18 @@ impl Server {
                 node,
                 started: tokio::time::Instant::now(),
             };
-            let (reach, tls) = (options.reach, options.tls);
-            let security = Security { reach, tls };
-            server.open(sockets, &security, options.services.as_ref())?;
+            let monitor = server.monitor(&options, failures.unwrap_or_default());
+            server.open(sockets, &monitor, options.services.as_ref())?;
             for actor in &actors {
-                actor
-                    .ask(QueryMessage::IsReady)
-                    .await
-                    .map_err(|_| StartError::Ended)?;
+                let ready = actor.ask(QueryMessage::IsReady).await;
+                ready.map_err(|_| StartError::Ended)?;
             }
+            monitor.authenticator.reload().await;
+            server.start_tasks(&options, &monitor, Life::new(life), resp);
             if let Some(listener) = http {
-                let (hub, disk) = (hub.clone(), failures.unwrap_or_default());
-                let served = Monitor {
-                    hub,
-                    disk,
-                    security,
-                }
-                .serve(listener, server.stopped());
-                server.doors.spawn(served);
+                server
+                    .doors
+                    .spawn(monitor.serve(listener, server.stopped()));
             }
             if let Some(place) = place.filter(|place| !place.is_proven) {
                 server.doors.spawn(confirm(hub, place));
@@ -233,44 +238,110 @@ impl Server {
         })
     }
 
-    /// Serves on all ports.
+    /// The state that the listeners share with the monitoring port.
+    fn monitor(&self, options: &Options, disk: Arc<journal::Failures>) -> Monitor {
+        let security = Security {
+            reach: options.reach,
+            tls: options.tls.clone(),
+            quotas: Guests::new(options.client_allowance),
+        };
+        Monitor {
+            hub: self.hub.clone(),
+            disk,
+            authenticator: Authenticator::new(self.local(), security.clone()),
+            security,
+            redis: Arc::default(),
+            expired: Arc::default(),
+        }
+    }
+
+    /// Serves the replication port and the actors' ports.
     fn open(
         &mut self,
         sockets: Vec<Socket>,
-        security: &Security,
+        monitor: &Monitor,
         services: Option<&Services>,
     ) -> Result<(), StartError> {
+        let (security, backups) = (&monitor.security, Arc::new(Semaphore::new(1)));
         for (at, socket) in sockets.into_iter().enumerate() {
-            let listener = Arrivals::new(socket.listener()?, security.entrance(Speech::Http2));
-            let stopped = self.stopped();
-            let guard = Guard {
-                security: security.clone(),
-                is_replication: at == 0,
-            };
-            let mut grpc = Grpc::builder()
-                .layer(InterceptorLayer::new(guard))
+            let grpc = Grpc::builder()
                 .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .http2_keepalive_interval(Some(Duration::from_secs(30)));
-            let router = if at == 0 {
-                grpc.add_service(self.node.service())
+            let (listener, stopped) = (socket.listener()?, self.stopped());
+            let served: Boxed<'static, _> = if at == 0 {
+                let arrivals = Arrivals::new(listener, security.entrance(Speech::Http2));
+                let mut grpc = grpc.layer(InterceptorLayer::new(RegionsOnly(security.clone())));
+                let router = grpc.add_service(self.node.service());
+                Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
             } else {
-                let actor = self.queries[at - 1].clone();
-                let door = Door::new(actor, self.local(), self.hub.clone());
+                let door = Door {
+                    actor: self.queries[at - 1].clone(),
+                    purser: self.local(),
+                    hub: self.hub.clone(),
+                    disk: Arc::clone(&monitor.disk),
+                    backups: Arc::clone(&backups),
+                };
                 let query = QueryServer::new(door).max_decoding_message_size(MESSAGE_BYTES);
-                let routes = Routes::new(query);
-                grpc.add_routes(match services {
+                let users = AccountsServer::new(UserService(monitor.authenticator.clone()));
+                let routes = Routes::new(query).add_service(users);
+                let routes = match services {
                     Some(add) => add(self.local(), routes),
                     None => routes,
-                })
+                };
+                let arrivals = Arrivals::new(listener, security.client_entrance(Speech::Http2));
+                let mut grpc = grpc.layer(Authenticate(monitor.authenticator.clone()));
+                let router = grpc.add_routes(routes);
+                Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
             };
             self.doors.spawn(async move {
-                if let Err(error) = router.serve_with_incoming_shutdown(listener, stopped).await {
+                if let Err(error) = served.await {
                     tracing::error!("a listener failed: {error}");
                 }
             });
         }
         Ok(())
+    }
+
+    /// Starts following the users, reclaiming expired keys, and serving Redis clients.
+    fn start_tasks(
+        &mut self,
+        options: &Options,
+        monitor: &Monitor,
+        life: Life,
+        resp: Option<Listener>,
+    ) {
+        self.spawn_until_stopped(monitor.authenticator.clone().follow());
+        let expiry = Expiry {
+            local: self.local(),
+            hub: self.hub.clone(),
+            clock: Arc::clone(&options.clock),
+            expired: Arc::clone(&monitor.expired),
+        };
+        self.spawn_until_stopped(expiry.run(life));
+        if let Some(listener) = resp {
+            let frontend = Frontend {
+                local: self.local(),
+                hub: self.hub.clone(),
+                authenticator: monitor.authenticator.clone(),
+                statistics: Arc::clone(&monitor.redis),
+                expired: Arc::clone(&monitor.expired),
+                quotas: monitor.security.quotas.clone(),
+                is_durable: options.data_dir.is_some(),
+                started: self.started,
+            };
+            self.spawn_until_stopped(frontend.serve(listener, monitor.security.clone()));
+        }
+    }
+
+    fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopped = self.stopped();
+        self.doors.spawn(async move {
+            tokio::select! {
+                () = task => {}
+                () = stopped => {}
+            }
+        });
     }
 
     fn stopped(&self) -> Boxed<'static, ()> {
@@ -291,6 +362,12 @@ impl Server {
     #[must_use]
     pub fn actors(&self) -> &[SocketAddr] {
         &self.actors
+    }
+
+    /// Where Redis clients connect, if [`Options::resp_listen`] is set.
+    #[must_use]
+    pub const fn resp_address(&self) -> Option<SocketAddr> {
+        self.resp_address
     }
 
     /// The store, for a program that has the region inside itself.
@@ -387,6 +464,11 @@ fn bind(options: &Options) -> Result<Vec<Socket>, StartError> {
     };
     let sockets = ports.map(|port| listen::bind(&address(port), options.reach));
     Ok(sockets.collect::<Result<_, _>>()?)
+}
+
+fn bind_optional(address: Option<&str>, reach: Reach) -> Result<Option<Listener>, StartError> {
+    let listener = address.map(|address| listen::bind(address, reach)?.listener());
+    Ok(listener.transpose()?)
 }
 
 fn random() -> Result<u64, StartError> {

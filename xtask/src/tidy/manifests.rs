@@ -7,6 +7,7 @@ const INHERITED: &[&str] = &["version", "edition", "rust-version", "license", "p
 /// The pure crates: what may be simulated must not read a clock.
 pub(crate) const CORES: &[&str] = &[
     "geo-core",
+    "geo-redis",
     "geo-sim",
     "group-core",
     "accounts",

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use geo::{Local, Options, Server};
-use listen::{Demand, Reach, Tls};
+use listen::{Allowance, Demand, Reach, Tls};
 use mud::Classic;
+use stdx::ByteSize;
 use tonic::service::Routes;
 
 use crate::error::Hint;
@@ -22,7 +23,8 @@ use crate::serve::{READY, Signals};
 ///   kontiki geo serve --region eu --port 6000 --actors 4
 ///   kontiki geo serve --region us --port 7000 --join 127.0.0.1:6000 --data-dir us
 ///
-/// Clients connect to any actor: 6001 to 6004, and 7001.
+/// Clients connect to any actor: 6001 to 6004, and 7001. Redis clients connect to --resp-listen.
+/// Users are managed with `kontiki user ... --endpoint ACTOR`.
 #[derive(Args, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServeArgs {
@@ -52,11 +54,12 @@ pub(crate) struct ServeArgs {
     /// The host:port at which other regions reach --port [default: the listen address]
     #[arg(long, value_name = "ADDR")]
     advertise: Option<String>,
-    /// Allow non-loopback addresses without TLS, and remote clients without a certificate
+    /// Allow non-loopback addresses without TLS, and treat remote clients as local: they need no
+    /// password while the user `default` has none
     #[arg(long)]
     insecure_listen: bool,
     /// Enable TLS on every port and mTLS between regions, with ca.crt, tls.crt and tls.key from this
-    /// directory (see `kontiki cert node`). Remote clients need a certificate
+    /// directory (see `kontiki cert node`). Remote clients need a certificate or a password
     #[arg(long, env = "KONTIKI_GEO_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
     /// With --tls-dir: also accept and make plaintext connections. Use during a rolling migration
@@ -65,6 +68,19 @@ pub(crate) struct ServeArgs {
     /// Serve /metrics, /healthz and /readyz at this host:port [default: off]
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
+    /// Serve Redis clients at this host:port [default: off]
+    #[arg(long, value_name = "ADDR")]
+    resp_listen: Option<String>,
+    /// Maximum concurrent connections per client address, over all client ports [default: no limit]
+    #[arg(long, value_name = "N")]
+    client_connections: Option<u32>,
+    /// Maximum input per second per client address, such as 10MiB [default: no limit]
+    #[arg(long, value_name = "SIZE")]
+    client_rate: Option<ByteSize>,
+    /// Maximum memory per client address for incomplete Redis requests and unread replies, such as
+    /// 256MiB [default: no limit]
+    #[arg(long, value_name = "SIZE")]
+    client_memory: Option<ByteSize>,
 }
 
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
@@ -86,6 +102,12 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     options.data_dir = args.data_dir;
     options.advertise = args.advertise;
     options.http_listen = args.http_listen;
+    options.resp_listen = args.resp_listen;
+    options.client_allowance = Allowance {
+        connections: args.client_connections,
+        bytes_per_second: args.client_rate.map(ByteSize::get),
+        memory: args.client_memory.map(ByteSize::get),
+    };
     options.reach = Reach::of_flags(args.insecure_listen, args.tls_dir.is_some());
     let demand = if args.tls_optional {
         Demand::WherePossible
@@ -106,8 +128,12 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         [first, .., last] => format!("its actors are at {first} to {}", last.port()),
         [] => unreachable!("a region has actors"),
     };
+    let redis = server
+        .resp_address()
+        .map(|it| format!("; Redis clients connect to {it}"));
+    let redis = redis.unwrap_or_default();
     println!(
-        "{READY}: region {}; others join it at {}, {places}",
+        "{READY}: region {}; others join it at {}, {places}{redis}",
         args.region,
         server.address()
     );

@@ -9,7 +9,6 @@ use mud::proto::classic_client::ClassicClient;
 use mud::proto::{PlayRequest, PlayResponse};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 
 use crate::error::Hint;
 
@@ -23,6 +22,8 @@ pub(crate) struct ClassicArgs {
     /// An actor's host:port. Actors listen on the ports after the --port of `kontiki geo serve`
     #[arg(default_value = "127.0.0.1:6001", value_name = "ADDR")]
     address: String,
+    #[command(flatten)]
+    login: crate::geo::Login,
 }
 
 pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
@@ -32,12 +33,8 @@ pub(super) async fn run(args: ClassicArgs) -> Result<ExitCode> {
             "is `kontiki geo serve` running, and is this the port of one of its actors?",
         )
     };
-    let endpoint = Endpoint::from_shared(format!("http://{}", args.address));
-    let channel = endpoint
-        .map_err(|error| unreachable(&error))?
-        .connect()
-        .await;
-    let channel = channel.map_err(|error| unreachable(&error))?;
+    let channel = args.login.client(&args.address)?.signed_channel();
+    let channel = channel.map_err(|status| unreachable(&said(&status)))?;
     let (lines, requests) = mpsc::channel(16);
     std::thread::Builder::new()
         .name("lines".to_owned())

@@ -37,6 +37,14 @@ pub struct Health {
     pub known: Vector,
 }
 
+/// The state of a region at one moment.
+#[derive(Debug)]
+pub struct Snapshot {
+    pub(crate) table: geo_core::Table,
+    /// The version vectors and clock corrections that belong to the table.
+    pub(crate) vectors: Record,
+}
+
 /// What the hub can be told.
 #[derive(Debug)]
 pub enum HubMessage {
@@ -58,6 +66,8 @@ pub enum HubMessage {
     Health(Reply<Health>),
     /// Sessions at an actor are waiting for these writes.
     Missing(usize, Vector),
+    /// Requests a snapshot with every write that the region has acknowledged.
+    Snapshot(Reply<Snapshot>),
 }
 
 /// Only packets travel.
@@ -89,6 +99,8 @@ pub struct Hub {
     /// After a refusal nothing is written until some time has passed.
     pauses: bool,
     checkpoint: Checkpoint,
+    /// Requests for snapshots that wait for the actors to report their writes.
+    snapshots: Vec<Reply<Snapshot>>,
     net: Arc<dyn Net>,
     wall: Wall,
     aside: u64,
@@ -130,6 +142,7 @@ impl Hub {
             refused: VecDeque::new(),
             pauses: false,
             checkpoint: Checkpoint::None,
+            snapshots: Vec::new(),
             net,
             wall,
             aside: 0,
@@ -234,13 +247,7 @@ impl Hub {
                     return Work::Done;
                 }
                 journal.begin_checkpoint(*position);
-                let known = Record {
-                    known: self.region.known().clone(),
-                    collected: self.region.collected().clone(),
-                    shifts: self.region.shifts().cloned().collect(),
-                    ..Record::default()
-                };
-                if journal.add_to_checkpoint(&known.encode()) {
+                if journal.add_to_checkpoint(&vectors(&self.region).encode()) {
                     self.checkpoint = Checkpoint::Writes(Space::Value, None);
                 }
                 Work::More
@@ -273,6 +280,15 @@ impl Hub {
                 Work::More
             }
         }
+    }
+}
+
+fn vectors(region: &Region) -> Record {
+    Record {
+        known: region.known().clone(),
+        collected: region.collected().clone(),
+        shifts: region.shifts().cloned().collect(),
+        ..Record::default()
     }
 }
 
@@ -337,6 +353,10 @@ impl Actor for Hub {
                     let _is_full = context.tell(actor, QueryMessage::Lost(lost)).is_err();
                 }
             }
+            HubMessage::Snapshot(reply) => {
+                self.snapshots.push(reply);
+                self.region.ask_actors();
+            }
             HubMessage::Notes(reply) => reply.send(self.region.notes().cloned().collect()),
             HubMessage::Forget(region, reply) => reply.send(self.region.forget(moment, &region)),
         }
@@ -345,6 +365,10 @@ impl Actor for Hub {
 
     fn after_batch(&mut self, context: &mut Context<'_, HubMessage>) -> Result<Work, Failure> {
         self.carry_out(context);
+        while let Some(reply) = self.snapshots.pop_if(|_| self.region.have_answered()) {
+            let (table, vectors) = (self.region.table().clone(), vectors(&self.region));
+            reply.send(Snapshot { table, vectors });
+        }
         Ok(self.write_checkpoint())
     }
 }

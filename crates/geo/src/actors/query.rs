@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod transaction;
 mod waiting;
 
 use core::time::Duration;
@@ -21,6 +22,9 @@ use crate::actors::{
     Answer, Answers, Batch, Collection, Event, HubMessage, Journal, Operation, Refusal, Wall,
 };
 use idempotency::outcome_of;
+pub(crate) use transaction::Mode;
+pub use transaction::Transaction;
+use transaction::Transactions;
 use waiting::Call;
 
 /// Changes merged before clients have their turn again.
@@ -64,6 +68,10 @@ pub enum QueryMessage {
     IsReady(Reply<()>),
     /// A copy of everything, for tests of all kinds.
     Inspect(Reply<geo_core::Table>),
+    /// Runs a function on the Redis keyspace.
+    Transact(Transaction),
+    /// Replaces the subscriber that is notified when users may have changed.
+    WatchUsers(mpsc::Sender<()>),
     /// Some time has passed.
     Tick,
 }
@@ -102,6 +110,7 @@ pub struct Query {
     /// The access that takes effect once the message with this number is merged.
     next_access: Option<(u64, Access)>,
     watchers: Vec<(Bytes, mpsc::Sender<Event>)>,
+    transactions: Transactions,
     waiting_for_ready: Vec<Reply<()>>,
     /// Other regions' wishes that have come.
     wishes: BTreeSet<Bytes>,
@@ -163,6 +172,7 @@ impl Query {
             keys_in_flight: BTreeSet::new(),
             access: Access::Full,
             next_access: None,
+            transactions: Transactions::default(),
             watchers: Vec::new(),
             waiting_for_ready: Vec::new(),
             wishes: BTreeSet::new(),
@@ -176,6 +186,7 @@ impl Query {
         batch: Batch,
         once: Option<(Bytes, Vec<u8>)>,
     ) {
+        self.purge_expired(context, &batch.operations);
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
             Err(refusal) => return batch.reply.send(Err(refusal)),
@@ -201,7 +212,7 @@ impl Query {
     fn update(&mut self, down: Down, access: Access) {
         // A message for the actor that ran here before a panic is obsolete.
         if down.start == self.start {
-            self.access = self.access.min(access);
+            self.set_access(self.access.min(access));
             self.next_access = down.known.is_some().then_some((down.number, access));
             self.replica.take(down);
         }
@@ -261,6 +272,7 @@ impl Query {
             }
             Operation::Add(counter, by) => {
                 let (change, total) = replica.add(wall, &counter, by).map_err(overflow)?;
+                let total = total.saturating_sub(self.expired_count(&counter));
                 Step::Write(change, None, Answer::Number(total))
             }
             Operation::Deposit(account, amount) => {
@@ -326,7 +338,7 @@ impl Query {
                     }
                     answer
                 }
-                Step::Read(operation) => self.read(operation, &mut session),
+                Step::Read(operation) => self.read_unexpired(operation, &mut session),
             });
         }
         if let Some(key) = idempotency_key {
@@ -478,6 +490,7 @@ impl Query {
             self.keys_in_flight.clear();
             self.replica.recount();
         }
+        self.restage();
     }
 
     /// Tells the region what is new here.
@@ -530,13 +543,16 @@ impl Query {
             if key.space == Space::Wish && answers_wishes {
                 wishes.insert(key.name.clone());
             }
+            if geo_redis::is_user_record(key) {
+                self.transactions.notify();
+            }
             if !watchers.is_empty() {
                 tell_watchers(watchers, key, entry.value.as_ref(), (false, true));
             }
         });
         let taken = self.replica.taken();
         if let Some((_, access)) = self.next_access.take_if(|(number, _)| *number <= taken) {
-            self.access = access;
+            self.set_access(access);
         }
         if !more && self.replica.is_ready() {
             for reply in self.waiting_for_ready.drain(..) {
@@ -605,6 +621,8 @@ impl Actor for Query {
                 }
             }
             QueryMessage::Inspect(reply) => reply.send(self.replica.table().clone()),
+            QueryMessage::Transact(transaction) => self.transact(context, transaction),
+            QueryMessage::WatchUsers(subscriber) => self.transactions.users = Some(subscriber),
             QueryMessage::Tick => {
                 self.report(context);
                 self.retry(context);

@@ -8,6 +8,7 @@ use crate::actors::{Answer, Answers, Batch, Operation, QueryMessage};
 use crate::door::{key, session_of, status_of, value};
 use crate::proto as pb;
 use crate::proto::operation::Operation as Wanted;
+use crate::users::Caller;
 
 /// Batches of one client that are under way. It is asked for no more until it reads answers.
 const BATCHES_MAX: usize = 64;
@@ -17,11 +18,12 @@ type Response = Result<pb::PipelineResponse, Status>;
 /// Begins to answer.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
+    caller: Caller,
     requests: Streaming<pb::PipelineRequest>,
 ) -> mpsc::Receiver<Response> {
     let (responses, answers) = mpsc::channel(BATCHES_MAX);
     let (asked, mut waiting) = mpsc::channel(BATCHES_MAX);
-    tokio::spawn(ask(actor, requests, asked));
+    tokio::spawn(ask(actor, caller, requests, asked));
     tokio::spawn(async move {
         while let Some(answer) = waiting.recv().await {
             let (response, is_last) = match answer {
@@ -39,12 +41,13 @@ pub(super) fn start(
 /// Hands requests to the actor, and on what will be answered.
 async fn ask(
     actor: ActorRef<QueryMessage>,
+    caller: Caller,
     mut requests: Streaming<pb::PipelineRequest>,
     asked: mpsc::Sender<Result<oneshot::Receiver<Answers>, Status>>,
 ) {
     loop {
         let batch = match requests.message().await {
-            Ok(Some(request)) => batch_of(request),
+            Ok(Some(request)) => batch_of(&caller, request),
             Ok(None) => return,
             Err(status) => Err(status),
         };
@@ -62,9 +65,20 @@ async fn ask(
     }
 }
 
-fn batch_of(request: pb::PipelineRequest) -> Result<(Batch, oneshot::Receiver<Answers>), Status> {
+fn batch_of(
+    caller: &Caller,
+    request: pb::PipelineRequest,
+) -> Result<(Batch, oneshot::Receiver<Answers>), Status> {
     let session = session_of(&request.session)?;
+    let account = caller.account()?;
     let operation = |operation: pb::Operation| {
+        let allowed = match &operation.operation {
+            Some(Wanted::Get(key)) => account.allow("get", &[key]),
+            Some(Wanted::Put(put)) => account.allow("set", &[&put.key]),
+            Some(Wanted::Delete(key)) => account.allow("del", &[key]),
+            None => Ok(()),
+        };
+        allowed.map_err(Status::permission_denied)?;
         Ok(match operation.operation {
             Some(Wanted::Get(key)) => Operation::Get(key),
             Some(Wanted::Put(put)) => Operation::Put(key(put.key)?, Some(value(&put.value)?)),

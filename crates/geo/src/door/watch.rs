@@ -7,6 +7,7 @@ use tonic::Status;
 
 use crate::actors::{Answer, Batch, Event, Operation, QueryMessage};
 use crate::proto as pb;
+use crate::users::Caller;
 
 /// Changes that wait for one client. One that is slower loses its watch, and begins again.
 const EVENTS_MAX: usize = 1 << 16;
@@ -16,11 +17,18 @@ type Response = Result<pb::WatchResponse, Status>;
 /// Begins to tell.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
+    caller: Caller,
     request: pb::WatchRequest,
 ) -> mpsc::Receiver<Response> {
     let (responses, events) = mpsc::channel(64);
     tokio::spawn(async move {
-        if let Err(status) = tell(&actor, request, &responses).await {
+        let prefix = request.prefix.clone();
+        let outcome = tokio::select! {
+            biased;
+            denial = caller.revoked(|it| it.allow_prefix("get", &prefix)) => Err(denial.into()),
+            outcome = tell(&actor, request, &responses) => outcome,
+        };
+        if let Err(status) = outcome {
             // The client learns it if it is still there.
             let _gone = responses.send(Err(status)).await.is_err();
         }

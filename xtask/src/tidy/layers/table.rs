@@ -128,6 +128,11 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: &[],
     },
     Layer {
+        name: "geo-redis",
+        uses: &["accounts", "bytes", "geo-core", "kv-core", "resp"],
+        tests_use: &["stdx"],
+    },
+    Layer {
         name: "mud-core",
         // Worlds are TOML, and what is kept is JSON: people read both.
         uses: &[
@@ -191,6 +196,21 @@ pub(super) const LAYERS: &[Layer] = &[
             "tracing",
         ],
         tests_use: &["rcgen", "rustix", "tempfile"],
+    },
+    Layer {
+        name: "passwords",
+        uses: &[
+            "accounts",
+            "listen",
+            "metrics",
+            "parking_lot",
+            "ring",
+            "rustix",
+            "thiserror",
+            "tokio",
+            "tracing",
+        ],
+        tests_use: &["tokio"],
     },
     Layer {
         name: "files",
@@ -326,15 +346,21 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "geo",
         uses: &[
+            "accounts",
             "actors",
             "axum",
+            "base64",
             "bytes",
             "files",
             "geo-core",
+            "geo-redis",
+            "kv-proto",
             "listen",
             "parking_lot",
+            "passwords",
             "prost",
             "protox",
+            "resp",
             "rustix",
             "stdx",
             "thiserror",
@@ -343,6 +369,7 @@ pub(super) const LAYERS: &[Layer] = &[
             "tonic",
             "tonic-prost",
             "tonic-prost-build",
+            "tower-layer",
             "tracing",
             "wal",
         ],

@@ -1,0 +1,246 @@
+//! Commands on keys of any type, and on the whole keyspace.
+
+use kv_core::glob_match;
+use resp::Encoder;
+
+use super::{Outcome, SYNTAX, Stop, integer, invalid_expiry, is, quoted};
+use crate::is_reserved;
+use crate::pipeline::{Arguments, Call};
+use crate::scan::Position;
+use crate::view::Content;
+
+/// Names that one `SCAN` examines at most, whatever its `COUNT`.
+const SCAN_COUNT_MAX: usize = 100_000;
+
+/// Names that `FLUSHALL` examines in one batch.
+const FLUSH_COUNT: usize = 10_000;
+
+/// The arguments of `SCAN` and `SSCAN`.
+pub(super) struct Scan<'a> {
+    pub(super) position: Position,
+    pub(super) count: usize,
+    pattern: Option<&'a [u8]>,
+    kind: Option<&'a [u8]>,
+}
+
+pub(super) fn del(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    // When this runs again, the keys that were counted no longer exist.
+    for key in arguments.rest(0) {
+        let existed = call.keys.view().exists(key);
+        call.keys.delete(key)?;
+        call.carry.count += usize::from(existed);
+    }
+    call.out.count(call.carry.count);
+    Ok(())
+}
+
+pub(super) fn exists(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let view = call.keys.view();
+    (call.out).count(arguments.rest(0).filter(|key| view.exists(key)).count());
+    Ok(())
+}
+
+pub(super) fn type_of(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    (call.out).simple(type_name(call.keys.view().content(&arguments[0])));
+    Ok(())
+}
+
+/// `EXPIRE`, `PEXPIRE`, `EXPIREAT` and `PEXPIREAT`.
+pub(super) fn expire(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let options = ["NX", "XX", "GT", "LT"];
+    let is_unknown = |word: &&[u8]| !options.iter().any(|option| is(word, option));
+    if let Some(word) = arguments.rest(2).find(is_unknown) {
+        return Err(format!("ERR Unsupported option {}", quoted(word)).into());
+    }
+    let [nx, xx, gt, lt] = options.map(|option| arguments.rest(2).any(|word| is(word, option)));
+    if nx && (xx || gt || lt) {
+        return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
+    }
+    if gt && lt {
+        return Err("ERR GT and LT options at the same time are not compatible".into());
+    }
+    let (key, name, now_ms) = (&arguments[0], call.command.spec().name, call.keys.now_ms());
+    let unit_ms = if name.starts_with('p') { 1 } else { 1_000 };
+    let base_ms = if name.ends_with("at") { 0 } else { now_ms };
+    let deadline = integer(&arguments[1])?.checked_mul(unit_ms);
+    let deadline = deadline.and_then(|it| it.checked_add(base_ms));
+    let deadline = deadline.ok_or_else(|| invalid_expiry(call))?;
+    let view = call.keys.view();
+    let applies = view.exists(key)
+        && match view.deadline(key) {
+            None => !xx && !gt,
+            Some(old) => !(nx || gt && deadline <= old || lt && deadline >= old),
+        };
+    if applies && deadline <= now_ms {
+        call.keys.delete(key)?;
+    } else if applies {
+        call.keys.expire(key, deadline);
+    }
+    call.out.integer(applies.into());
+    Ok(())
+}
+
+pub(super) fn persist(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, view) = (&arguments[0], call.keys.view());
+    let applies = view.exists(key) && view.deadline(key).is_some();
+    if applies {
+        call.keys.persist(key);
+    }
+    call.out.integer(applies.into());
+    Ok(())
+}
+
+/// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
+pub(super) fn ttl(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, name, view) = (&arguments[0], call.command.spec().name, call.keys.view());
+    let base_ms = if name.ends_with("ttl") {
+        view.now_ms
+    } else {
+        0
+    };
+    call.out.integer(match view.deadline(key) {
+        _ if !view.exists(key) => -2,
+        None => -1,
+        Some(deadline) if name.starts_with('p') => deadline - base_ms,
+        Some(deadline) => (deadline - base_ms).saturating_add(500) / 1_000,
+    });
+    Ok(())
+}
+
+pub(super) fn scan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let mut scan = Scan::parse(call, arguments, 0)?;
+    let position = core::mem::take(&mut scan.position);
+    let (names, next) = list(call, position, &scan);
+    scan_reply(call, &names, next);
+    Ok(())
+}
+
+pub(super) fn keys(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let scan = Scan {
+        position: Position::default(),
+        count: usize::MAX,
+        pattern: arguments.get(0),
+        kind: None,
+    };
+    let (names, _) = list(call, Position::default(), &scan);
+    write_names(&mut call.out, &names);
+    Ok(())
+}
+
+pub(super) fn dbsize(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
+    // Values are counted by the table, which has them only once they are durable.
+    if call.keys.has_written() {
+        return Err(Stop::Again);
+    }
+    call.out.count(call.keys.view().key_counts().0);
+    Ok(())
+}
+
+pub(super) fn time(call: &mut Call<'_, '_>, _: Arguments<'_>) -> Outcome {
+    let now_ms = call.keys.now_ms();
+    let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
+    write_names(&mut call.out, &parts.map(|it| it.to_string().into_bytes()));
+    Ok(())
+}
+
+/// `FLUSHALL` and `FLUSHDB`: deletes the keys that this region has, batch by batch.
+pub(super) fn flush(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    if arguments.len() > 1 || (arguments.rest(0)).any(|it| !is(it, "SYNC") && !is(it, "ASYNC")) {
+        return Err(SYNTAX.into());
+    }
+    let mut names = Vec::new();
+    let position = call.carry.position.clone();
+    let next = (call.keys.view()).scan(position, FLUSH_COUNT, |key, _| names.push(key.to_vec()));
+    for key in names.iter().filter(|key| !is_reserved(key)) {
+        if call.keys.is_full() {
+            return Err(Stop::Again);
+        }
+        call.keys.delete(key)?;
+    }
+    if let Some(next) = next {
+        call.carry.position = next;
+        return Err(Stop::Again);
+    }
+    call.out.ok();
+    Ok(())
+}
+
+impl<'a> Scan<'a> {
+    /// Parses the cursor at index `at`, and the options after it. Only `SCAN` takes `TYPE`.
+    pub(super) fn parse(
+        call: &Call<'_, '_>,
+        arguments: Arguments<'a>,
+        at: usize,
+    ) -> Result<Self, Stop> {
+        let cursor = str::from_utf8(&arguments[at]).ok();
+        let cursor = cursor.and_then(|it| it.parse().ok());
+        let position = (call.keys.cursors).position(cursor.ok_or("ERR invalid cursor")?);
+        let mut scan = Self {
+            position: position.ok_or(
+                "ERR invalid cursor: it is from another region, from before a restart, or too old",
+            )?,
+            count: 10,
+            pattern: None,
+            kind: None,
+        };
+        let mut words = arguments.rest(at + 1);
+        while let Some(option) = words.next() {
+            let word = words.next().ok_or(SYNTAX)?;
+            if is(option, "MATCH") {
+                scan.pattern = Some(word);
+            } else if is(option, "COUNT") {
+                let count = usize::try_from(integer(word)?).ok().filter(|it| *it > 0);
+                scan.count = count.ok_or(SYNTAX)?.min(SCAN_COUNT_MAX);
+            } else if is(option, "TYPE") && at == 0 {
+                scan.kind = Some(word);
+            } else {
+                return Err(SYNTAX.into());
+            }
+        }
+        Ok(scan)
+    }
+
+    pub(super) fn matches(&self, name: &[u8]) -> bool {
+        (self.pattern).is_none_or(|pattern| pattern == b"*" || glob_match(pattern, name))
+    }
+}
+
+pub(super) fn scan_reply(call: &mut Call<'_, '_>, names: &[Vec<u8>], next: Option<Position>) {
+    let now_ms = call.keys.now_ms();
+    let cursor = next.map_or(0, |next| call.keys.cursors.issue(next, now_ms));
+    call.out.array(2);
+    call.out.bulk(cursor.to_string().as_bytes());
+    write_names(&mut call.out, names);
+}
+
+/// The matching keys that the user may see.
+fn list(
+    call: &mut Call<'_, '_>,
+    position: Position,
+    scan: &Scan<'_>,
+) -> (Vec<Vec<u8>>, Option<Position>) {
+    let (restricted, command) = (call.restricted, call.command);
+    let mut names = Vec::new();
+    let next = call.keys.view().scan(position, scan.count, |key, content| {
+        if scan.matches(key)
+            && scan.kind.is_none_or(|kind| is(kind, type_name(content)))
+            && restricted.is_none_or(|account| account.user.may_list(command.0, key))
+        {
+            names.push(key.to_vec());
+        }
+    });
+    (names, next)
+}
+
+fn write_names(out: &mut Encoder<'_>, names: &[Vec<u8>]) {
+    out.array(names.len());
+    names.iter().for_each(|name| out.bulk(name));
+}
+
+const fn type_name(content: Content<'_>) -> &'static str {
+    match content {
+        Content::Missing => "none",
+        Content::Text(_) | Content::Number(_) => "string",
+        Content::Set => "set",
+    }
+}

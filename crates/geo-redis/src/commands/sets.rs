@@ -1,0 +1,118 @@
+//! Commands on sets.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use geo_core::KEY_BYTES_MAX;
+
+use super::keys::{Scan, scan_reply};
+use super::{Outcome, Stop, WRONG_TYPE};
+use crate::pipeline::{Arguments, Call};
+use crate::scan::Position;
+use crate::view::{Content, View};
+
+/// The bytes of registers that one `SADD` or `SREM` writes. Each repeats the set's name.
+const WRITE_BYTES_MAX: usize = 128 << 20;
+
+pub(super) fn sadd(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    change(call, arguments, true)
+}
+
+pub(super) fn srem(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    change(call, arguments, false)
+}
+
+pub(super) fn sismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, view) = (&arguments[0], call.keys.view());
+    let is_member = exists(view, key)? && view.is_member(key, &arguments[1]);
+    call.out.integer(is_member.into());
+    Ok(())
+}
+
+pub(super) fn smismember(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, view) = (&arguments[0], call.keys.view());
+    let exists = exists(view, key)?;
+    call.out.array(arguments.len() - 1);
+    for name in arguments.rest(1) {
+        (call.out).integer((exists && view.is_member(key, name)).into());
+    }
+    Ok(())
+}
+
+pub(super) fn scard(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let count = members(call.keys.view(), &arguments[0], None)?.count();
+    call.out.count(count);
+    Ok(())
+}
+
+/// `SMEMBERS`, `SUNION`, `SINTER` and `SDIFF`.
+pub(super) fn combine(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (name, view) = (call.command.spec().name, call.keys.view());
+    let mut result: BTreeSet<&[u8]> = members(view, &arguments[0], None)?.collect();
+    for key in arguments.rest(1) {
+        if name == "sunion" {
+            result.extend(members(view, key, None)?);
+        } else {
+            let exists = exists(view, key)?;
+            result.retain(|it| (exists && view.is_member(key, it)) == (name == "sinter"));
+        }
+    }
+    call.out.set(result.len());
+    result.iter().for_each(|member| call.out.bulk(member));
+    Ok(())
+}
+
+pub(super) fn sscan(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let scan = Scan::parse(call, arguments, 1)?;
+    let after = scan.position.after.as_deref();
+    let page = members(call.keys.view(), &arguments[0], after)?.take(scan.count + 1);
+    let mut page: Vec<Vec<u8>> = page.map(<[u8]>::to_vec).collect();
+    let has_more = page.len() > scan.count;
+    page.truncate(scan.count);
+    let next = has_more.then(|| Position {
+        phase: 0,
+        after: page.last().cloned().map(Bytes::from),
+    });
+    page.retain(|name| scan.matches(name));
+    scan_reply(call, &page, next);
+    Ok(())
+}
+
+/// Writes every member, also one that does not change here: the write must beat earlier ones from
+/// other regions that have not arrived yet.
+fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Outcome {
+    let key = &arguments[0];
+    if arguments.rest(1).any(|name| name.len() > KEY_BYTES_MAX) {
+        return Err(format!("ERR a member has at most {KEY_BYTES_MAX} bytes").into());
+    }
+    if key.len().saturating_mul(arguments.len()) > WRITE_BYTES_MAX {
+        return Err("ERR too many members for so long a key: split the command".into());
+    }
+    if !exists(call.keys.view(), key)? {
+        call.keys.vacate(key)?;
+    }
+    let mut changed = 0;
+    for name in arguments.rest(1) {
+        changed += usize::from(call.keys.view().is_member(key, name) != is_in);
+        call.keys.set_member(key, name, is_in);
+    }
+    call.out.count(changed);
+    Ok(())
+}
+
+fn exists(view: View<'_>, key: &[u8]) -> Result<bool, Stop> {
+    match view.content(key) {
+        Content::Missing => Ok(false),
+        Content::Set => Ok(true),
+        Content::Text(_) | Content::Number(_) => Err(WRONG_TYPE.into()),
+    }
+}
+
+fn members<'a>(
+    view: View<'a>,
+    key: &[u8],
+    after: Option<&[u8]>,
+) -> Result<impl Iterator<Item = &'a [u8]> + use<'a>, Stop> {
+    let cells = exists(view, key)?.then(|| view.members(key, after));
+    Ok(cells.into_iter().flatten().map(|cell| cell.name))
+}

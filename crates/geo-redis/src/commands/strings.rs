@@ -1,0 +1,196 @@
+//! Commands on strings and counters.
+
+use std::borrow::Cow;
+
+use resp::parse_i64;
+
+use super::{
+    CLAIM, CONDITION, NOT_AN_INTEGER, Outcome, SYNTAX, Stop, WRONG_TYPE, integer, invalid_expiry,
+    is, refusal, wrong_arity,
+};
+use crate::pipeline::{Arguments, Call};
+use crate::view::Content;
+
+/// The longest reply to `MGET`, which may name one large value many times.
+const REPLY_BYTES_MAX: usize = 512 << 20;
+
+const OVERFLOW: &str = "ERR increment or decrement would overflow";
+
+/// An expiry option of `SET` or `GETEX`.
+#[derive(Clone, Copy)]
+enum Expiry<'a> {
+    /// The option's name and its argument.
+    Time(&'a [u8], &'a [u8]),
+    /// `KEEPTTL` of `SET`, or `PERSIST` of `GETEX`.
+    Flag,
+}
+
+pub(super) fn get(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let text = text(call.keys.view().content(&arguments[0]))?;
+    call.out.optional_bulk(text.as_deref());
+    Ok(())
+}
+
+pub(super) fn mget(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    call.out.array(arguments.len());
+    for key in arguments.rest(0) {
+        let text = text(call.keys.view().content(key)).unwrap_or_default();
+        call.out.optional_bulk(text.as_deref());
+        if call.out.len() > REPLY_BYTES_MAX {
+            return Err(format!("ERR the reply exceeds {REPLY_BYTES_MAX} bytes").into());
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn strlen(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let text = text(call.keys.view().content(&arguments[0]))?;
+    call.out.count(text.map_or(0, |text| text.len()));
+    Ok(())
+}
+
+pub(super) fn getrange(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (start, end) = (integer(&arguments[1])?, integer(&arguments[2])?);
+    let text = text(call.keys.view().content(&arguments[0]))?.unwrap_or_default();
+    let index = |at: i64| {
+        let distance = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX);
+        if at < 0 {
+            text.len().saturating_sub(distance)
+        } else {
+            distance
+        }
+    };
+    let range = index(start)..index(end).saturating_add(1).min(text.len());
+    let is_reversed = end < start && start < 0;
+    let part = text.get(range).filter(|_| !is_reversed);
+    call.out.bulk(part.unwrap_or_default());
+    Ok(())
+}
+
+pub(super) fn set(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    for word in arguments.rest(2) {
+        for (option, reason) in [("NX", CONDITION), ("XX", CONDITION), ("GET", CLAIM)] {
+            if is(word, option) {
+                return Err(refusal(&format!("SET {option}"), reason).into());
+            }
+        }
+    }
+    let key = &arguments[0];
+    let deadline = match expiry(arguments.rest(2), "KEEPTTL")? {
+        None => None,
+        Some(Expiry::Time(option, amount)) => Some(deadline(call, option, amount)?),
+        Some(Expiry::Flag) => {
+            let view = call.keys.view();
+            view.deadline(key).filter(|_| view.exists(key))
+        }
+    };
+    store(call, key, &arguments[1], deadline)
+}
+
+/// `SETEX` and `PSETEX`.
+pub(super) fn setex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let is_seconds = call.command.spec().name == "setex";
+    let deadline = deadline(call, if is_seconds { b"EX" } else { b"PX" }, &arguments[1])?;
+    store(call, &arguments[0], &arguments[2], Some(deadline))
+}
+
+pub(super) fn mset(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    if !arguments.len().is_multiple_of(2) {
+        return Err(wrong_arity("mset").into());
+    }
+    while call.carry.count < arguments.len() {
+        let at = call.carry.count;
+        call.keys.set(&arguments[at], &arguments[at + 1])?;
+        call.carry.count += 2;
+    }
+    call.out.ok();
+    Ok(())
+}
+
+pub(super) fn getex(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let (key, expiry) = (&arguments[0], expiry(arguments.rest(1), "PERSIST")?);
+    let Some(text) = text(call.keys.view().content(key))?.map(Cow::into_owned) else {
+        call.out.null();
+        return Ok(());
+    };
+    match expiry {
+        None => {}
+        Some(Expiry::Flag) => call.keys.persist(key),
+        Some(Expiry::Time(option, amount)) => {
+            let deadline = deadline(call, option, amount)?;
+            call.keys.expire(key, deadline);
+        }
+    }
+    call.out.bulk(&text);
+    Ok(())
+}
+
+/// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
+pub(super) fn incr(call: &mut Call<'_, '_>, arguments: Arguments<'_>) -> Outcome {
+    let key = &arguments[0];
+    let mut by = arguments.get(1).map_or(Ok(1), integer)?;
+    if call.command.spec().name.starts_with("decr") {
+        by = by.checked_neg().ok_or("ERR decrement would overflow")?;
+    }
+    let before = match call.keys.view().content(key) {
+        Content::Set => return Err(WRONG_TYPE.into()),
+        Content::Text(text) => parse_i64(text).ok_or(NOT_AN_INTEGER)?,
+        Content::Number(number) => number,
+        Content::Missing => {
+            call.keys.vacate(key)?;
+            0
+        }
+    };
+    let after = before.checked_add(by).ok_or(OVERFLOW)?;
+    call.keys.add(key, by).ok_or(OVERFLOW)?;
+    call.out.integer(after);
+    Ok(())
+}
+
+fn store(call: &mut Call<'_, '_>, key: &[u8], value: &[u8], deadline: Option<i64>) -> Outcome {
+    call.keys.set(key, value)?;
+    if let Some(deadline) = deadline {
+        call.keys.expire(key, deadline);
+    }
+    call.out.ok();
+    Ok(())
+}
+
+fn text(content: Content<'_>) -> Result<Option<Cow<'_, [u8]>>, Stop> {
+    match content {
+        Content::Missing => Ok(None),
+        Content::Text(text) => Ok(Some(text.into())),
+        Content::Number(number) => Ok(Some(number.to_string().into_bytes().into())),
+        Content::Set => Err(WRONG_TYPE.into()),
+    }
+}
+
+/// Parses the options. As in Redis, one may be repeated, but different ones exclude each other.
+fn expiry<'a>(
+    mut words: impl Iterator<Item = &'a [u8]>,
+    flag: &str,
+) -> Result<Option<Expiry<'a>>, Stop> {
+    let (mut first, mut expiry) = (None, None);
+    while let Some(word) = words.next() {
+        if !first.get_or_insert(word).eq_ignore_ascii_case(word) {
+            return Err(SYNTAX.into());
+        }
+        expiry = Some(if is(word, flag) {
+            Expiry::Flag
+        } else if ["EX", "PX", "EXAT", "PXAT"].iter().any(|it| is(word, it)) {
+            Expiry::Time(word, words.next().ok_or(SYNTAX)?)
+        } else {
+            return Err(SYNTAX.into());
+        });
+    }
+    Ok(expiry)
+}
+
+fn deadline(call: &Call<'_, '_>, option: &[u8], amount: &[u8]) -> Result<i64, Stop> {
+    let unit_ms = if is(&option[..1], "E") { 1_000 } else { 1 };
+    let is_relative = option.len() == 2;
+    let base_ms = if is_relative { call.keys.now_ms() } else { 0 };
+    let positive = Some(integer(amount)?).filter(|amount| *amount > 0);
+    let deadline = positive.and_then(|amount| amount.checked_mul(unit_ms)?.checked_add(base_ms));
+    deadline.ok_or_else(|| invalid_expiry(call))
+}

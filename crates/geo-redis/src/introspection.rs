@@ -1,0 +1,156 @@
+//! `INFO`, `COMMAND` and `CONFIG GET`: what clients and tools ask about the server.
+
+use kv_core::glob_match;
+use resp::{Encoder, Request};
+
+use crate::acl::write_list;
+use crate::commands::{Command, Keys, Kind, is};
+
+/// The version of Redis whose commands these are.
+pub(crate) const REDIS_VERSION: &str = "7.2.0";
+
+/// The facts that `INFO` reports about a region.
+#[derive(Clone, Debug, Default)]
+pub struct Info {
+    /// The region's name.
+    pub region: String,
+    /// The port of the Redis listener.
+    pub port: u16,
+    /// Seconds since the listener started.
+    pub uptime_s: u64,
+    /// Open Redis connections.
+    pub clients: u64,
+    /// Requests received.
+    pub commands: u64,
+    /// Expired keys that this region has reclaimed.
+    pub expired: u64,
+    /// The number of keys, as `DBSIZE` reports it, and how many have an expiry.
+    pub keys: Option<(usize, usize)>,
+    /// The region has not loaded the store.
+    pub is_loading: bool,
+    /// Writes are logged before they are acknowledged.
+    pub is_durable: bool,
+    /// The other regions: how many are reachable, and how many there are.
+    pub peers: (usize, usize),
+}
+
+impl Info {
+    /// Whether a request asks for a section.
+    #[must_use]
+    pub fn wants(request: &Request<'_>, section: &str) -> bool {
+        let names = [section, "all", "default", "everything"];
+        let mut words = request.iter().skip(1);
+        request.len() == 1 || words.any(|word| names.iter().any(|name| is(word, name)))
+    }
+
+    /// Writes the sections that an `INFO` request asks for.
+    pub fn write(&self, request: &Request<'_>, out: &mut Encoder<'_>) {
+        let server = format!(
+            "redis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nserver_name:kontiki-geo\r\n\
+             region:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{}\r\n",
+            self.region, self.port, self.uptime_s
+        );
+        let (loading, durable) = (u8::from(self.is_loading), u8::from(self.is_durable));
+        let persistence = format!("loading:{loading}\r\naof_enabled:{durable}\r\n");
+        let stats = format!(
+            "total_commands_processed:{}\r\nexpired_keys:{}\r\n",
+            self.commands, self.expired
+        );
+        let replication = format!(
+            "role:master\r\nconnected_slaves:0\r\nconnected_regions:{}\r\nother_regions:{}\r\n",
+            self.peers.0, self.peers.1
+        );
+        let keyspace = match self.keys {
+            None | Some((0, _)) => String::new(),
+            Some((keys, expires)) => format!("db0:keys={keys},expires={expires},avg_ttl=0\r\n"),
+        };
+        let sections = [
+            ("Server", server),
+            ("Clients", format!("connected_clients:{}\r\n", self.clients)),
+            ("Persistence", persistence),
+            ("Stats", stats),
+            ("Replication", replication),
+            ("Cluster", "cluster_enabled:0\r\n".to_owned()),
+            ("Keyspace", keyspace),
+        ];
+        let wanted = sections.iter().filter(|it| Self::wants(request, it.0));
+        let texts = wanted.map(|(name, lines)| format!("# {name}\r\n{lines}"));
+        out.verbatim(*b"txt", texts.collect::<Vec<_>>().join("\r\n").as_bytes());
+    }
+}
+
+/// The settings that tools read. None can be changed.
+pub(crate) fn config(request: &Request<'_>, out: &mut Encoder<'_>) {
+    let settings = [
+        ("databases", "1"),
+        ("maxmemory", "0"),
+        ("maxmemory-policy", "noeviction"),
+        ("save", ""),
+    ];
+    let is_wanted = |(name, _): &&(&str, &str)| {
+        let mut patterns = request.iter().skip(2);
+        patterns.any(|pattern| glob_match(&pattern.to_ascii_lowercase(), name.as_bytes()))
+    };
+    out.map(settings.iter().filter(is_wanted).count());
+    for (name, value) in settings.iter().filter(is_wanted) {
+        out.bulk(name.as_bytes());
+        out.bulk(value.as_bytes());
+    }
+}
+
+/// `COMMAND` and its subcommands. Refused commands are not listed.
+pub(crate) fn command(name: &str, request: &Request<'_>, out: &mut Encoder<'_>) {
+    let is_listed = |command: &Command| {
+        !matches!(command.spec().kind, Kind::Refused(_)) && !command.spec().name.contains('|')
+    };
+    let listed: Vec<Command> = Command::all().filter(is_listed).collect();
+    match name {
+        "command|count" => out.count(listed.len()),
+        "command|list" => {
+            write_list(
+                out,
+                &listed.iter().map(|it| it.spec().name).collect::<Vec<_>>(),
+            );
+        }
+        // With an error, redis-cli falls back to its built-in help; with no entries it has none.
+        "command|docs" => out.error("ERR the geo store has no command documentation"),
+        _ if request.len() > 2 => {
+            out.array(request.len() - 2);
+            for word in request.iter().skip(2) {
+                match Command::named(word).filter(is_listed) {
+                    Some(command) => describe(command, out),
+                    None => out.null(),
+                }
+            }
+        }
+        _ => {
+            out.array(listed.len());
+            listed.iter().for_each(|command| describe(*command, out));
+        }
+    }
+}
+
+fn describe(command: Command, out: &mut Encoder<'_>) {
+    let spec = command.spec();
+    out.array(10);
+    out.bulk(spec.name.as_bytes());
+    out.integer(spec.arity as i64);
+    let flags: &[&str] = match spec.kind {
+        Kind::Read(_) => &["readonly"],
+        Kind::Write(_) => &["write"],
+        _ => &[],
+    };
+    out.set(flags.len());
+    flags.iter().for_each(|flag| out.simple(flag));
+    let positions = match spec.keys {
+        None => [0, 0, 0],
+        Some(Keys::First) => [1, 1, 1],
+        Some(Keys::All) => [1, -1, 1],
+        Some(Keys::Pairs) => [1, -1, 2],
+    };
+    positions.into_iter().for_each(|it| out.integer(it));
+    out.set(command.categories().names().count());
+    (command.categories().names()).for_each(|name| out.simple(&format!("@{name}")));
+    // Tips, key specifications and subcommands.
+    (0..3).for_each(|_| out.array(0));
+}

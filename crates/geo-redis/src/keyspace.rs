@@ -1,0 +1,211 @@
+//! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
+
+use bytes::Bytes;
+use geo_core::{Change, CounterPart, Key, Replica, Space, Time, member};
+
+use crate::scan::Cursors;
+use crate::view::{Staged, View, expiry_name};
+
+/// After writing this much, a pipeline continues in the next log record.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// Follows the writer's ID in the name of a part that `INCR` writes. Unlike a native part, which
+/// only its owner may write, such a part can be reclaimed by any region.
+const PART_MARK: u8 = b'r';
+
+/// A replica for the duration of one batch, and the writes of that batch.
+#[derive(Debug)]
+pub struct Keyspace<'a> {
+    pub(crate) replica: &'a mut Replica,
+    pub(crate) cursors: &'a mut Cursors,
+    staged: &'a mut Staged,
+    wall_ms: u64,
+    changes: Vec<Change>,
+    bytes: usize,
+}
+
+/// The batch is full, and a large set has been deleted only in part.
+#[derive(Debug)]
+pub(crate) struct BatchFull;
+
+impl<'a> Keyspace<'a> {
+    /// Reads see `staged` over the replica, and writes are added to it.
+    pub const fn new(
+        replica: &'a mut Replica,
+        staged: &'a mut Staged,
+        cursors: &'a mut Cursors,
+        wall_ms: u64,
+    ) -> Self {
+        Self {
+            replica,
+            cursors,
+            staged,
+            wall_ms,
+            changes: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The writes of this batch, in order.
+    #[must_use]
+    pub fn into_changes(self) -> Vec<Change> {
+        self.changes
+    }
+
+    /// Read access, including all staged writes.
+    pub fn view(&mut self) -> View<'_> {
+        self.staged.index();
+        self.view_without_values()
+    }
+
+    /// Deletes what is left of a key if it has expired, so that a write starts a new one. Returns
+    /// true if it had expired.
+    pub fn purge_expired(&mut self, key: &[u8]) -> bool {
+        let is_expired = self.view().is_expired(key);
+        while is_expired && self.delete(key).is_err() {
+            self.bytes = 0;
+        }
+        is_expired
+    }
+
+    /// As [`view`](Self::view), but staged values may be missing.
+    fn view_without_values(&self) -> View<'_> {
+        View {
+            staged: self.staged,
+            ..View::new(self.replica, self.wall_ms)
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.view_without_values().now_ms
+    }
+
+    pub(crate) const fn is_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES_MAX
+    }
+
+    pub(crate) const fn has_written(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
+    /// Replaces a key of any type with a string that has no expiry.
+    pub(crate) fn set(&mut self, key: &[u8], value: &[u8]) -> Result<(), BatchFull> {
+        self.clear_collections(key)?;
+        // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
+        self.persist(key);
+        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        self.write(Space::Value, key, Some(value));
+        Ok(())
+    }
+
+    /// Deletes a key. The tombstone also beats earlier strings that have not arrived yet.
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        self.clear_collections(key)?;
+        self.write(Space::Value, Bytes::copy_from_slice(key), None);
+        self.persist(key);
+        Ok(())
+    }
+
+    /// Prepares to create a counter or set under a key that does not exist.
+    pub(crate) fn vacate(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        let view = self.view();
+        if view.expiry_record(key).is_none() {
+            return Ok(());
+        }
+        let has_value = view.get(Space::Value, key).is_some();
+        self.clear_collections(key)?;
+        if has_value {
+            self.write(Space::Value, Bytes::copy_from_slice(key), None);
+        }
+        self.persist(key);
+        Ok(())
+    }
+
+    pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
+        let deadline = Bytes::copy_from_slice(&deadline_ms.to_le_bytes());
+        self.write(Space::Wish, expiry_name(key).into(), Some(deadline));
+    }
+
+    pub(crate) fn persist(&mut self, key: &[u8]) {
+        if self.view_without_values().expiry_record(key).is_some() {
+            self.write(Space::Wish, expiry_name(key).into(), None);
+        }
+    }
+
+    pub(crate) fn set_member(&mut self, key: &[u8], name: &[u8], is_in: bool) {
+        self.write(
+            Space::Member,
+            member(key, name).name,
+            is_in.then(Bytes::new),
+        );
+    }
+
+    /// Adds to this writer's part of a counter. Returns `None` if the part would overflow.
+    pub(crate) fn add(&mut self, key: &[u8], by: i64) -> Option<()> {
+        let writer = self.replica.writer();
+        let id = [&writer.to_be_bytes()[..], &[PART_MARK]].concat();
+        let parts = self.view_without_values().parts(key);
+        let part = parts.iter().find(|part| part.id == id);
+        let amount = part.and_then(CounterPart::amount);
+        let reset = part.and_then(|part| part.reset);
+        let base = reset.map_or(0, |reset| reset.sum);
+        let sum = base.wrapping_add(amount.unwrap_or(0).checked_add(by)?);
+        // Another region may be reclaiming the part with its reset records. Rewriting one of them
+        // ensures that it survives together with the new total.
+        if let (Some(part), Some(reset), None) = (part, reset, amount) {
+            let (suffix, record) = part.reset_record(writer, reset);
+            self.write(Space::Count, member(key, &suffix).name, Some(record));
+        }
+        let total = Bytes::copy_from_slice(&sum.to_le_bytes());
+        self.write(Space::Count, member(key, &id).name, Some(total));
+        Some(())
+    }
+
+    /// Cancels the increments that this replica has seen.
+    pub(crate) fn reset_counter(&mut self, key: &[u8]) {
+        let writer = self.replica.writer();
+        let parts = self.view_without_values().parts(key);
+        let live = parts.iter().filter(|part| part.amount().is_some());
+        let records = live.filter_map(|part| Some(part.reset_record(writer, part.total?)));
+        for (suffix, record) in records.collect::<Vec<_>>() {
+            self.write(Space::Count, member(key, &suffix).name, Some(record));
+        }
+    }
+
+    /// Removes the increments and members that this replica has seen. On an error, at least one
+    /// member is left, and nothing else has changed.
+    fn clear_collections(&mut self, key: &[u8]) -> Result<(), BatchFull> {
+        let view = self.view_without_values();
+        let has_counters = view.has_any(Space::Count);
+        if view.has_any(Space::Member) {
+            let (mut names, mut bytes, mut is_all) = (Vec::new(), self.bytes, true);
+            for cell in view.members(key, None) {
+                if bytes >= BATCH_BYTES_MAX {
+                    is_all = false;
+                    break;
+                }
+                names.push(member(key, cell.name).name);
+                bytes += key.len() + cell.name.len() + size_of::<Time>();
+            }
+            for name in names {
+                self.write(Space::Member, name, None);
+            }
+            is_all.then_some(()).ok_or(BatchFull)?;
+        }
+        if has_counters {
+            self.reset_counter(key);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write(&mut self, space: Space, name: Bytes, value: Option<Bytes>) {
+        let change = (self.replica).write(self.wall_ms, Key { space, name }, value, Time::ZERO);
+        self.stage(change);
+    }
+
+    pub(crate) fn stage(&mut self, change: Change) {
+        self.bytes += change.bytes();
+        self.staged.push(change.clone());
+        self.changes.push(change);
+    }
+}

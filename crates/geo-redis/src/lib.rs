@@ -1,0 +1,39 @@
+//! The geo store's Redis semantics and users, as pure functions over a `geo-core` replica.
+//!
+//! A connection's [`Session`] authorizes each request, and either answers it or adds it to a
+//! [`Pipeline`]. A query actor runs the whole pipeline on a [`Keyspace`], which presents values,
+//! counters and sets as one Redis keyspace with expiry, and collects the writes for one log record.
+//! The [`Reclaimer`] deletes expired keys. [`Users`] are replicated records too.
+//!
+//! All state consists of ordinary last-writer-wins registers, so replication is unchanged.
+//! `docs/geo-redis.md` states the semantics, and `docs/internals/geo.md` the encodings.
+
+mod acl;
+mod commands;
+mod introspection;
+mod keyspace;
+mod pipeline;
+mod reclaim;
+mod scan;
+mod session;
+mod users;
+mod view;
+
+pub use commands::{Command, catalogue};
+pub use introspection::Info;
+pub use keyspace::Keyspace;
+pub use pipeline::Pipeline;
+pub use reclaim::{Progress, Reclaimer};
+pub use scan::Cursors;
+pub use session::{Action, Route, Session};
+pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
+pub use view::{Staged, View};
+
+/// The first character of names that clients cannot write. They belong to embedded services.
+pub const RESERVED: char = '@';
+
+/// Whether clients are barred from writing a key.
+#[must_use]
+pub fn is_reserved(key: &[u8]) -> bool {
+    key.first().is_some_and(|it| char::from(*it) == RESERVED)
+}

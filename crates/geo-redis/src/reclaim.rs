@@ -1,0 +1,179 @@
+//! Frees the memory of expired keys and of counter parts that have been reset.
+//!
+//! An ordinary tombstone would beat a concurrent `SET` in another region. These tombstones are
+//! stamped in the past instead, at a *horizon* up to which this region has every region's writes,
+//! so they lose against any write that it has not seen. They have an origin of their own, because
+//! the timestamps of one origin must increase.
+
+use bytes::Bytes;
+use geo_core::{
+    Change, Clock, CounterPart, Entry, Key, Life, Origin, Space, Stamp, Time, member, split_name,
+};
+
+use crate::keyspace::Keyspace;
+use crate::view::{EXPIRY_PREFIX, View, expiry_name};
+
+/// Expiry records, and counter registers, that one step examines.
+const STEP_KEYS: usize = 1_024;
+
+/// Members of one set that one step deletes.
+const STEP_MEMBERS: usize = 4_096;
+
+/// The length of a native part's ID. Such a part belongs to its writer, and is never deleted.
+const NATIVE_ID_BYTES: usize = 8;
+
+/// An incremental sweep over the expiry records and counters.
+#[derive(Clone, Debug)]
+pub struct Reclaimer {
+    life: Life,
+    /// Counts down from the top; the hub's writers count up from the middle.
+    writer: u16,
+    clock: Clock,
+    after_expiry: Option<Bytes>,
+    after_counter: Option<Bytes>,
+}
+
+/// The result of one step.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Progress {
+    /// Expired keys that were reclaimed.
+    pub expired: usize,
+    /// The step found much to delete, so the next one should follow at once.
+    pub is_behind: bool,
+}
+
+/// A register to delete.
+type Victim = (Space, Bytes);
+
+impl Reclaimer {
+    /// The sweep of one incarnation of a region.
+    #[must_use]
+    pub fn new(life: Life) -> Self {
+        Self {
+            life,
+            writer: u16::MAX,
+            clock: Clock::default(),
+            after_expiry: None,
+            after_counter: None,
+        }
+    }
+
+    /// Examines the next keys. The caller guarantees that all writes that any region has stamped,
+    /// or will stamp, up to `horizon_ms` are in the keyspace.
+    pub fn step(&mut self, keys: &mut Keyspace<'_>, horizon_ms: u64) -> Progress {
+        if self.clock.last().millis() > horizon_ms + 1_000 {
+            // The clock was set back.
+            (self.writer, self.clock) = (self.writer - 1, Clock::default());
+        }
+        let mut progress = Progress::default();
+        let mut deleted = 0;
+        let (horizon, view) = (Time::of_millis(horizon_ms), keys.view());
+        let names = page(view, Space::Wish, EXPIRY_PREFIX, &mut self.after_expiry);
+        for name in names {
+            if keys.is_full() {
+                break;
+            }
+            let key = &name[EXPIRY_PREFIX.len()..];
+            let (victims, is_expired) = expired(keys.view(), key, horizon);
+            if is_expired {
+                keys.reset_counter(key);
+                progress.expired += 1;
+            }
+            deleted += self.delete(keys, victims, horizon_ms);
+        }
+        let names = page(keys.view(), Space::Count, b"", &mut self.after_counter);
+        let mut counters: Vec<&[u8]> = names
+            .iter()
+            .filter_map(|it| Some(split_name(it)?.0))
+            .collect();
+        counters.dedup();
+        for key in counters {
+            let victims = spent_parts(keys.view(), key, horizon);
+            deleted += self.delete(keys, victims, horizon_ms);
+        }
+        progress.is_behind = deleted >= STEP_KEYS / 4 || keys.is_full();
+        progress
+    }
+
+    fn delete(&mut self, keys: &mut Keyspace<'_>, victims: Vec<Victim>, horizon_ms: u64) -> usize {
+        let count = victims.len();
+        for (space, name) in victims {
+            let stamp = Stamp {
+                time: self.clock.tick(horizon_ms),
+                origin: Origin::new(self.life, self.writer),
+            };
+            let seen = keys.view().get(space, &name);
+            let entry = Entry {
+                stamp,
+                seen: seen.map_or(Time::ZERO, |cell| cell.time),
+                value: None,
+            };
+            keys.stage(Change::new(Key { space, name }, entry));
+        }
+        count
+    }
+}
+
+/// The live registers of the next page. The position wraps around at the end.
+fn page(
+    view: View<'_>,
+    space: Space,
+    prefix: &'static [u8],
+    after: &mut Option<Bytes>,
+) -> Vec<Bytes> {
+    let cells = view.range(space, prefix.into(), after.take());
+    let cells: Vec<_> = cells.take(STEP_KEYS).collect();
+    *after = (cells.get(STEP_KEYS - 1)).map(|last| Bytes::copy_from_slice(last.name));
+    let live = cells.iter().filter(|cell| cell.value.is_some());
+    live.map(|cell| Bytes::copy_from_slice(cell.name)).collect()
+}
+
+/// The registers of a key with an expiry record that can go, and whether that ends an expired key.
+fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
+    let is_old = |time: Time| time < horizon;
+    if !view.expiry_record(key).is_some_and(|it| is_old(it.time)) {
+        return (Vec::new(), false);
+    }
+    let record = (Space::Wish, Bytes::from(expiry_name(key)));
+    let Some(deadline) = view.deadline(key) else {
+        // A later value has cancelled it.
+        return (vec![record], false);
+    };
+    if deadline >= horizon.millis().cast_signed() {
+        return (Vec::new(), false);
+    }
+    let members: Vec<_> = view.members(key, None).take(STEP_MEMBERS).collect();
+    let old = members.iter().filter(|cell| is_old(cell.time));
+    let mut victims: Vec<Victim> = old
+        .map(|cell| (Space::Member, member(key, cell.name).name))
+        .collect();
+    if victims.len() < members.len() || members.len() == STEP_MEMBERS {
+        return (victims, false);
+    }
+    if view.get(Space::Value, key).is_some() {
+        victims.push((Space::Value, Bytes::copy_from_slice(key)));
+    }
+    victims.push(record);
+    (victims, true)
+}
+
+/// The registers of parts whose increments were all reset before the horizon. A part comes before
+/// its reset records, so no replica sees it without them.
+fn spent_parts(view: View<'_>, key: &[u8], horizon: Time) -> Vec<Victim> {
+    let mut victims = Vec::new();
+    for part in view.parts(key) {
+        if part.amount().is_some() || part.id.len() == NATIVE_ID_BYTES {
+            continue;
+        }
+        let cells = view.elements(Space::Count, key, None).filter(|cell| {
+            let decoded = CounterPart::decode(cell.name, cell.time, cell.value.unwrap_or_default());
+            decoded.is_some_and(|it| it.id == part.id)
+        });
+        let cells: Vec<_> = cells.collect();
+        if cells.iter().all(|cell| cell.time < horizon) {
+            let names = cells.iter().map(|cell| member(key, cell.name).name);
+            victims.extend(names.map(|name| (Space::Count, name)));
+        }
+    }
+    victims
+}

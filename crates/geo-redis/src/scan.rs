@@ -1,0 +1,150 @@
+//! Iteration over the keyspace, and the numeric cursors that stand for positions in it.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use geo_core::{Space, member, split_name};
+
+use crate::view::{Content, EXPIRY_PREFIX, View};
+
+/// The memory for positions. The oldest cursors become invalid first.
+const CURSOR_BYTES_MAX: usize = 32 << 20;
+
+/// A key can turn from a set or counter into a string without ceasing to exist, but not the other
+/// way. In this order, an iteration therefore finds every key that exists throughout.
+const SPACES: [Space; 3] = [Space::Member, Space::Count, Space::Value];
+
+/// Where an iteration continues.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Position {
+    /// An index into [`SPACES`].
+    pub(crate) phase: usize,
+    pub(crate) after: Option<Bytes>,
+}
+
+/// The positions of recent `SCAN`s. Clients expect a number, which cannot hold a key.
+#[derive(Debug, Default)]
+pub struct Cursors {
+    /// The cursor of the first position.
+    first: u64,
+    positions: VecDeque<Position>,
+    bytes: usize,
+}
+
+impl Cursors {
+    /// Cursors start from the time, so that those of an earlier process are invalid. They stay
+    /// below 2^53 for JavaScript clients.
+    pub(crate) fn issue(&mut self, position: Position, now_ms: i64) -> u64 {
+        if self.first == 0 {
+            self.first = now_ms.unsigned_abs() * 1_000 + 1;
+        }
+        self.bytes += position.bytes();
+        while self.bytes > CURSOR_BYTES_MAX
+            && let Some(oldest) = self.positions.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+            self.first += 1;
+        }
+        self.positions.push_back(position);
+        self.first + self.positions.len() as u64 - 1
+    }
+
+    pub(crate) fn position(&self, cursor: u64) -> Option<Position> {
+        if cursor == 0 {
+            return Some(Position::default());
+        }
+        let index = usize::try_from(cursor.checked_sub(self.first)?).ok()?;
+        self.positions.get(index).cloned()
+    }
+}
+
+impl Position {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.after.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl<'a> View<'a> {
+    /// Examines up to `count` names, and visits those that exist. Returns where to continue.
+    pub(crate) fn scan(
+        self,
+        mut position: Position,
+        mut count: usize,
+        mut visit: impl FnMut(&'a [u8], Content<'a>),
+    ) -> Option<Position> {
+        while let Some(&space) = SPACES.get(position.phase) {
+            let mut last = None;
+            for key in self.names(space, position.after.take()) {
+                // With nothing examined in this phase, the position is its start.
+                if count == 0 {
+                    position.after = last.map(Bytes::copy_from_slice);
+                    return Some(position);
+                }
+                (count, last) = (count - 1, Some(key));
+                let content = self.content(key);
+                if self.home(key, content) == Some(space) {
+                    visit(key, content);
+                }
+            }
+            position.phase += 1;
+        }
+        None
+    }
+
+    /// The number of keys, and of those that have an expiry. This examines every counter, set and
+    /// expiry record, but no other value.
+    #[must_use]
+    pub fn key_counts(self) -> (usize, usize) {
+        let (mut keys, mut expiring) = (self.durable_count(Space::Value), 0);
+        for space in [Space::Member, Space::Count] {
+            let is_home = |key: &&[u8]| self.home(key, self.content(key)) == Some(space);
+            keys += self.names(space, None).filter(is_home).count();
+        }
+        for cell in self.range(Space::Wish, EXPIRY_PREFIX.into(), None) {
+            let key = &cell.name[EXPIRY_PREFIX.len()..];
+            if self.is_expired(key) {
+                keys = keys.saturating_sub(self.get(Space::Value, key).is_some().into());
+            } else {
+                expiring += usize::from(self.deadline(key).is_some() && self.exists(key));
+            }
+        }
+        (keys, expiring)
+    }
+
+    /// The space in which an iteration reports a key.
+    fn home(self, key: &[u8], content: Content<'_>) -> Option<Space> {
+        match content {
+            Content::Missing => None,
+            Content::Set => Some(Space::Member),
+            Content::Number(_) if self.get(Space::Value, key).is_none() => Some(Space::Count),
+            Content::Number(_) | Content::Text(_) => Some(Space::Value),
+        }
+    }
+
+    /// The distinct Redis keys that have a register or tombstone in a space.
+    fn names(self, space: Space, after: Option<Bytes>) -> impl Iterator<Item = &'a [u8]> {
+        let seek = move |after: Option<&[u8]>| {
+            // Skips nearly all elements of a collection; `find` below skips the rest.
+            let after = after.map(|key| match space {
+                Space::Value => Bytes::copy_from_slice(key),
+                _ => member(key, &[0xff; 16]).name,
+            });
+            self.range(space, Bytes::new(), after)
+        };
+        let mut cells = seek(after.as_deref());
+        let mut last: Option<&'a [u8]> = None;
+        core::iter::from_fn(move || {
+            if space == Space::Value {
+                return cells.next().map(|cell| cell.name);
+            }
+            if last.is_some() {
+                cells = seek(last);
+            }
+            let previous = last.or(after.as_deref());
+            let mut keys = cells.by_ref().filter_map(|it| Some(split_name(it.name)?.0));
+            let key = keys.find(|key| Some(*key) != previous)?;
+            last = Some(key);
+            last
+        })
+    }
+}

@@ -1,0 +1,256 @@
+//! Reads a replica, overlaid with writes that are not durable yet, as one Redis keyspace.
+
+use core::iter;
+use core::ops::Bound;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use geo_core::{Change, CounterPart, Replica, Space, Time, member};
+use resp::parse_i64;
+
+/// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
+pub(crate) const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
+
+static NOTHING_STAGED: Staged = Staged::new();
+
+/// An actor's writes that are stamped but not durable yet.
+#[derive(Debug, Default)]
+pub struct Staged {
+    by_name: [BTreeMap<Bytes, Change>; Space::ALL.len()],
+    /// Values are indexed only once a command reads, so a pipeline of `SET`s skips that cost.
+    unindexed: Vec<Change>,
+}
+
+impl Staged {
+    /// No writes.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            by_name: [const { BTreeMap::new() }; Space::ALL.len()],
+            unindexed: Vec::new(),
+        }
+    }
+
+    /// Whether there are no writes.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.unindexed.is_empty() && self.by_name.iter().all(BTreeMap::is_empty)
+    }
+
+    /// Adds a write. It replaces earlier ones to its key.
+    pub fn push(&mut self, change: Change) {
+        match change.key.space {
+            Space::Value => self.unindexed.push(change),
+            space => drop(self.by_name[space.number()].insert(change.key.name.clone(), change)),
+        }
+    }
+
+    /// Forgets all writes.
+    pub fn clear(&mut self) {
+        self.unindexed.clear();
+        self.by_name.iter_mut().for_each(BTreeMap::clear);
+    }
+
+    pub(crate) fn index(&mut self) {
+        for change in self.unindexed.drain(..) {
+            self.by_name[Space::Value.number()].insert(change.key.name.clone(), change);
+        }
+    }
+}
+
+/// One register. A tombstone has no value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cell<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) time: Time,
+    pub(crate) value: Option<&'a [u8]>,
+}
+
+/// What a Redis key holds.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Content<'a> {
+    Missing,
+    Text(&'a [u8]),
+    /// A string that has been incremented.
+    Number(i64),
+    Set,
+}
+
+/// Read access to the keyspace at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    pub(crate) replica: &'a Replica,
+    pub(crate) staged: &'a Staged,
+    pub(crate) now_ms: i64,
+}
+
+impl<'a> View<'a> {
+    /// The durable state of a replica.
+    #[must_use]
+    pub fn new(replica: &'a Replica, wall_ms: u64) -> Self {
+        Self {
+            replica,
+            staged: &NOTHING_STAGED,
+            now_ms: replica.reference_ms(wall_ms).cast_signed(),
+        }
+    }
+
+    /// Whether any key may have an expiry.
+    #[must_use]
+    pub fn has_expiries(self) -> bool {
+        self.has_any(Space::Wish)
+    }
+
+    /// Whether a key's deadline has passed. Its registers remain until they are reclaimed.
+    #[must_use]
+    pub fn is_expired(self, key: &[u8]) -> bool {
+        self.deadline(key).is_some_and(|it| it < self.now_ms)
+    }
+
+    /// A key's deadline in Unix milliseconds. A later write of its value cancels it.
+    pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
+        let expiry = self.expiry_record(key)?;
+        let value = self.get(Space::Value, key);
+        if value.is_some_and(|value| value.time > expiry.time) {
+            return None;
+        }
+        Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
+    }
+
+    pub(crate) fn expiry_record(self, key: &[u8]) -> Option<Cell<'a>> {
+        self.has_expiries()
+            .then(|| self.get(Space::Wish, &expiry_name(key)))?
+    }
+
+    /// A string hides a counter unless it is an integer, and both hide a set.
+    pub(crate) fn content(self, key: &[u8]) -> Content<'a> {
+        if self.is_expired(key) {
+            return Content::Missing;
+        }
+        let text = self.get(Space::Value, key).and_then(|cell| cell.value);
+        if self.has_any(Space::Count)
+            && let Some(base) = text.map_or(Some(0), parse_i64)
+            && let Some(added) = self.added(key)
+        {
+            // Regions can pass the limit together although none does alone.
+            let sum = i128::from(base) + added;
+            let limit = if sum > 0 { i64::MAX } else { i64::MIN };
+            return Content::Number(i64::try_from(sum).unwrap_or(limit));
+        }
+        match text {
+            Some(text) => Content::Text(text),
+            None if self.members(key, None).next().is_some() => Content::Set,
+            None => Content::Missing,
+        }
+    }
+
+    pub(crate) fn exists(self, key: &[u8]) -> bool {
+        self.content(key) != Content::Missing
+    }
+
+    fn added(self, key: &[u8]) -> Option<i128> {
+        let parts = self.parts(key);
+        let amounts = parts.iter().filter_map(CounterPart::amount);
+        amounts.map(i128::from).reduce(|sum, amount| sum + amount)
+    }
+
+    pub(crate) fn parts(self, key: &[u8]) -> Vec<CounterPart<'a>> {
+        let cells = self.elements(Space::Count, key, None);
+        CounterPart::collect(cells.filter_map(|cell| Some((cell.name, cell.time, cell.value?))))
+    }
+
+    /// The members of a set that follow `after`, whether or not the set is hidden or expired.
+    pub(crate) fn members(
+        self,
+        key: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
+        self.elements(Space::Member, key, after)
+    }
+
+    pub(crate) fn is_member(self, key: &[u8], name: &[u8]) -> bool {
+        self.get(Space::Member, &member(key, name).name).is_some()
+    }
+
+    /// The live registers of a counter or set, named by what follows the key.
+    pub(crate) fn elements(
+        self,
+        space: Space,
+        key: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
+        let cells = self.has_any(space).then(|| {
+            let prefix = member(key, b"").name;
+            let length = prefix.len();
+            let cells = self.range(space, prefix, after.map(|after| member(key, after).name));
+            cells.map(move |cell| Cell {
+                name: &cell.name[length..],
+                ..cell
+            })
+        });
+        (cells.into_iter().flatten()).filter(|cell| cell.value.is_some())
+    }
+
+    /// False only if a space has no live register. For [`Space::Value`], use [`get`](Self::get).
+    pub(crate) fn has_any(self, space: Space) -> bool {
+        self.durable_count(space) > 0 || !self.staged.by_name[space.number()].is_empty()
+    }
+
+    pub(crate) fn durable_count(self, space: Space) -> usize {
+        self.replica.table().live(space)
+    }
+
+    /// A register, unless it is absent or deleted.
+    pub(crate) fn get(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
+        let staged = self.staged.by_name[space.number()].get(name);
+        let cell = staged.map(Cell::of).or_else(|| {
+            let entry = self.replica.table().get(space, name)?;
+            Some(Cell {
+                name: &[],
+                time: entry.stamp.time,
+                value: entry.value.as_deref(),
+            })
+        })?;
+        cell.value.is_some().then_some(cell)
+    }
+
+    /// The registers with a prefix that follow `after`, in order, including tombstones.
+    pub(crate) fn range(
+        self,
+        space: Space,
+        prefix: Bytes,
+        after: Option<Bytes>,
+    ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
+        let after = after.filter(|after| *after >= prefix);
+        let start = (after.as_deref()).map_or(Bound::Included(&*prefix), Bound::Excluded);
+        let staged = &self.staged.by_name[space.number()];
+        let staged = staged.range::<[u8], _>((start, Bound::Unbounded));
+        let mut staged = staged.map(|(_, change)| Cell::of(change)).peekable();
+        let durable = self.replica.table().starting_at(space, start);
+        let mut durable = durable.map(Cell::of).peekable();
+        let merged = iter::from_fn(move || {
+            let Some(first) = staged.peek().map(|cell| cell.name) else {
+                return durable.next();
+            };
+            durable.next_if(|cell| cell.name < first).or_else(|| {
+                durable.next_if(|cell| cell.name == first);
+                staged.next()
+            })
+        });
+        merged.take_while(move |cell| cell.name.starts_with(&prefix))
+    }
+}
+
+impl<'a> Cell<'a> {
+    fn of(change: &'a Change) -> Self {
+        Self {
+            name: &change.key.name,
+            time: change.entry.stamp.time,
+            value: change.entry.value.as_deref(),
+        }
+    }
+}
+
+pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {
+    [EXPIRY_PREFIX, key].concat()
+}

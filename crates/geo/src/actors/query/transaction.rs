@@ -1,0 +1,204 @@
+//! Functions that run on an actor's Redis keyspace, and expiry for the native operations.
+
+use core::fmt;
+
+use actors::{Context, Reply};
+use geo_core::{Access, Change, Session};
+use geo_redis::{Cursors, Keyspace, Staged, View};
+use tokio::sync::mpsc;
+
+use super::{GATHERED_BYTES_MAX, Pending, Step, UNSENT_MAX};
+use crate::actors::{Answer, Answers, Operation, Query, QueryMessage, Refusal};
+
+/// A function that runs without interruption. Its writes are logged in one record.
+pub struct Transaction {
+    pub(crate) mode: Mode,
+    /// Called once; without a keyspace if the transaction is refused.
+    pub(crate) run: Body,
+    /// Answered when everything that the function has written or seen is durable.
+    pub(crate) reply: Reply<Answers>,
+}
+
+type Body = Box<dyn FnOnce(Option<&mut Keyspace<'_>>) + Send + Sync>;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Mode {
+    /// Reads durable state, even if the region has not loaded the store.
+    Inspect,
+    /// Reads durable state.
+    Read,
+    /// Also sees the writes that are waiting for the disk, and may write.
+    Write,
+}
+
+/// The state that transactions share.
+#[derive(Debug, Default)]
+pub(super) struct Transactions {
+    /// While it is not empty, it has the writes of all transactions that are not durable yet.
+    staged: Staged,
+    cursors: Cursors,
+    /// Notified when users or the region's access may have changed.
+    pub(super) users: Option<mpsc::Sender<()>>,
+}
+
+impl Transactions {
+    pub(super) fn notify(&self) {
+        if let Some(users) = &self.users {
+            // If it is full, a notification is waiting already.
+            let _is_full = users.try_send(()).is_err();
+        }
+    }
+}
+
+impl Query {
+    pub(super) fn transact(&mut self, context: &Context<'_, QueryMessage>, call: Transaction) {
+        let Transaction { mode, run, reply } = call;
+        if let Some(refusal) = self.refusal(mode) {
+            run(None);
+            return reply.send(Err(refusal));
+        }
+        let Transactions {
+            staged, cursors, ..
+        } = &mut self.transactions;
+        let mut nothing = Staged::new();
+        let staged = if mode == Mode::Write {
+            staged
+        } else {
+            &mut nothing
+        };
+        let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
+        run(Some(&mut keys));
+        let changes = keys.into_changes();
+        if staged.is_empty() {
+            return reply.send(Ok((Vec::new(), Session::default())));
+        }
+        self.log(context, changes, Some(reply));
+    }
+
+    pub(super) fn set_access(&mut self, access: Access) {
+        if core::mem::replace(&mut self.access, access) != access {
+            self.transactions.notify();
+        }
+    }
+
+    fn refusal(&self, mode: Mode) -> Option<Refusal> {
+        let is_busy = || {
+            self.gathered_bytes >= GATHERED_BYTES_MAX
+                || self.is_failing
+                || self.unsent.lock().len() >= UNSENT_MAX
+        };
+        match (mode, self.access) {
+            _ if !self.replica.is_ready() => Some(Refusal::Starting),
+            (Mode::Inspect, _) => None,
+            (_, Access::Loading) => Some(Refusal::Loading),
+            (_, Access::NameTaken) => Some(Refusal::NameTaken),
+            (Mode::Write, _) if is_busy() => Some(Refusal::Busy),
+            _ => None,
+        }
+    }
+
+    fn log(
+        &mut self,
+        context: &Context<'_, QueryMessage>,
+        changes: Vec<Change>,
+        reply: Option<Reply<Answers>>,
+    ) {
+        let step = |change| Step::Write(change, None, Answer::Done);
+        let pending = Pending {
+            steps: changes.into_iter().map(step).collect(),
+            session: Session::default(),
+            reply,
+            idempotency_key: None,
+        };
+        if pending.steps.is_empty() {
+            // It may have read staged writes, so it waits behind them.
+            return self.gathered.push(pending);
+        }
+        self.gather(context, pending);
+        if self.journal.is_none() {
+            self.transactions.staged.clear();
+        }
+    }
+
+    /// Drops the staged writes that have been committed or have failed.
+    pub(super) fn restage(&mut self) {
+        let staged = &mut self.transactions.staged;
+        if staged.is_empty() {
+            return;
+        }
+        staged.clear();
+        let writing = self.writing.iter().flat_map(|(_, batches)| batches);
+        let steps = writing.chain(&self.gathered).flat_map(|it| &it.steps);
+        (steps.flat_map(Step::changes)).for_each(|change| staged.push(change.clone()));
+    }
+
+    /// Deletes the expired counters and sets that native operations are about to add to.
+    pub(super) fn purge_expired(
+        &mut self,
+        context: &Context<'_, QueryMessage>,
+        operations: &[Operation],
+    ) {
+        for operation in operations {
+            if let Operation::Add(key, _) | Operation::Member(key, ..) = operation
+                && self.is_expired(key)
+                && self.refusal(Mode::Write).is_none()
+            {
+                let Transactions {
+                    staged, cursors, ..
+                } = &mut self.transactions;
+                let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
+                if keys.purge_expired(key) {
+                    let changes = keys.into_changes();
+                    self.log(context, changes, None);
+                }
+            }
+        }
+    }
+
+    /// The part of a counter's durable total that has expired.
+    pub(super) fn expired_count(&self, counter: &[u8]) -> i64 {
+        if self.is_expired(counter) {
+            return self.replica.count(counter);
+        }
+        0
+    }
+
+    /// Runs a native read, without the keys that have expired.
+    pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
+        match operation {
+            _ if !self.has_expiries() => self.read(operation, session),
+            Operation::Get(key) if self.is_expired(&key) => Answer::Value(None),
+            Operation::Count(key) if self.is_expired(&key) => Answer::Number(0),
+            Operation::Members(key, _) if self.is_expired(&key) => {
+                Answer::Entries(Vec::new(), false)
+            }
+            Operation::List(prefix, mut after, limit) => loop {
+                let list = Operation::List(prefix.clone(), after, limit);
+                let Answer::Entries(mut page, more) = self.read(list, session) else {
+                    unreachable!("a list has entries");
+                };
+                after = page.last().map(|(key, _)| key.clone());
+                page.retain(|(key, _)| !self.is_expired(key));
+                // The client continues after the last key of a page, so it needs one.
+                if !page.is_empty() || !more || after.is_none() {
+                    return Answer::Entries(page, more);
+                }
+            },
+            _ => self.read(operation, session),
+        }
+    }
+
+    fn has_expiries(&self) -> bool {
+        View::new(&self.replica, 0).has_expiries()
+    }
+
+    fn is_expired(&self, key: &[u8]) -> bool {
+        self.has_expiries() && View::new(&self.replica, (self.wall)()).is_expired(key)
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Transaction({:?})", self.mode)
+    }
+}

@@ -1,0 +1,311 @@
+//! One Redis connection: reads requests, has the actor run them in batches, and sends the replies.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use geo_core::{Access, VALUE_BYTES_MAX};
+use geo_redis::{Action, Info, Pipeline, Route, Session};
+use listen::grpc::Peer;
+use listen::{Held, Stream};
+use resp::{Decoder, Encoder, Limits, Request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::watch;
+use tonic::transport::server::Connected as _;
+
+use crate::actors::{HubMessage, Mode, Refusal};
+use crate::redis::Frontend;
+use crate::users::{Directory, Scope};
+
+/// The size of a read. It doubles while reads fill it, so that a long pipeline shares one fsync.
+const READ_BYTES_MIN: usize = 4 << 10;
+const READ_BYTES_MAX: usize = 1 << 20;
+
+/// Before authentication: the size of a read, which also bounds the unread error replies, and the
+/// size of a request.
+const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
+const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Replies are sent once there are this many bytes. The client is not read until it takes them.
+const OUTPUT_BYTES_MAX: usize = 256 << 10;
+
+const LIMITS: Limits = Limits {
+    bulk_bytes_max: VALUE_BYTES_MAX,
+    arguments_max: 1 << 20,
+    line_bytes_max: 64 << 10,
+    request_bytes_max: 64 << 20,
+    refused_bytes_max: 512 << 20,
+};
+
+struct Connection {
+    frontend: Arc<Frontend>,
+    stream: Stream,
+    peer: Peer,
+    session: Session,
+    pipeline: Pipeline,
+    directory: watch::Receiver<Directory>,
+    /// Why this client cannot be served at the moment.
+    unavailable: Option<Refusal>,
+    /// Its share of the client's memory quota.
+    memory: Option<Held>,
+}
+
+pub(super) async fn serve(frontend: Arc<Frontend>, stream: Stream, id: u64) {
+    let peer = stream.connect_info();
+    let address = peer.address.map(|it| it.to_string()).unwrap_or_default();
+    let authenticator = &frontend.authenticator;
+    let mut directory = authenticator.subscribe();
+    directory.mark_changed();
+    let quota = frontend.quotas.as_ref().zip(peer.address);
+    let login = authenticator.login_of(&peer);
+    let mut connection = Connection {
+        session: Session::new(id, address, login, authenticator.users()),
+        memory: quota.and_then(|(quotas, address)| quotas.hold(address)),
+        frontend,
+        stream,
+        peer,
+        pipeline: Pipeline::default(),
+        directory,
+        unavailable: None,
+    };
+    if let Err(error) = connection.run().await {
+        tracing::debug!("closing Redis connection {id}: {error}");
+    }
+    connection.stream.close().await;
+}
+
+impl Connection {
+    async fn run(&mut self) -> io::Result<()> {
+        let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
+        let mut read_bytes = READ_BYTES_MIN;
+        loop {
+            if !self.session.is_authenticated() {
+                read_bytes = UNAUTHENTICATED_READ_BYTES;
+                if input.len() > UNAUTHENTICATED_REQUEST_BYTES_MAX {
+                    return self
+                        .abort("Protocol error: unauthenticated request is too large")
+                        .await;
+                }
+            }
+            if input.is_empty() && input.try_reclaim(8 * read_bytes) {
+                input = BytesMut::new();
+                decoder.shrink();
+            }
+            input.reserve(read_bytes);
+            if let Some(Err(error)) = self.memory.as_mut().map(|it| it.set(input.capacity())) {
+                return self.abort(&error.to_string()).await;
+            }
+            let mut room = (&mut input).limit(read_bytes);
+            let count = tokio::select! {
+                biased;
+                Ok(()) = self.directory.changed() => {
+                    self.refresh()?;
+                    continue;
+                }
+                count = self.stream.read_buf(&mut room) => count?,
+            };
+            let is_partial = count < read_bytes;
+            read_bytes = if is_partial {
+                (2 * count).max(read_bytes / 2)
+            } else {
+                2 * read_bytes
+            };
+            read_bytes = read_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+            let is_open = count > 0 && self.process(&mut input, &mut decoder).await?;
+            self.execute().await?;
+            self.send().await?;
+            if !is_open {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Handles the complete requests in `input`. Returns false if the connection must be closed.
+    async fn process(&mut self, input: &mut BytesMut, decoder: &mut Decoder) -> io::Result<bool> {
+        let (mut done, mut requests) = (0, 0);
+        loop {
+            let request = match decoder.decode(&input[done..]) {
+                Ok(Some(request)) => request,
+                Ok(None) => break,
+                Err(error) => return self.error(&format!("ERR {error}")).await.map(|()| false),
+            };
+            done += request.consumed();
+            if request.is_empty() {
+                if let Some(refused) = decoder.refused() {
+                    self.error(&format!("ERR {refused}")).await?;
+                }
+                continue;
+            }
+            requests += 1;
+            let route = match &self.unavailable {
+                None => (self.session).route(&request, done < input.len(), &mut self.pipeline),
+                Some(refusal) => Route::Error(error_of(refusal)),
+            };
+            match route {
+                Route::Queued if self.pipeline.is_full() => self.execute().await?,
+                Route::Queued => {}
+                // A web page can make a browser post commands to a local port.
+                Route::Error(_) if is_http(&request) => return Ok(false),
+                Route::Error(error) => self.error(&error).await?,
+                Route::Local(command) => {
+                    self.execute().await?;
+                    let protocol = self.session.protocol();
+                    let mut out = Encoder::new(&mut self.pipeline.output, protocol);
+                    let action = self.session.answer(command, &request, &mut out);
+                    if action == Action::Close {
+                        return Ok(false);
+                    }
+                    self.act(action, &request).await?;
+                }
+            }
+        }
+        input.advance(done);
+        (self.frontend.statistics.commands).fetch_add(requests, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    /// Runs the queued commands.
+    async fn execute(&mut self) -> io::Result<()> {
+        loop {
+            if self.pipeline.output.len() >= OUTPUT_BYTES_MAX {
+                self.send().await?;
+            }
+            if self.pipeline.waiting() == 0 {
+                return Ok(());
+            }
+            let mode = if self.pipeline.has_writes() {
+                Mode::Write
+            } else {
+                Mode::Read
+            };
+            let pipeline = core::mem::take(&mut self.pipeline);
+            let ran = (self.frontend.local).transact_with(mode, pipeline, Pipeline::run);
+            let (pipeline, outcome) = ran
+                .await
+                .ok_or_else(|| io::Error::other(Refusal::Unknown))?;
+            self.pipeline = pipeline;
+            match outcome {
+                Ok(()) => self.pipeline.commit(),
+                Err(refusal) => self.pipeline.fail(&error_of(&refusal)),
+            }
+        }
+    }
+
+    async fn act(&mut self, action: Action<'_>, request: &Request<'_>) -> io::Result<()> {
+        let authenticator = self.frontend.authenticator.clone();
+        match action {
+            Action::Done | Action::Close => {}
+            Action::Random(digits) => self.out().bulk(passwords::random_hex(digits).as_bytes()),
+            Action::Info => {
+                let info = self.info(Info::wants(request, "keyspace")).await?;
+                info.write(request, &mut self.out());
+            }
+            Action::SignIn(name, password) => {
+                let login = authenticator.sign_in(&self.peer, name, password).await;
+                self.refresh()?;
+                let mut out = Encoder::new(&mut self.pipeline.output, self.session.protocol());
+                match login {
+                    Ok(login) => self.session.signed_in(login, &mut out),
+                    Err(busy) => out.error(&format!("ERR {busy}")),
+                }
+            }
+            Action::SetUser(name, rules) => {
+                match authenticator.set_user(name, rules, Scope::Either).await {
+                    Ok(account) => {
+                        self.session.changed(&account);
+                        self.out().ok();
+                    }
+                    Err(error) => self.out().error(&format!("ERR {error}")),
+                }
+                self.send().await?;
+                self.refresh()?;
+            }
+            Action::RemoveUsers(names) => {
+                let names = names.into_iter().map(<[u8]>::to_vec).collect();
+                match authenticator.remove_users(names).await {
+                    Ok(count) => self.out().count(count),
+                    Err(error) => self.out().error(&format!("ERR {error}")),
+                }
+                self.send().await?;
+                self.refresh()?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn info(&self, counts_keys: bool) -> io::Result<Info> {
+        let frontend = &self.frontend;
+        let health = frontend.hub.ask(HubMessage::Health).await;
+        let health = health.map_err(io::Error::other)?;
+        let keys = (frontend.local).transact(Mode::Read, |keys| keys.view().key_counts());
+        let peers = &health.status.peers;
+        Ok(Info {
+            region: health.status.region.to_string(),
+            port: self.peer.local.map_or(0, |address| address.port()),
+            uptime_s: frontend.started.elapsed().as_secs(),
+            clients: frontend.statistics.clients.load(Ordering::Relaxed),
+            commands: frontend.statistics.commands.load(Ordering::Relaxed),
+            expired: frontend.expired.load(Ordering::Relaxed),
+            keys: if counts_keys { keys.await.ok() } else { None },
+            is_loading: health.access == Access::Loading,
+            is_durable: frontend.is_durable,
+            peers: (peers.iter().filter(|it| it.is_heard).count(), peers.len()),
+        })
+    }
+
+    /// Takes the current users. Fails if the client's credentials have been revoked.
+    fn refresh(&mut self) -> io::Result<()> {
+        let users = (self.directory.borrow_and_update().users_for(&self.peer)).cloned();
+        self.unavailable = users.as_ref().err().cloned();
+        if users.is_ok_and(|users| !self.session.refresh(users)) {
+            return Err(io::Error::other("its credentials were revoked"));
+        }
+        Ok(())
+    }
+
+    /// Replies with an error, after the queued commands.
+    async fn error(&mut self, text: &str) -> io::Result<()> {
+        self.execute().await?;
+        self.out().error(text);
+        Ok(())
+    }
+
+    async fn abort(&mut self, why: &str) -> io::Result<()> {
+        self.out().error(&format!("ERR {why}"));
+        self.send().await
+    }
+
+    fn out(&mut self) -> Encoder<'_> {
+        Encoder::new(&mut self.pipeline.output, self.session.protocol())
+    }
+
+    async fn send(&mut self) -> io::Result<()> {
+        let output = &mut self.pipeline.output;
+        if let Some(memory) = &mut self.memory {
+            memory.set(output.len()).map_err(io::Error::other)?;
+        }
+        self.stream.write_all(output).await?;
+        self.stream.flush().await?;
+        if output.capacity() > OUTPUT_BYTES_MAX.max(8 * output.len()) {
+            *output = BytesMut::new();
+        }
+        output.clear();
+        Ok(())
+    }
+}
+
+fn is_http(request: &Request<'_>) -> bool {
+    let name = &request[0];
+    name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
+}
+
+/// Clients retry after `LOADING` and `TRYAGAIN`: those commands were not executed.
+fn error_of(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::Starting | Refusal::Loading => format!("LOADING {refusal}"),
+        Refusal::Busy => format!("TRYAGAIN {refusal}"),
+        Refusal::Disk(_) => format!("MISCONF {refusal}"),
+        _ => format!("ERR {refusal}"),
+    }
+}
