@@ -98,6 +98,7 @@ impl Writer {
     }
 
     pub(crate) fn changes(&mut self, changes: &[Change]) {
+        self.out.reserve(changes.iter().map(Change::bytes).sum());
         self.number(changes.len() as u64);
         let mut origins: Vec<Origin> = Vec::new();
         let place = |origins: &[Origin], origin| origins.iter().rposition(|known| *known == origin);

@@ -13,7 +13,6 @@
 
 mod change;
 mod codec;
-mod feed;
 mod fuzz;
 mod marks;
 mod message;
@@ -22,6 +21,7 @@ mod names;
 mod planted;
 mod region;
 mod replica;
+mod share;
 mod shift;
 mod stamp;
 mod state;
@@ -44,8 +44,9 @@ pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
     member, set_of,
 };
+pub use share::Share;
 pub use shift::Shift;
 pub use stamp::{Clock, Life, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Table};
+pub use table::{Applied, Row, Table};
 pub use vector::Vector;

@@ -13,10 +13,10 @@ use stdx::Instant;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Malformed, Record};
-use crate::feed::Feed;
 use crate::message::{Down, Note, PACKET_BYTES_MAX, Up};
 use crate::planted::planted;
 use crate::replica::is_idempotency_record;
+use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Life, Origin, Stamp, Time};
 use crate::state::{State, is_forgotten};
@@ -122,7 +122,6 @@ impl Config {
 pub struct Region {
     config: Config,
     table: Table,
-    feed: Feed,
     tree: Tree,
     /// What this region knows, durably.
     known: Vector,
@@ -172,7 +171,7 @@ pub struct Region {
     /// The feed's last position at some moments, to know how old what comes after it is.
     marks: VecDeque<(Instant, u64)>,
     records: VecDeque<(u64, Record)>,
-    downs: VecDeque<(usize, Down)>,
+    downs: VecDeque<(usize, Down, Share)>,
     packets: VecDeque<(Box<str>, Bytes)>,
 }
 
@@ -191,6 +190,8 @@ struct Local {
     sent_through: u64,
     taken_through: u64,
     sent_at: Option<Instant>,
+    /// The generation of the segments that it was last sent.
+    generation: u64,
     told: Arc<Vector>,
     was_confirmed: bool,
     /// With this message it had everything, and nobody knew more about this region than itself. From then on it can tell
@@ -227,6 +228,7 @@ impl Region {
             known,
             collected,
             mut shifts,
+            ..
         } = state;
         if moved.is_empty() {
             shifts.clear();
@@ -244,7 +246,6 @@ impl Region {
             actors: (0..config.actors).map(|_| Local::default()).collect(),
             origin: Origin::new(config.life, 0),
             config,
-            feed: Feed::default(),
             tree: Tree::new(),
             graves: VecDeque::new(),
             hidden: BTreeMap::new(),
@@ -291,20 +292,19 @@ impl Region {
     /// Puts everything that there was into the feed.
     fn load(&mut self, mut table: Table, moment: Moment) {
         let mut members = Vec::new();
-        for change in table.all().cloned().collect::<Vec<_>>() {
-            let (key, stamp) = (&change.key, change.entry.stamp);
-            if change.entry.value.is_some() {
-                self.tree.toggle(hash_of(key), stamp);
+        table.publish_all();
+        for row in table.all() {
+            if row.value.is_some() {
+                self.tree.toggle(hash_of(row.space, row.name), row.stamp);
             }
-            self.clocks.see(stamp.time);
-            self.exposed.raise(stamp.origin, stamp.time);
-            table.mark(key, self.feed.push(table.place(key)));
-            if key.space == Space::Region {
-                members.push(key.name.clone());
-            } else if change.entry.value.is_none() {
-                self.graves.push_back(change);
-            } else if is_idempotency_record(key) {
-                self.receipts.push_back((moment.now, change));
+            self.clocks.see(row.stamp.time);
+            self.exposed.raise(row.stamp.origin, row.stamp.time);
+            if row.space == Space::Region {
+                members.push(row.to_name());
+            } else if row.value.is_none() {
+                self.graves.push_back(row.to_change());
+            } else if is_idempotency_record(row.space, row.name) {
+                self.receipts.push_back((moment.now, row.to_change()));
             }
         }
         let graves = self.graves.make_contiguous();
@@ -320,8 +320,8 @@ impl Region {
 
     /// A write of the region itself.
     fn write(&mut self, moment: Moment, key: Key, value: Option<Bytes>) -> Change {
-        let before = self.table.get(key.space, &key.name);
-        let seen = before.map_or(Time::ZERO, |entry| entry.stamp.time);
+        let before = self.table.row(key.space, &key.name);
+        let seen = before.map_or(Time::ZERO, |row| row.stamp.time);
         self.clock.observe(seen);
         let time = self.clock.tick(self.clocks.reference_ms(moment));
         let stamp = Stamp {
@@ -458,16 +458,14 @@ impl Region {
         }
         // After a jump, `Clocks` limits a correction to the size of the jump.
         let (tracks, seen) = (!self.clocks.has_jumped(), change.entry.seen);
-        let (place, mark) = (self.table.place(&change.key), self.feed.last() + 1);
-        let (applied, winner) = self.table.apply_at(place, change, mark);
-        let key = &winner.key;
-        let note = match applied {
-            Applied::Won(before) => {
-                self.feed.push(place);
-                let hash = hash_of(key);
+        let mark = self.table.position() + 1;
+        let note = match self.table.merge(change, mark) {
+            (Applied::Won(before), Some(winner)) => {
+                let key = &winner.key;
+                let hash = hash_of(key.space, &key.name);
                 if winner.entry.value.is_some() {
                     self.tree.toggle(hash, stamp);
-                    if is_idempotency_record(key) {
+                    if is_idempotency_record(key.space, &key.name) {
                         self.receipts.push_back((self.upkept, winner.clone()));
                     }
                 } else if key.space != Space::Region {
@@ -499,14 +497,15 @@ impl Region {
                 }
                 note
             }
-            Applied::Lost(loser) => {
+            (Applied::Lost(loser), _) => {
                 // The next local write to the key may come from a session that has seen the loser.
                 if tracks && !is_own {
                     self.exposed.raise(stamp.origin, stamp.time);
                 }
-                judge(winner, &loser)
+                let winner = self.table.row(loser.key.space, &loser.key.name);
+                winner.and_then(|winner| judge(&winner.to_change(), &loser))
             }
-            Applied::Same => None,
+            _ => None,
         };
         if let Some(note) = note {
             for peer in self.peers.values_mut() {
@@ -537,6 +536,7 @@ impl Region {
         self.advance_standing(moment);
         self.upkeep(moment);
         self.speak(moment);
+        self.table.pack_some();
         self.inform(moment);
     }
 
@@ -559,9 +559,17 @@ impl Region {
         self.records.pop_front()
     }
 
-    /// The next message for an actor.
-    pub fn poll_down(&mut self) -> Option<(usize, Down)> {
+    /// The next message for an actor, and the data that it may share with the region.
+    pub fn poll_update(&mut self) -> Option<(usize, Down, Share)> {
         self.downs.pop_front()
+    }
+
+    /// As [`poll_update`](Self::poll_update), for an actor that keeps its own copy of every key.
+    pub fn poll_down(&mut self) -> Option<(usize, Down)> {
+        let (at, mut down, share) = self.poll_update()?;
+        let rows = share.table.iter().flat_map(|table| table.feed(0));
+        down.changes.extend(rows.map(|(_, row)| row.to_change()));
+        Some((at, down))
     }
 
     /// The next packet, and the address that it goes to.

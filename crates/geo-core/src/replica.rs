@@ -12,9 +12,10 @@ use crate::codec::{Reader, Writer};
 use crate::message::{Down, Session};
 use crate::planted::planted;
 use crate::region::{AHEAD_MAX_MS, LOST_WRITERS_MAX, LostWrites};
+use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
-use crate::table::{Applied, TOGETHER, Table};
+use crate::table::{Adoption, Applied, Row, TOGETHER, Table};
 use crate::vector::Vector;
 
 mod account;
@@ -26,6 +27,9 @@ pub(crate) use account::{Parts, account_of};
 pub(crate) use idempotency::is_idempotency_record;
 pub use idempotency::{IDEMPOTENCY_KEY_BYTES_MAX, KeyReused};
 pub(crate) use own::is_own;
+
+/// Comparing this many rows with a shared segment takes about as long as merging one change.
+const ROWS_PER_CHANGE: usize = 8;
 
 /// Whose replica it is.
 #[derive(Clone, Debug)]
@@ -74,9 +78,8 @@ pub struct Replica {
     known: Arc<Vector>,
     /// Writes that will never arrive, so sessions do not wait for them.
     lost: Vector,
-    /// What came from the region and isn't merged yet, each with the changes that remain, and how many are merged of the
-    /// first one.
-    coming: VecDeque<(vec::IntoIter<Change>, Down)>,
+    /// Messages from the region that are not merged yet, and the changes merged of the first.
+    coming: VecDeque<Update>,
     merged: usize,
     taken: u64,
     is_ready: bool,
@@ -90,6 +93,15 @@ pub struct Replica {
     counts: BTreeMap<Bytes, i64>,
     accounts: account::Accounts,
     overruled: own::Overruled,
+}
+
+/// The unmerged part of a message from the region.
+#[derive(Debug)]
+struct Update {
+    down: Down,
+    table: Option<Box<Table>>,
+    changes: vec::IntoIter<Change>,
+    adoption: Option<Adoption>,
 }
 
 /// Why a counter stays what it is.
@@ -130,9 +142,15 @@ impl Replica {
         self.is_ready
     }
 
-    /// What clients have put under a key.
+    /// The row of a key that clients have written.
     #[must_use]
     #[inline]
+    pub fn row(&self, name: &[u8]) -> Option<Row<'_>> {
+        self.table.row(Space::Value, name)
+    }
+
+    /// As [`row`](Self::row), but unpacks the key's segment: see [`Table`].
+    #[must_use]
     pub fn get(&self, name: &[u8]) -> Option<&Entry> {
         self.table.get(Space::Value, name)
     }
@@ -140,7 +158,7 @@ impl Replica {
     /// Prepares to look up what clients have put under some keys, up to [`TOGETHER`](Self::TOGETHER): that is quicker than
     /// waiting for the memory of one after the other.
     pub fn fetch<'a>(&self, names: impl Iterator<Item = &'a [u8]>) {
-        self.table.fetch_names(Space::Value, names);
+        self.table.fetch(names.map(|name| (Space::Value, name)));
     }
 
     /// Everything that it holds.
@@ -159,10 +177,8 @@ impl Replica {
             Time::ZERO
         };
         let wall_ms = self.reference_ms(wall_ms);
-        let before = self.table.get(key.space, &key.name);
-        let seen = before
-            .map_or(Time::ZERO, |entry| entry.stamp.time)
-            .max(after);
+        let before = self.table.row(key.space, &key.name);
+        let seen = before.map_or(Time::ZERO, |row| row.stamp.time).max(after);
         if !planted!(self.identity, WallClockOnly) {
             self.clock.observe(seen);
         }
@@ -197,22 +213,43 @@ impl Replica {
     }
 
     /// Takes something from the region, to be merged step by step.
-    pub fn take(&mut self, mut down: Down) {
-        self.confirmed &= down.confirmed;
-        let changes = core::mem::take(&mut down.changes);
-        self.coming.push_back((changes.into_iter(), down));
+    pub fn take(&mut self, down: Down) {
+        self.update(down, Share::default());
     }
 
-    /// Merges up to `count` changes that have come; `seen` is shown each that took effect. True if more remain.
-    pub fn merge(&mut self, count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
-        for _ in 0..count {
-            let Some((changes, down)) = self.coming.front_mut() else {
+    /// As [`take`](Self::take), for a message from [`poll_update`](crate::Region::poll_update).
+    pub fn update(&mut self, mut down: Down, share: Share) {
+        self.confirmed &= down.confirmed;
+        self.coming.push_back(Update {
+            changes: core::mem::take(&mut down.changes).into_iter(),
+            down,
+            table: share.table,
+            adoption: share.segments.map(Adoption::from),
+        });
+    }
+
+    /// Merges up to `count` changes, and shows `seen` each that took effect. Of a shared table, it
+    /// shows only the requests for coins. True if more remain.
+    pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
+        while count > 0 {
+            count -= 1;
+            let Some(Update {
+                down,
+                table,
+                changes,
+                adoption,
+            }) = self.coming.front_mut()
+            else {
                 return false;
             };
             if let Some(shift) = down.shift.take() {
                 // Both at once: nothing may be stamped by the wrong clock in between.
                 self.correction_ms = down.correction_ms;
                 self.shift(shift);
+                continue;
+            }
+            if let Some(table) = table.take() {
+                self.load(*table, &mut seen);
                 continue;
             }
             if self.merged.is_multiple_of(TOGETHER) {
@@ -223,9 +260,7 @@ impl Replica {
                 if !planted!(self.identity, WallClockOnly) {
                     self.clock.observe(change.entry.stamp.time);
                 }
-                let place = self.table.place(&change.key);
-                let (applied, change) = self.table.apply_at(place, change, 0);
-                if let Applied::Won(before) = applied {
+                if let (Applied::Won(before), Some(change)) = self.table.merge(change, 0) {
                     // Before that what others know of this region may be newer.
                     if let Some(before) = before
                         && self.confirmed
@@ -236,18 +271,38 @@ impl Replica {
                 }
                 continue;
             }
+            for (key, stamp) in core::mem::take(&mut down.drops) {
+                self.table.drop_deleted(&key, stamp);
+            }
+            if let Some(rows) = adoption.as_mut().and_then(|it| self.table.adopt(it)) {
+                count = count.saturating_sub(rows / ROWS_PER_CHANGE);
+                continue;
+            }
             self.merged = 0;
-            if let Some((_, down)) = self.coming.pop_front() {
-                self.finish(down);
+            if let Some(update) = self.coming.pop_front() {
+                self.finish(update.down);
             }
         }
         !self.coming.is_empty()
     }
 
-    fn finish(&mut self, down: Down) {
-        for (key, stamp) in down.drops {
-            self.table.drop_deleted(&key, stamp);
+    /// Starts from the region's table, plus the writes that the region has not been told of.
+    fn load(&mut self, table: Table, seen: &mut impl FnMut(&Key, &Entry)) {
+        let own = core::mem::replace(&mut self.table, table);
+        for row in own.all() {
+            self.table.apply(row.to_change(), 0);
         }
+        for row in self.table.all() {
+            if !planted!(self.identity, WallClockOnly) {
+                self.clock.observe(row.stamp.time);
+            }
+            if row.space == Space::Wish && !is_idempotency_record(row.space, row.name) {
+                seen(&row.to_key(), &row.to_entry());
+            }
+        }
+    }
+
+    fn finish(&mut self, down: Down) {
         // In the middle of more there may be something newer of this region's own accounts to come.
         let is_all = down.known.is_some();
         if let Some(known) = down.known {
@@ -353,9 +408,9 @@ impl Replica {
         by: i64,
     ) -> Result<(Change, i64), Overflow> {
         let name = joined(counter, &self.identity.writer.to_be_bytes());
-        let stored = self.table.get(Space::Count, &name);
+        let stored = self.table.row(Space::Count, &name);
         let stored = stored.map_or(0, part_of);
-        let truth = (self.overruled.value(Space::Count, &name)).map_or(stored, part_in);
+        let truth = (self.overruled.value(Space::Count, &name)).map_or(stored, |it| part_in(it));
         let mine = self.counts.get(&name).copied().unwrap_or(truth);
         let part = mine.checked_add(by).ok_or(Overflow)?;
         let total = self.sum(counter) - i128::from(stored) + i128::from(part);
@@ -386,8 +441,8 @@ impl Replica {
 
     fn sum(&self, counter: &[u8]) -> i128 {
         let prefix = joined(counter, b"");
-        let parts = self.table.range(Space::Count, &prefix, None);
-        parts.map(|(_, entry)| i128::from(part_of(entry))).sum()
+        let parts = self.table.rows(Space::Count, &prefix, None);
+        parts.map(|row| i128::from(part_of(row))).sum()
     }
 
     /// The distinct names of the counters, sets or accounts in a space that follow `after`. The
@@ -395,22 +450,39 @@ impl Replica {
     pub fn names(&self, space: Space, after: Option<&[u8]>) -> impl Iterator<Item = Bytes> {
         let start = after.map(|name| joined(name, b""));
         let mut last = after.map(Bytes::copy_from_slice);
-        let parts = self.table.after(space, start.as_deref());
-        let live = parts.filter(|part| part.entry.value.is_some());
+        let parts = self.table.rows(space, b"", start.as_deref());
+        let live = parts.filter(|part| part.value.is_some());
         live.filter_map(move |part| {
-            let (name, _) = set_of(&part.key.name)?;
+            let (name, _) = set_of(&part.to_name())?;
             (last.replace(name.clone()).as_ref() != Some(&name)).then_some(name)
         })
     }
 
-    /// The members of a set that come after `after`, in order.
+    /// The members of a set that follow `after`, in order, with their rows.
+    pub fn member_rows<'a>(
+        &'a self,
+        set: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], Row<'a>)> + use<'a> {
+        let prefix = joined(set, b"");
+        let start = joined(set, after.unwrap_or_default());
+        // The empty member sorts first, and is not after the prefix.
+        let empty = self
+            .table
+            .row(Space::Member, &prefix)
+            .filter(|_| after.is_none());
+        let later = self.table.rows(Space::Member, b"", Some(&start));
+        let rows = empty.into_iter().chain(later);
+        let members = rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)));
+        members.filter(|(_, row)| row.value.is_some())
+    }
+
+    /// As [`member_rows`](Self::member_rows), but unpacks their segments: see [`Table`].
     #[must_use]
     pub fn members<'a>(&'a self, set: &[u8], after: Option<&[u8]>) -> Vec<(Bytes, &'a Entry)> {
-        let prefix = joined(set, b"");
-        let after = after.map(|after| joined(set, after));
-        let members = self.table.range(Space::Member, &prefix, after.as_deref());
-        let live = members.filter(|(_, entry)| entry.value.is_some());
-        live.map(|(name, entry)| (name.slice(prefix.len()..), entry))
+        let members = self.member_rows(set, after);
+        members
+            .map(|(name, row)| (Bytes::copy_from_slice(name), &row.unpack().entry))
             .collect()
     }
 }
@@ -441,10 +513,10 @@ pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
 }
 
 /// What one writer has added to a counter.
-fn part_of(entry: &Entry) -> i64 {
-    entry.value.as_ref().map_or(0, part_in)
+fn part_of(row: Row<'_>) -> i64 {
+    row.value.map_or(0, part_in)
 }
 
-fn part_in(value: &Bytes) -> i64 {
-    <[u8; 8]>::try_from(&value[..]).map_or(0, i64::from_le_bytes)
+fn part_in(value: &[u8]) -> i64 {
+    <[u8; 8]>::try_from(value).map_or(0, i64::from_le_bytes)
 }

@@ -6,8 +6,11 @@ use crate::change::Change;
 use crate::codec::Record;
 use crate::shift::Shift;
 use crate::stamp::{Origin, Time};
-use crate::table::Table;
+use crate::table::{TOGETHER, Table};
 use crate::vector::Vector;
+
+/// The table is packed as far as necessary after this many bytes of changes.
+const PACK_INTERVAL_BYTES: usize = 1 << 20;
 
 /// Everything that a region had durably. Made by applying its records in their order.
 #[derive(Clone, Debug)]
@@ -20,6 +23,8 @@ pub struct State {
     pub collected: Vector,
     /// Stamps that were put right: some of them may come yet.
     pub(crate) shifts: Vec<Shift>,
+    /// Bytes of changes since the table was last packed.
+    unpacked_bytes: usize,
 }
 
 impl State {
@@ -31,11 +36,13 @@ impl State {
             known: Vector::default(),
             collected: Vector::default(),
             shifts: Vec::new(),
+            unpacked_bytes: 0,
         }
     }
 
     /// Takes a piece of a state that was written down as a whole: its keys are there, whatever it knows.
     pub fn load(&mut self, record: Record) {
+        self.make_room(&record);
         for change in record.changes {
             self.table.apply(change, 0);
         }
@@ -46,16 +53,21 @@ impl State {
 
     /// Applies the next record.
     pub fn apply(&mut self, record: Record) {
+        self.make_room(&record);
         for shift in record.shifts {
             self.table.shift(&shift);
             self.shifts.push(shift);
         }
-        for mut change in record.changes {
-            for shift in &self.shifts {
-                change.mend(|entry| shift.apply_late(entry));
-            }
-            if !is_forgotten(&self.table, &self.known, &change) {
-                self.table.apply(change, 0);
+        let mut changes = record.changes.into_iter();
+        while !changes.as_slice().is_empty() {
+            self.table.fetch_changes(changes.as_slice());
+            for mut change in changes.by_ref().take(TOGETHER) {
+                for shift in &self.shifts {
+                    change.mend(|entry| shift.apply_late(entry));
+                }
+                if !is_forgotten(&self.table, &self.known, &change) {
+                    self.table.apply(change, 0);
+                }
             }
         }
         for change in record.repairs {
@@ -63,6 +75,15 @@ impl State {
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
+    }
+
+    /// Packs during recovery, so that it needs no more memory than the running region.
+    fn make_room(&mut self, record: &Record) {
+        if self.unpacked_bytes >= PACK_INTERVAL_BYTES {
+            self.table.pack_excess();
+            self.unpacked_bytes = 0;
+        }
+        self.unpacked_bytes += record.changes.iter().map(Change::bytes).sum::<usize>();
     }
 
     /// How far writers have written to whom stamps were moved, where that isn't known: a life has ended before it was.
@@ -73,7 +94,7 @@ impl State {
         if writers.is_empty() {
             return Vector::default();
         }
-        let stamps = self.table.iter().map(|(_, _, entry)| entry.stamp);
+        let stamps = self.table.all().map(|row| row.stamp);
         let unknown =
             stamps.filter(|stamp| writers.contains(&stamp.origin) && !self.known.covers(*stamp));
         unknown.map(|stamp| (stamp.origin, stamp.time)).collect()
@@ -82,7 +103,7 @@ impl State {
     /// The latest stamp in it that isn't from the far future.
     #[must_use]
     pub(crate) fn latest(&self, limit: Time) -> Time {
-        let times = self.table.iter().map(|(_, _, entry)| entry.stamp.time);
+        let times = self.table.all().map(|row| row.stamp.time);
         times
             .filter(|time| *time <= limit)
             .max()
@@ -93,5 +114,5 @@ impl State {
 /// Whether a change is known, and yet its key is not there: then it was deleted since, and everybody had the
 /// deletion, so that it could be forgotten. Such news is too old to be taken.
 pub(crate) fn is_forgotten(table: &Table, known: &Vector, change: &Change) -> bool {
-    known.covers(change.entry.stamp) && table.get(change.key.space, &change.key.name).is_none()
+    known.covers(change.entry.stamp) && table.row(change.key.space, &change.key.name).is_none()
 }

@@ -1,211 +1,207 @@
 //! All keys of one replica.
+//!
+//! Each space is partitioned by key range. A partition is an immutable, packed segment, which the
+//! replicas of a process share, and a private delta of the changes made since it was packed.
 
-use core::hash::{BuildHasher as _, Hasher as _};
+mod feed;
+mod packing;
+mod partition;
+mod row;
+mod segment;
+#[cfg(test)]
+mod tests;
+
+use core::hash::BuildHasher as _;
 use core::hint::black_box;
-use core::ops::Bound;
+use core::ops::{Bound, Range};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry as Slots;
 
-use crate::change::{Change, Entry, Key, Space, Write};
-use crate::names::Names;
+use crate::change::{Change, Entry, Key, Space};
 use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
 
-/// Hash tables that the keys are spread over. Each grows by itself, so that nobody has to wait until a million keys
-/// have found their new places. As many as a byte of a hash can tell apart.
-const PARTS: usize = 1 << u8::BITS;
+pub(crate) use packing::{Adoption, Segments};
+use partition::Partition;
+pub use row::Row;
 
-/// Keys that are fetched together: as many as a processor can wait for at the same time, and some more.
+/// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
 pub(crate) const TOGETHER: usize = 32;
 
-/// Keys and what they hold, deleted ones too, until they are [dropped](Table::drop_deleted).
+/// Keys and their entries, found by hash and listed in order. Tombstones stay until they are
+/// [dropped](Table::drop_deleted).
 ///
-/// Found by hash, listed in order.
+/// [`row`](Self::row) and [`rows`](Self::rows) read in place. The methods that return a reference
+/// to an [`Entry`] or a [`Change`] unpack the segments that they touch, which triples their size.
+/// A clone shares all packed keys.
 #[derive(Clone, Debug)]
 pub struct Table {
+    seed: u64,
     hasher: FixedState,
-    parts: Vec<HashTable<Slot>>,
-    kinds: [Kind; Space::ALL.len()],
+    spaces: [Keys; Space::ALL.len()],
+    /// The latest position in the change feed.
+    position: u64,
+    /// Incremented whenever a partition is packed.
+    generation: u64,
 }
 
-/// The keys of one kind.
-#[derive(Clone, Debug, Default)]
-struct Kind {
-    names: Names,
+/// The keys of one space.
+#[derive(Clone, Debug)]
+struct Keys {
+    /// In key order. The first starts at the empty name.
+    partitions: Vec<Partition>,
+    /// The [`fence`] of each partition's start, which decides most searches without a cache miss.
+    fences: Vec<u128>,
     count: usize,
     deleted: usize,
 }
 
-/// What a key holds, and what the table's owner notes beside it.
-#[derive(Clone, Debug)]
-pub(crate) struct Slot {
-    pub(crate) change: Change,
-    pub(crate) mark: u64,
-}
-
-/// Where a key is, in its own table: its hash there.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place(u64);
-
-/// What a change did.
+/// The effect of a change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Applied {
-    /// The key holds it now, in the place of this.
+    /// The key holds it now, instead of this change.
     Won(Option<Change>),
-    /// The key holds something newer, and this came to nothing.
+    /// The key holds something newer, so this change had no effect.
     Lost(Change),
     /// The key held it already.
     Same,
 }
 
 impl Table {
-    /// An empty table. `seed` is secret where keys come from strangers.
+    /// An empty table. `seed` must be secret if keys come from untrusted clients.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
+            seed,
             hasher: FixedState::with_seed(seed),
-            parts: vec![HashTable::new(); PARTS],
-            kinds: core::array::from_fn(|_| Kind::default()),
+            spaces: Space::ALL.map(|space| Keys {
+                partitions: vec![Partition::empty(space)],
+                fences: vec![0],
+                count: 0,
+                deleted: 0,
+            }),
+            position: 0,
+            generation: 0,
         }
     }
 
-    /// What a key holds, also if it was deleted.
+    /// A key's row, which may be a tombstone.
     #[must_use]
     #[inline]
+    pub fn row(&self, space: Space, name: &[u8]) -> Option<Row<'_>> {
+        let partition = self.spaces[space.number()].partition(name);
+        partition.row(self.hasher.hash_one(name), name)
+    }
+
+    /// As [`row`](Self::row), but unpacks the key's segment.
+    #[must_use]
     pub fn get(&self, space: Space, name: &[u8]) -> Option<&Entry> {
-        self.slot(space, name).map(|slot| &slot.change.entry)
+        self.row(space, name).map(|row| &row.unpack().entry)
     }
 
-    pub(crate) fn slot(&self, space: Space, name: &[u8]) -> Option<&Slot> {
-        let place = place(&self.hasher, space, name);
-        let is_meant = |slot: &Slot| slot.is_of(space, name);
-        self.parts[place.part()].find(place.0, is_meant)
-    }
-
-    /// Has the processor fetch what is at some places, up to [`TOGETHER`], before it is needed. A key is four pieces of
-    /// memory, of which each says where the next one is. Looked up one after the other, keys would have all of that waited
-    /// for, each by itself; here one doesn't depend on the other.
-    pub(crate) fn fetch(&self, places: impl Iterator<Item = Place>) {
-        let mut slots = [None; TOGETHER];
-        for (slot, place) in slots.iter_mut().zip(places) {
-            // Whether it is the key would have to be looked up there. Nearly always it is.
-            *slot = self.parts[place.part()].find(place.0, |_| true);
+    /// Prefetches up to [`TOGETHER`] keys. A lookup is a chain of dependent cache misses; taking
+    /// each step for all keys before the next lets the CPU overlap them.
+    pub(crate) fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
+        let mut places = [None; TOGETHER];
+        for (place, (space, name)) in places.iter_mut().zip(keys) {
+            let partition = self.spaces[space.number()].partition(name);
+            *place = Some((partition, self.hasher.hash_one(name)));
         }
-        let touched = slots.into_iter().flatten().map(|slot| {
-            let Write { key, entry } = &*slot.change;
-            u64::from(key.name.first().copied().unwrap_or_default()) ^ entry.stamp.time.raw()
-        });
+        let found = places.map(|place| place.and_then(|(it, hash)| it.probe(hash)));
+        let touched = found.into_iter().flatten().map(row::Source::touch);
         black_box(touched.fold(0, |all, word| all ^ word));
     }
 
-    /// The same for keys of one kind.
-    pub(crate) fn fetch_names<'a>(&self, space: Space, names: impl Iterator<Item = &'a [u8]>) {
-        self.fetch(names.map(|name| place(&self.hasher, space, name)));
-    }
-
-    /// The same for the first ones of some changes.
+    /// Prefetches the keys of the first changes.
     pub(crate) fn fetch_changes(&self, changes: &[Change]) {
-        self.fetch(changes.iter().map(|change| self.place(&change.key)));
+        self.fetch(changes.iter().map(|it| (it.key.space, &it.key.name[..])));
     }
 
-    /// Where a key is, or would be.
-    pub(crate) fn place(&self, key: &Key) -> Place {
-        place(&self.hasher, key.space, &key.name)
-    }
-
-    /// The key at a place, if this mark is beside it still.
-    pub(crate) fn marked(&self, place: Place, mark: u64) -> Option<&Change> {
-        let slot = self.parts[place.part()].find(place.0, |slot| slot.mark == mark);
-        slot.map(|slot| &slot.change)
-    }
-
-    /// Lets the change take effect, if it is newer than what the key holds. `mark` is kept beside the entry.
+    /// Applies a change if it is newer than the key's entry. `mark` is its position in the change
+    /// feed, or 0 for none.
     pub fn apply(&mut self, change: Change, mark: u64) -> Applied {
-        let place = self.place(&change.key);
-        self.apply_at(place, change, mark).0
+        self.merge(change, mark).0
     }
 
-    /// The same for who knows the place, and says what is there now.
-    pub(crate) fn apply_at(&mut self, at: Place, change: Change, mark: u64) -> (Applied, &Change) {
-        let (hasher, kind) = (&self.hasher, &mut self.kinds[change.key.space.number()]);
-        let is_deleted = usize::from(change.entry.value.is_none());
-        let is_meant = |slot: &Slot| slot.is_of(change.key.space, &change.key.name);
-        let hash = |slot: &Slot| place(hasher, slot.change.key.space, &slot.change.key.name).0;
-        match self.parts[at.part()].entry(at.0, is_meant, hash) {
-            Slots::Vacant(vacant) => {
-                kind.names.insert(&change.key.name);
-                kind.count += 1;
-                kind.deleted += is_deleted;
-                let slot = vacant.insert(Slot { change, mark }).into_mut();
-                (Applied::Won(None), &slot.change)
-            }
-            Slots::Occupied(occupied) => {
-                let slot = occupied.into_mut();
-                if !change.entry.beats(&slot.change.entry) {
-                    let applied = if change.entry.stamp == slot.change.entry.stamp {
-                        Applied::Same
-                    } else {
-                        Applied::Lost(change)
-                    };
-                    return (applied, &slot.change);
-                }
-                let before = core::mem::replace(slot, Slot { change, mark }).change;
-                kind.deleted += is_deleted;
-                kind.deleted -= usize::from(before.entry.value.is_none());
-                (Applied::Won(Some(before)), &slot.change)
-            }
+    /// As [`apply`](Self::apply), and returns the change if it won.
+    pub(crate) fn merge(&mut self, change: Change, mark: u64) -> (Applied, Option<&Change>) {
+        let keys = &mut self.spaces[change.key.space.number()];
+        let at = keys.locate(&change.key.name);
+        let (applied, winner) = keys.partitions[at].merge(&self.hasher, change, mark);
+        if let (Applied::Won(before), Some(winner)) = (&applied, winner) {
+            let is_tombstone = |change: &Change| usize::from(change.entry.value.is_none());
+            keys.count += usize::from(before.is_none());
+            keys.deleted += is_tombstone(winner);
+            keys.deleted -= before.as_ref().map_or(0, is_tombstone);
+            self.position = self.position.max(mark);
         }
+        (applied, winner)
     }
 
-    /// Puts stamps right: which keys had wrong ones, and what these were. The latest stamp of all comes with it.
+    /// Corrects timestamps. Returns the corrected changes with their former stamps, and the latest
+    /// time in the table.
     pub(crate) fn shift(&mut self, shift: &Shift) -> (Vec<(Change, Stamp)>, Time) {
         let (mut moved, mut latest) = (Vec::new(), Time::ZERO);
-        for mut change in self.all().cloned().collect::<Vec<_>>() {
-            let before = change.entry.stamp;
-            if change.mend(|entry| shift.apply(entry)) {
-                let place = self.place(&change.key);
-                let is_meant = |slot: &Slot| slot.is_of(change.key.space, &change.key.name);
-                if let Some(slot) = self.parts[place.part()].find_mut(place.0, is_meant) {
-                    slot.change = change.clone();
-                }
-                moved.push((change.clone(), before));
+        for row in self.all() {
+            let mut stamp = row.stamp;
+            if shift.stamp(stamp) != stamp {
+                let mut change = row.to_change();
+                change.mend(|entry| shift.apply(entry));
+                stamp = change.entry.stamp;
+                moved.push((change, row.stamp));
             }
-            latest = latest.max(change.entry.stamp.time);
+            latest = latest.max(stamp.time);
+        }
+        for (change, _) in &moved {
+            self.put(change.clone(), 0);
         }
         (moved, latest)
     }
 
-    /// Notes something beside a key's entry.
-    pub(crate) fn mark(&mut self, key: &Key, mark: u64) {
-        let place = self.place(key);
-        let is_meant = |slot: &Slot| slot.is_of(key.space, &key.name);
-        if let Some(slot) = self.parts[place.part()].find_mut(place.0, is_meant) {
-            slot.mark = mark;
-        }
+    /// Stores a change whatever its timestamp, and leaves the counts as they are.
+    fn put(&mut self, change: Change, mark: u64) {
+        let keys = &mut self.spaces[change.key.space.number()];
+        let at = keys.locate(&change.key.name);
+        keys.partitions[at].put(&self.hasher, change, mark);
     }
 
-    /// Forgets a deleted key, if it still is what it was.
+    /// Drops a tombstone, if it still has this stamp.
     pub fn drop_deleted(&mut self, key: &Key, stamp: Stamp) -> bool {
-        let place = self.place(key);
-        let is_meant = |slot: &Slot| {
-            let entry = &slot.change.entry;
-            slot.is_of(key.space, &key.name) && entry.stamp == stamp && entry.value.is_none()
-        };
-        let Ok(slot) = self.parts[place.part()].find_entry(place.0, is_meant) else {
+        let row = self.row(key.space, &key.name);
+        if !row.is_some_and(|row| row.stamp == stamp && row.value.is_none()) {
             return false;
-        };
-        slot.remove();
-        let kind = &mut self.kinds[key.space.number()];
-        kind.names.remove(&key.name);
-        kind.count -= 1;
-        kind.deleted -= 1;
+        }
+        let keys = &mut self.spaces[key.space.number()];
+        let at = keys.locate(&key.name);
+        keys.partitions[at].remove(self.hasher.hash_one(&key.name[..]), &key.name);
+        keys.count -= 1;
+        keys.deleted -= 1;
         true
     }
 
-    /// The keys of a kind that begin with `prefix` and come after `after`, in order, deleted ones too.
+    /// The rows of a space whose names begin with `prefix` and follow `after`, in order, including
+    /// tombstones.
+    pub fn rows<'table, 'prefix>(
+        &'table self,
+        space: Space,
+        prefix: &'prefix [u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = Row<'table>> + use<'table, 'prefix> {
+        let (name, start) = match after {
+            Some(after) if after >= prefix => (after, Bound::Excluded(after)),
+            _ => (prefix, Bound::Included(prefix)),
+        };
+        let keys = &self.spaces[space.number()];
+        let at = keys.locate(name);
+        let later = keys.partitions[at + 1..].iter();
+        let later = later.flat_map(|partition| partition.rows(&self.hasher, Bound::Unbounded));
+        let rows = keys.partitions[at].rows(&self.hasher, start).chain(later);
+        rows.map(|(row, _)| row)
+            .take_while(move |row| row.name.starts_with(prefix))
+    }
+
+    /// As [`rows`](Self::rows), but unpacks their segments.
     pub fn range<'table, 'bounds>(
         &'table self,
         space: Space,
@@ -216,94 +212,94 @@ impl Table {
         changes.map(|change| (&change.key.name, &change.entry))
     }
 
-    /// The same with all that is known of each key.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "each name that is listed has its place"
-    )]
+    /// As [`range`](Self::range), as changes.
     pub fn changes<'table, 'bounds>(
         &'table self,
         space: Space,
         prefix: &'bounds [u8],
         after: Option<&'bounds [u8]>,
     ) -> impl Iterator<Item = &'table Change> + use<'table, 'bounds> {
-        let start = match after {
-            Some(after) if after >= prefix => Bound::Excluded(after),
-            _ => Bound::Included(prefix),
-        };
-        let names = self.kinds[space.number()].names.listed(start);
-        let names = names.take_while(move |name| name.starts_with(prefix));
-        names.map(move |name| {
-            let slot = self.slot(space, name);
-            &slot.expect("what is listed has its place").change
-        })
+        self.rows(space, prefix, after).map(Row::unpack)
     }
 
-    /// The keys of a kind that follow `after`, in order, including deleted ones.
-    pub(crate) fn after<'a>(
-        &'a self,
-        space: Space,
-        after: Option<&[u8]>,
-    ) -> impl Iterator<Item = &'a Change> + use<'a> {
-        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let names = self.kinds[space.number()].names.listed(start);
-        names.filter_map(move |name| Some(&self.slot(space, name)?.change))
-    }
-
-    /// Every key of every kind, in order.
-    pub fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Entry)> {
-        self.all()
-            .map(|change| (change.key.space, &change.key.name, &change.entry))
-    }
-
-    /// The same with all that is known of each key.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Change> {
+    /// The rows of all spaces, in order.
+    pub fn all(&self) -> impl Iterator<Item = Row<'_>> {
         let spaces = Space::ALL.into_iter();
-        spaces.flat_map(|space| self.changes(space, b"", None))
+        spaces.flat_map(|space| self.rows(space, b"", None))
     }
 
-    /// Keys that hold something.
+    /// As [`all`](Self::all), but unpacks every segment.
+    pub fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Entry)> {
+        let changes = self.all().map(Row::unpack);
+        changes.map(|change| (change.key.space, &change.key.name, &change.entry))
+    }
+
+    /// The number of keys in a space that have a value.
     #[must_use]
     pub fn live(&self, space: Space) -> usize {
-        let kind = &self.kinds[space.number()];
-        kind.count - kind.deleted
+        let keys = &self.spaces[space.number()];
+        keys.count - keys.deleted
     }
 
-    /// Keys of all kinds that were deleted, and are not yet forgotten.
+    /// The number of tombstones in all spaces.
     #[must_use]
     pub fn deleted(&self) -> usize {
-        self.kinds.iter().map(|kind| kind.deleted).sum()
+        self.spaces.iter().map(|keys| keys.deleted).sum()
     }
 
-    /// Keys of all kinds, deleted ones too.
+    /// The number of keys in all spaces, including tombstones.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.kinds.iter().map(|kind| kind.count).sum()
+        self.spaces.iter().map(|keys| keys.count).sum()
     }
 
-    /// Whether there is nothing, not even something deleted.
+    /// Whether there is no key and no tombstone.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
-}
 
-impl Slot {
-    fn is_of(&self, space: Space, name: &[u8]) -> bool {
-        self.change.key.name == name && self.change.key.space == space
+    fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.spaces.iter().flat_map(|keys| &keys.partitions)
     }
 }
 
-impl Place {
-    /// Which of the hash tables: other bits than those that it looks at itself.
-    fn part(self) -> usize {
-        usize::from(self.0.to_le_bytes()[5])
+impl Keys {
+    /// The index of the partition whose range contains a name.
+    #[inline]
+    fn locate(&self, name: &[u8]) -> usize {
+        if self.fences.len() == 1 {
+            return 0;
+        }
+        let wanted = fence(name);
+        let end = self.fences.partition_point(|fence| *fence <= wanted);
+        if self.fences[end - 1] < wanted {
+            return end - 1;
+        }
+        let first = self.fences.partition_point(|fence| *fence < wanted);
+        let tied = &self.partitions[first..end];
+        first + tied.partition_point(|partition| *partition.segment.start <= *name) - 1
+    }
+
+    #[inline]
+    fn partition(&self, name: &[u8]) -> &Partition {
+        &self.partitions[self.locate(name)]
+    }
+
+    /// Replaces some partitions with others that cover the same key range.
+    fn replace(&mut self, range: Range<usize>, partitions: Vec<Partition>) {
+        let fences = partitions.iter().map(|it| fence(&it.segment.start));
+        self.fences.splice(range.clone(), fences);
+        self.partitions.splice(range, partitions);
     }
 }
 
-fn place(hasher: &FixedState, space: Space, name: &[u8]) -> Place {
-    let mut hasher = hasher.build_hasher();
-    hasher.write(name);
-    hasher.write_usize(space.number());
-    Place(hasher.finish())
+/// The first 16 bytes of a name, as a number. A smaller fence implies a smaller name.
+#[inline]
+fn fence(name: &[u8]) -> u128 {
+    u128::from_be_bytes(name.first_chunk().copied().unwrap_or_else(|| {
+        let mut padded = [0; 16];
+        padded[..name.len()].copy_from_slice(name);
+        padded
+    }))
 }

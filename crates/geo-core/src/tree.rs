@@ -1,6 +1,6 @@
 //! Hash trees: two replicas find what differs by comparing a few numbers.
 
-use crate::change::Key;
+use crate::change::Space;
 use crate::stamp::Stamp;
 
 /// Leaves of the tree. Each stands for the keys whose hash ends in its number.
@@ -48,9 +48,9 @@ pub(crate) const fn leaf_of(hash: u64) -> usize {
 }
 
 /// A key's hash: the same in every version of the program (FNV-1a, and a mixer so that every bit counts).
-pub(crate) fn hash_of(key: &Key) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325 ^ key.space.number() as u64;
-    for &byte in &key.name {
+pub(crate) fn hash_of(space: Space, name: &[u8]) -> u64 {
+    let mut hash = 0xcbf2_9ce4_8422_2325 ^ space.number() as u64;
+    for &byte in name {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     }
     mix(hash)
@@ -66,7 +66,6 @@ const fn mix(mut word: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::change::Space;
     use crate::stamp::{Life, Origin, Time};
 
     #[test]
@@ -79,8 +78,7 @@ mod tests {
         let mut tree = Tree::new();
         let toggle = |tree: &mut Tree| {
             for (space, name, ms, life, writer, hash, leaf) in keys {
-                let name = name.into();
-                assert_eq!(hash_of(&Key { space, name }), hash);
+                assert_eq!(hash_of(space, name.as_bytes()), hash);
                 assert_eq!(leaf_of(hash), leaf);
                 let origin = Origin::new(Life::new(life), writer);
                 // The second one's time has a counter.

@@ -29,6 +29,8 @@ use state_file::StateFile;
 const QUEUE_RECORDS: usize = 4_096;
 /// Records written at once.
 const BATCH_BYTES: usize = 32 << 20;
+/// Records read at once during recovery.
+const REPLAY_BYTES: usize = 4 << 20;
 /// The log is cut when it is longer than this, and than the state.
 const LOG_BYTES: u64 = 64 << 20;
 
@@ -166,7 +168,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
     let reader = opened.log.reader();
     let (mut next, mut log_bytes) = (first, 0);
     while next <= last {
-        let entries = reader.entries(GROUP, next, last, BATCH_BYTES)?;
+        let entries = reader.entries(GROUP, next, last, REPLAY_BYTES)?;
         for entry in entries {
             log_bytes += entry.payload.len() as u64;
             let record = Record::decode(&entry.payload).map_err(|_| JournalError::Damaged {

@@ -5,12 +5,14 @@ use std::sync::Arc;
 use crate::change::Change;
 use crate::message::Down;
 use crate::region::{GAP, Moment, Region};
+use crate::share::Share;
 use crate::vector::Vector;
 
 /// Changes in one message to an actor.
 const DOWN_CHANGES_MAX: usize = 1 << 16;
-/// The same while it starts: nobody waits for it to answer in between.
-const FIRST_CHANGES_MAX: usize = 1 << 20;
+
+/// New segments alone are worth a message once the table has this many keys.
+const SHARED_KEYS_MIN: usize = 1 << 10;
 
 impl Region {
     /// Tells the region's actors what is new.
@@ -19,9 +21,27 @@ impl Region {
         let confirmed = self.confirmed;
         for at in 0..self.actors.len() {
             if let Some(down) = self.down_for(at, moment, &known, confirmed) {
-                self.downs.push_back((at, down));
+                let share = self.share_for(at, &down);
+                self.downs.push_back((at, down, share));
             }
         }
+    }
+
+    fn share_for(&mut self, at: usize, down: &Down) -> Share {
+        let mut share = Share::default();
+        // An actor that lags would have to keep its older rows beside the new segments.
+        if down.known.is_none() {
+            return share;
+        }
+        let generation = self.table.generation();
+        let is_new = core::mem::replace(&mut self.actors[at].generation, generation) != generation;
+        if down.number == 1 {
+            self.told_bytes.0 += self.table.all().map(|row| row.bytes() as u64).sum::<u64>();
+            share.table = Some(Box::new(self.table.clone()));
+        } else if is_new {
+            share.segments = Some(self.table.segments());
+        }
+        share
     }
 
     fn down_for(
@@ -38,31 +58,29 @@ impl Region {
         if !local.has_joined || is_early || local.taken != local.number {
             return None;
         }
-        let max = if local.number == 0 {
-            FIRST_CHANGES_MAX
-        } else {
-            DOWN_CHANGES_MAX
-        };
         let mut changes = Vec::new();
-        let mut through = self.feed.last();
-        for (position, change) in self.feed.after(local.sent_through, &self.table) {
-            if changes.len() == max {
+        let mut through = self.table.position();
+        if local.number == 0 {
+            // It gets the whole table instead.
+            local.sent_through = through;
+        }
+        for (position, row) in self.table.feed(local.sent_through) {
+            if changes.len() == DOWN_CHANGES_MAX {
                 through = position - 1;
                 break;
             }
-            changes.extend(
-                change
-                    .filter(|change| change.entry.stamp.origin != local.origin)
-                    .cloned(),
-            );
+            if row.stamp.origin != local.origin {
+                changes.push(row.to_change());
+            }
         }
-        let is_all = through == self.feed.last();
+        let is_all = through == self.table.position();
         let has_news = !changes.is_empty()
             || !local.drops.is_empty()
             || local.number == 0
             || *local.told != **known
             || local.shift.is_some()
             || local.was_confirmed != confirmed
+            || local.generation != self.table.generation() && self.table.len() >= SHARED_KEYS_MIN
             || local.asked;
         local.sent_through = through;
         if !has_news {

@@ -15,11 +15,12 @@ impl Region {
             if !is_own(key, &self.config.region, &self.config.writers) {
                 return false;
             }
-            let present = self.table.get(key.space, &key.name);
+            let present = self.table.row(key.space, &key.name);
+            let present = present.map(|row| row.to_entry());
             // Until then others may know more of this region's accounts than itself.
             (key.space == Space::Count || self.confirmed)
                 && present.is_some_and(|present| {
-                    present.value != change.entry.value && change.entry.beats(present)
+                    present.value != change.entry.value && change.entry.beats(&present)
                 })
         });
         for claim in claims.collect::<Vec<_>>() {

@@ -103,7 +103,7 @@ impl Region {
         }
         let exposed = self.exposed.iter();
         let exposed = exposed.map(|(origin, time)| time.min(shared.time(origin)));
-        let stamps = self.table.iter().map(|(_, _, entry)| entry.stamp);
+        let stamps = self.table.all().map(|row| row.stamp);
         let (pinned, mut stamps): (Vec<Stamp>, Vec<Stamp>) =
             stamps.partition(|stamp| shared.covers(*stamp));
         let pinned_wrong = pinned.iter().map(|it| it.time).filter(|it| *it >= wrong);
@@ -144,10 +144,9 @@ impl Region {
         for (change, before) in moved {
             let stamp = change.entry.stamp;
             self.moved.raise(stamp.origin, stamp.time);
-            let position = self.feed.push(self.table.place(&change.key));
-            self.table.mark(&change.key, position);
+            self.table.republish(change.clone());
             if change.entry.value.is_some() {
-                let hash = hash_of(&change.key);
+                let hash = hash_of(change.key.space, &change.key.name);
                 self.tree.toggle(hash, before);
                 self.tree.toggle(hash, stamp);
             } else if change.key.space != Space::Region {

@@ -162,8 +162,8 @@ impl Region {
     }
 
     fn accounts(&self) -> BTreeSet<Bytes> {
-        let parts = self.table.range(Space::Account, b"", None);
-        parts.filter_map(|(name, _)| account_of(name)).collect()
+        let parts = self.table.rows(Space::Account, b"", None);
+        parts.filter_map(|row| account_of(row.name)).collect()
     }
 
     fn holds_coins(&self, region: &str) -> bool {

@@ -16,14 +16,13 @@ use stdx::Instant;
 
 use crate::change::{Change, Key};
 use crate::codec::Malformed;
-use crate::feed::Feed;
 use crate::marks::{Marks, addressee};
 use crate::message::{Data, Hello, Packet};
 use crate::planted::planted;
 use crate::region::peer::{Arrival, End, Flight, Peer};
 use crate::region::{AHEAD_MAX_MS, GAP, Moment, Region};
-use crate::stamp::{Life, Origin, Stamp, Time};
-use crate::table::Table;
+use crate::stamp::{Life, Origin, Time};
+use crate::table::{Row, Table};
 use crate::vector::Vector;
 
 /// Between two packets to a region when there is nothing to say.
@@ -128,8 +127,8 @@ impl Region {
             return Vec::new();
         };
         let all = || {
-            let live = (self.table.all()).filter(|change| change.entry.value.is_some());
-            live.map(|change| change.key.clone()).collect()
+            let live = self.table.all().filter(|row| row.value.is_some());
+            live.map(|row| row.to_key()).collect()
         };
         let missing = peer.coming.missing.get_or_insert_with(all);
         for change in changes {
@@ -140,7 +139,7 @@ impl Region {
         }
         let missing = peer.coming.missing.take().unwrap_or_default();
         let gone = missing.into_iter().filter_map(|key| {
-            let mut entry = self.table.get(key.space, &key.name)?.clone();
+            let mut entry = self.table.row(key.space, &key.name)?.to_entry();
             if !told.covers(entry.stamp) {
                 return None;
             }
@@ -233,7 +232,6 @@ impl Region {
         hears: &[Life],
     ) -> Option<(Box<str>, Packet)> {
         let data = self.fill(name, moment);
-        let behind = self.behind(name, moment.now);
         let peer = self.peers.get(name)?;
         let address = peer.address.clone()?;
         let is_quiet = |at| moment.now.since(at) >= HEARTBEAT;
@@ -255,7 +253,7 @@ impl Region {
             asks,
             hello: greets.then(|| self.hello("".into(), peer.reached.clone())),
             hears: hears.to_vec(),
-            behind,
+            behind: self.behind(name, moment.now),
             root: self.tree.root(),
             data,
         };
@@ -296,7 +294,7 @@ impl Region {
         let (changes, at_head) = lacking(
             peer,
             life,
-            (&self.feed, &self.table, &self.hidden),
+            (&self.table, &self.hidden),
             self.config.packet_bytes,
         );
         let out = &mut peer.out;
@@ -350,10 +348,11 @@ impl Region {
 fn lacking(
     peer: &mut Peer,
     life: Life,
-    (feed, table, hidden): (&Feed, &Table, &BTreeMap<Key, Vector>),
+    (table, hidden): (&Table, &BTreeMap<Key, Vector>),
     bytes_max: usize,
 ) -> (Vec<Change>, bool) {
-    let skips = |position, key: &Key, stamp: Stamp| {
+    let skips = |position, row: &Row<'_>| {
+        let stamp = row.stamp;
         if peer.known.covers(stamp) || stamp.origin.life() == life {
             return true;
         }
@@ -364,26 +363,23 @@ fn lacking(
                 && peer.known.time(origin) < time
                 && !peer.out.has_had(position, writer)
         };
-        let hidden = || hidden.get(key).is_some_and(|all| all.iter().any(lacks));
-        !lacks((stamp.origin, stamp.time)) && !hidden()
+        let hides = || (hidden.get(&row.to_key())).is_some_and(|all| all.iter().any(lacks));
+        !lacks((stamp.origin, stamp.time)) && (hidden.is_empty() || !hides())
     };
     let (mut changes, mut bytes) = (Vec::new(), 0);
-    let (mut cursor, mut at_head) = (peer.out.cursor, true);
-    for (scanned, (position, change)) in feed.after(cursor, table).enumerate() {
+    let mut cursor = table.position();
+    for (scanned, (position, row)) in table.feed(peer.out.cursor).enumerate() {
         if bytes >= bytes_max || scanned == SCAN_MAX {
-            at_head = false;
+            cursor = position - 1;
             break;
         }
-        cursor = position;
-        if let Some(change) = change
-            && (peer.out.full || !skips(position, &change.key, change.entry.stamp))
-        {
-            bytes += change.bytes();
-            changes.push(change.clone());
+        if peer.out.full || !skips(position, &row) {
+            bytes += row.bytes();
+            changes.push(row.to_change());
         }
     }
     peer.out.cursor = cursor;
-    (changes, at_head)
+    (changes, cursor == table.position())
 }
 
 /// Whether something was said a moment ago.
@@ -397,9 +393,9 @@ fn repairs(table: &Table, keys: &mut BTreeSet<Key>, bytes_max: usize) -> Vec<Cha
     while bytes < bytes_max
         && let Some(key) = keys.pop_first()
     {
-        if let Some(slot) = table.slot(key.space, &key.name) {
-            bytes += slot.change.bytes();
-            changes.push(slot.change.clone());
+        if let Some(row) = table.row(key.space, &key.name) {
+            bytes += row.bytes();
+            changes.push(row.to_change());
         }
     }
     changes

@@ -102,11 +102,10 @@ impl Region {
             return Vec::new();
         }
         let mut found = Vec::new();
-        for change in self.table.all() {
-            let hash = hash_of(&change.key);
+        for row in self.table.all() {
+            let hash = hash_of(row.space, row.name);
             if leaves.contains(&leaf_of(hash)) {
-                let is_live = change.entry.value.is_some();
-                found.push((change.key.clone(), hash, change.entry.stamp, is_live));
+                found.push((row.to_key(), hash, row.stamp, row.value.is_some()));
             }
         }
         found

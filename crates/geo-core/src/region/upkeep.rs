@@ -28,7 +28,7 @@ const MARKS_MAX: usize = 4_096;
 
 impl Region {
     pub(super) fn upkeep(&mut self, moment: Moment) {
-        let last = self.feed.last();
+        let last = self.table.position();
         if self
             .marks
             .back()
@@ -55,7 +55,6 @@ impl Region {
         let peers = &self.peers;
         self.hidden
             .retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
-        self.feed.tidy(&self.table);
         if self.landings.is_empty() && self.membership.rejected_at.is_none() {
             // Somebody may have forgotten this region while it was away.
             self.enrol(moment);
@@ -71,8 +70,8 @@ impl Region {
             && (self.receipts.len() > RECEIPTS_MAX || moment.now.since(*since) >= RECEIPT_LASTS)
             && let Some((_, record)) = self.receipts.pop_front()
         {
-            let entry = self.table.get(record.key.space, &record.key.name);
-            if entry.is_some_and(|entry| entry.value == record.entry.value) {
+            let row = self.table.row(record.key.space, &record.key.name);
+            if row.is_some_and(|row| row.value == record.entry.value.as_deref()) {
                 deletions.push(self.write(moment, record.key.clone(), None));
             }
         }
@@ -97,9 +96,11 @@ impl Region {
             && let Some(grave) = self.graves.front()
         {
             let (key, stamp) = (&grave.key, grave.entry.stamp);
-            let slot = self.table.slot(key.space, &key.name);
-            if let Some(slot) = slot.filter(|slot| slot.change.entry.stamp == stamp) {
-                if !self.is_everywhere(stamp, slot.mark) {
+            let row = self.table.row(key.space, &key.name);
+            if row.is_some_and(|row| row.stamp == stamp)
+                && let Some(position) = self.table.position_of(key)
+            {
+                if !self.is_everywhere(stamp, position) {
                     break;
                 }
                 collected.raise(stamp.origin, stamp.time);
@@ -144,7 +145,7 @@ impl Region {
         let Some(peer) = self.peers.get(name) else {
             return (0, 0);
         };
-        let count = self.feed.count_after(peer.out.confirmed) as u64;
+        let count = self.table.count_after(peer.out.confirmed) as u64;
         let mark = self
             .marks
             .partition_point(|(_, position)| *position <= peer.out.confirmed);

@@ -214,9 +214,9 @@ impl Replica {
 
     /// Answers another region's wish with what this one can do without. Each is answered once.
     pub fn grant(&mut self, wall_ms: u64, name: &Bytes) -> Option<Change> {
-        let entry = self.table.get(Space::Wish, name)?;
-        let missing = u64::from_le_bytes(entry.value.as_deref()?.try_into().ok()?);
-        let stamp = entry.stamp;
+        let row = self.table.row(Space::Wish, name)?;
+        let missing = u64::from_le_bytes(row.value?.try_into().ok()?);
+        let stamp = row.stamp;
         let mut reader = Reader::plain(name);
         let account = reader.bytes(usize::MAX, "an account").ok()?;
         let region = core::str::from_utf8(reader.rest()).ok()?;
@@ -277,10 +277,10 @@ impl Replica {
 impl Parts {
     pub(crate) fn read(table: &Table, account: &[u8]) -> Self {
         let prefix = joined(account, b"");
-        let stored = table.range(Space::Account, &prefix, None);
-        let parts = stored.filter_map(|(name, entry)| {
-            let holder = str::from_utf8(&name[prefix.len()..]).ok()?;
-            Some((holder.into(), Part::decode(entry.value.as_deref()?).ok()?))
+        let stored = table.rows(Space::Account, &prefix, None);
+        let parts = stored.filter_map(|row| {
+            let holder = str::from_utf8(&row.name[prefix.len()..]).ok()?;
+            Some((holder.into(), Part::decode(row.value?).ok()?))
         });
         Self {
             account: Bytes::copy_from_slice(account),

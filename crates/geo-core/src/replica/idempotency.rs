@@ -31,8 +31,8 @@ impl Replica {
     ///
     /// If the record belongs to a different request.
     pub fn recall(&self, key: &[u8], request: &[u8]) -> Result<Option<[u64; 2]>, KeyReused> {
-        let entry = self.table.get(Space::Wish, &name(key));
-        let Some(record) = entry.and_then(|entry| entry.value.as_ref()) else {
+        let row = self.table.row(Space::Wish, &name(key));
+        let Some(record) = row.and_then(|row| row.value) else {
             return Ok(None);
         };
         let mut reader = Reader::plain(record);
@@ -67,8 +67,8 @@ impl Replica {
     }
 }
 
-pub(crate) fn is_idempotency_record(key: &Key) -> bool {
-    key.space == Space::Wish && key.name.starts_with(&PREFIX)
+pub(crate) fn is_idempotency_record(space: Space, name: &[u8]) -> bool {
+    space == Space::Wish && name.starts_with(&PREFIX)
 }
 
 fn name(key: &[u8]) -> Bytes {

@@ -102,8 +102,8 @@ impl Pair {
             self.log.push(record);
             self.region.on_durable(ticket);
         }
-        while let Some((_, down)) = self.region.poll_down() {
-            self.replica.take(down);
+        while let Some((_, down, share)) = self.region.poll_update() {
+            self.replica.update(down, share);
         }
         while self.replica.merge(1_000, |_, _| {}) {}
         for change in self.replica.take_back(moment.wall_ms) {

@@ -8,8 +8,8 @@ use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Space, State, Status, Up,
-    Vector, Warning,
+    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Share, Space, State, Status,
+    Up, Vector, Warning,
 };
 
 use crate::actors::{Journal, Net, QueryMessage, Wall};
@@ -79,7 +79,7 @@ pub struct Hub {
     region: Region,
     actors: Vec<ActorRef<QueryMessage>>,
     /// Messages that found a full mailbox; at most one for each actor.
-    stuck: Vec<Option<(Down, Access)>>,
+    stuck: Vec<Option<(Down, Share, Access)>>,
     journal: Option<Arc<dyn Journal>>,
     /// Records that wait for the disk to have room.
     unwritten: VecDeque<(u64, Bytes)>,
@@ -185,15 +185,15 @@ impl Hub {
                 self.writing.extend(self.unwritten.pop_front());
             }
         }
-        while let Some((at, down)) = self.region.poll_down() {
-            self.stuck[at] = Some((down, self.region.access()));
+        while let Some((at, down, share)) = self.region.poll_update() {
+            self.stuck[at] = Some((down, share, self.region.access()));
         }
         for (actor, stuck) in self.actors.iter().zip(&mut self.stuck) {
-            if let Some((down, access)) = stuck.take()
-                && let Err(TellError::Full(QueryMessage::Update(down, access))) =
-                    context.tell(actor, QueryMessage::Update(down, access))
+            if let Some((down, share, access)) = stuck.take()
+                && let Err(TellError::Full(QueryMessage::Update(down, share, access))) =
+                    context.tell(actor, QueryMessage::Update(down, share, access))
             {
-                *stuck = Some((down, access));
+                *stuck = Some((down, share, access));
             }
         }
         while let Some((address, packet)) = self.region.poll_packet() {
@@ -246,15 +246,15 @@ impl Hub {
                 Work::More
             }
             Checkpoint::Writes(space, after) => {
-                let entries = (self.region.table()).changes(*space, b"", after.as_deref());
+                let rows = (self.region.table()).rows(*space, b"", after.as_deref());
+                let entries = rows.map(|row| row.to_change());
                 let mut bytes = 0;
-                let fits = |change: &&Change| {
+                let fits = |change: &Change| {
                     let is_first = bytes == 0;
                     bytes += change.bytes();
                     is_first || bytes <= STEP_BYTES
                 };
-                let changes: Vec<Change> =
-                    entries.take(STEP_KEYS).take_while(fits).cloned().collect();
+                let changes: Vec<Change> = entries.take(STEP_KEYS).take_while(fits).collect();
                 if let Some(last) = changes.last().map(|change| change.key.name.clone()) {
                     let record = Record {
                         changes,

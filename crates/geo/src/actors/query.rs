@@ -10,8 +10,8 @@ use std::sync::Arc;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, AccountError, Applied, Change, Down, Entry, GAP, Identity, Key, LostWrites, Record,
-    Replica, Session, Space, Time, Up, member,
+    Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Record, Replica,
+    Row, Session, Share, Space, Time, Up, member,
 };
 use parking_lot::Mutex;
 use stdx::Instant;
@@ -23,7 +23,7 @@ use crate::actors::{
 use idempotency::outcome_of;
 use waiting::Call;
 
-/// Changes merged before clients have their turn again.
+/// Changes merged before clients have their turn again, plus two for each of their operations.
 const STEP_CHANGES: usize = 256;
 
 /// Bytes of changes in one record, unless one call has more.
@@ -51,7 +51,7 @@ pub enum QueryMessage {
     /// `Deposit`, `Spend` or `Transfer`.
     Serve(Batch, Option<Bytes>),
     /// Changes from the region, and what the actor may serve once it has merged them.
-    Update(Down, Access),
+    Update(Down, Share, Access),
     /// Writes that sessions need not wait for.
     Lost(LostWrites),
     /// News of the region.
@@ -105,6 +105,8 @@ pub struct Query {
     waiting_for_ready: Vec<Reply<()>>,
     /// Other regions' wishes that have come.
     wishes: BTreeSet<Bytes>,
+    /// Client operations since the last merge step.
+    served: usize,
 }
 
 /// A batch with writes, to be finished once they are durable.
@@ -166,6 +168,7 @@ impl Query {
             watchers: Vec::new(),
             waiting_for_ready: Vec::new(),
             wishes: BTreeSet::new(),
+            served: 0,
         }
     }
 
@@ -198,12 +201,12 @@ impl Query {
 
     /// Takes changes from the region. A restriction applies at once, a relaxation only when the
     /// replica has caught up.
-    fn update(&mut self, down: Down, access: Access) {
+    fn update(&mut self, down: Down, share: Share, access: Access) {
         // A message for the actor that ran here before a panic is obsolete.
         if down.start == self.start {
             self.access = self.access.min(access);
             self.next_access = down.known.is_some().then_some((down.number, access));
-            self.replica.take(down);
+            self.replica.update(down, share);
         }
     }
 
@@ -231,6 +234,7 @@ impl Query {
             return Err(Refusal::Busy);
         }
         let wall = if writes { (self.wall)() } else { 0 };
+        self.served += operations.len();
         let mut steps = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter();
         while let [_, rest @ ..] = operations.as_slice() {
@@ -346,47 +350,43 @@ impl Query {
         let key = change.key.clone();
         let is_news = matches!(self.replica.commit(change), Applied::Won(_));
         // What the key holds now, whoever wrote that.
-        let entry = self.replica.table().get(key.space, &key.name);
-        let value = entry.and_then(|entry| entry.value.clone());
+        let row = self.replica.table().row(key.space, &key.name);
+        let value = row.and_then(|row| row.to_value());
         tell_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
     }
 
     fn read(&self, operation: Operation, session: &mut Session) -> Answer {
         let replica = &self.replica;
-        let mut see = |entry: &Entry| {
-            session.seen.raise(entry.stamp.origin, entry.stamp.time);
+        let mut see = |row: &Row<'_>| {
+            session.seen.raise(row.stamp.origin, row.stamp.time);
         };
         match operation {
             Operation::Get(key) => {
-                let entry = replica.get(&key);
-                entry.into_iter().for_each(&mut see);
-                Answer::Value(entry.and_then(|entry| entry.value.clone()))
+                let row = replica.row(&key).inspect(&mut see);
+                Answer::Value(row.and_then(|row| row.to_value()))
             }
             Operation::List(prefix, after, limit) => {
-                let all = replica
-                    .table()
-                    .range(Space::Value, &prefix, after.as_deref());
-                let live = all.filter_map(|(key, entry)| Some((key, entry, entry.value.as_ref()?)));
+                let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
                 let (mut page, mut bytes) = (Vec::new(), 0);
-                for (key, entry, value) in live {
+                for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
                     if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(entry);
-                    bytes += key.len() + value.len();
-                    page.push((key.clone(), value.clone()));
+                    see(&row);
+                    bytes += row.name.len() + value.len();
+                    page.push((row.to_name(), value));
                 }
                 Answer::Entries(page, false)
             }
             Operation::Members(set, after) => {
                 let (mut page, mut bytes) = (Vec::new(), 0);
-                for (name, entry) in replica.members(&set, after.as_deref()) {
+                for (name, row) in replica.member_rows(&set, after.as_deref()) {
                     if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(entry);
+                    see(&row);
                     bytes += name.len();
-                    page.push((name, Bytes::new()));
+                    page.push((Bytes::copy_from_slice(name), Bytes::new()));
                 }
                 Answer::Entries(page, false)
             }
@@ -526,7 +526,8 @@ impl Query {
     fn merge(&mut self) -> bool {
         let (watchers, wishes) = (&mut self.watchers, &mut self.wishes);
         let answers_wishes = self.at == 0;
-        let more = self.replica.merge(STEP_CHANGES, |key, entry| {
+        let count = STEP_CHANGES + 2 * core::mem::take(&mut self.served);
+        let more = self.replica.merge(count, |key, entry| {
             if key.space == Space::Wish && answers_wishes {
                 wishes.insert(key.name.clone());
             }
@@ -589,8 +590,8 @@ impl Actor for Query {
         match message {
             QueryMessage::Run(batch) => self.run(context, call(batch, false, None)),
             QueryMessage::Serve(batch, key) => self.run(context, call(batch, true, key)),
-            QueryMessage::Down(down) => self.update(down, Access::Full),
-            QueryMessage::Update(down, access) => self.update(down, access),
+            QueryMessage::Down(down) => self.update(down, Share::default(), Access::Full),
+            QueryMessage::Update(down, share, access) => self.update(down, share, access),
             QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),
             QueryMessage::Watch(prefix, to) => {

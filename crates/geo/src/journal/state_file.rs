@@ -4,7 +4,7 @@
 //! disk.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -23,6 +23,9 @@ const MAGIC: &[u8; 8] = b"KTGEO\0\0\x01";
 const NAME: &str = "state";
 const NAME_STAGED: &str = "state.new";
 
+/// The most memory reserved for a record before it is read: its length may be damaged.
+const READ_BYTES: u64 = 4 << 20;
+
 /// Pieces that wait to be written. Beginning and end find room beside them.
 const PIECES_MAX: usize = 16;
 
@@ -35,39 +38,37 @@ pub(super) fn load(dir: &Path, state: &mut State) -> Result<u64, JournalError> {
         return Err(JournalError::io("remove", &staged)(error));
     }
     let path = dir.join(NAME);
-    let bytes = match fs::read(&path) {
-        Ok(bytes) => bytes,
+    let mut file = match File::open(&path) {
+        Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(JournalError::io("read", &path)(error)),
     };
-    let damaged = |rest: &[u8]| JournalError::Damaged {
-        path: path.clone(),
-        offset: (bytes.len() - rest.len()) as u64,
+    // One record at a time: the whole file would double the memory of a start.
+    let mut read = |count: u64| {
+        let mut bytes = Vec::with_capacity(count.min(READ_BYTES) as usize);
+        let outcome = (&mut file).take(count).read_to_end(&mut bytes);
+        outcome.map_err(JournalError::io("read", &path))?;
+        Ok::<_, JournalError>(Some(bytes).filter(|bytes| bytes.len() as u64 == count))
     };
-    let (magic, mut rest) = bytes
-        .split_at_checked(MAGIC.len())
-        .ok_or_else(|| damaged(&bytes))?;
-    if magic[..7] != MAGIC[..7] {
-        return Err(damaged(&bytes));
-    }
-    if magic[7] != MAGIC[7] {
-        return Err(JournalError::Newer { path });
+    let damaged = |offset| JournalError::Damaged {
+        path: path.clone(),
+        offset,
+    };
+    let mut offset = MAGIC.len() as u64;
+    let magic = read(offset)?.filter(|magic| magic[..7] == MAGIC[..7]);
+    if magic.ok_or_else(|| damaged(0))?[7] != MAGIC[7] {
+        return Err(JournalError::Newer { path: path.clone() });
     }
     loop {
-        let at = rest;
-        let (length, after) = rest.split_first_chunk::<4>().ok_or_else(|| damaged(at))?;
-        let length = u32::from_le_bytes(*length) as usize;
+        let length = read(4)?.and_then(|bytes| bytes.try_into().ok());
+        let length = u64::from(u32::from_le_bytes(length.ok_or_else(|| damaged(offset))?));
         if length == 0 {
             // Written last, so everything is there.
-            return if after.is_empty() {
-                Ok(bytes.len() as u64)
-            } else {
-                Err(damaged(after))
-            };
+            return read(1)?.map_or(Ok(offset + 4), |_| Err(damaged(offset + 4)));
         }
-        let (record, after) = after.split_at_checked(length).ok_or_else(|| damaged(at))?;
-        state.load(Record::decode(record).map_err(|_| damaged(at))?);
-        rest = after;
+        let record = read(length)?.and_then(|bytes| Record::decode(&bytes).ok());
+        state.load(record.ok_or_else(|| damaged(offset))?);
+        offset += 4 + length;
     }
 }
 

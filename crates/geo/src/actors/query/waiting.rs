@@ -87,7 +87,7 @@ impl Query {
             return Some((Refusal::NameTaken, Duration::ZERO));
         }
         let needs_all = |operation: &Operation| match operation {
-            Operation::Get(name) => self.replica.get(name).is_none(),
+            Operation::Get(name) => self.replica.row(name).is_none(),
             other => !other.writes(),
         };
         if self.access != Access::Full

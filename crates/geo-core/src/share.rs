@@ -1,0 +1,13 @@
+//! Immutable data that a hub sends to its actors, so that a process holds each key once.
+
+use crate::table::{Segments, Table};
+
+/// Accompanies a [`Down`](crate::Down) from [`Region::poll_update`](crate::Region::poll_update) to
+/// [`Replica::update`](crate::Replica::update).
+#[derive(Clone, Debug, Default)]
+pub struct Share {
+    /// In an actor's first message, instead of changes: a clone of the hub's table.
+    pub(crate) table: Option<Box<Table>>,
+    /// The hub's segments, if it has packed any since the previous message.
+    pub(crate) segments: Option<Segments>,
+}
