@@ -35,16 +35,19 @@ mod packets;
 mod peer;
 mod repair;
 mod sessions;
+mod spans;
 mod standing;
 mod status;
 mod upkeep;
 
 use clocks::Clocks;
+pub(crate) use clocks::Correction;
 use members::Estates;
 use peer::{Peer, Seed};
 use sessions::Inquiry;
 pub(crate) use sessions::LOST_WRITERS_MAX;
 pub use sessions::LostWrites;
+use spans::Spans;
 use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
@@ -155,6 +158,8 @@ pub struct Region {
     exposed: Vector,
     /// The latest timestamp that a writer's session had seen and this region may not hold yet.
     followed: Time,
+    /// The periods in which this process has stamped writes, including overwritten ones.
+    stamped: Spans,
     /// The earliest time for the next attempt to correct timestamps.
     exchange_at: Instant,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
@@ -264,6 +269,7 @@ impl Region {
             receipts: VecDeque::new(),
             exposed: Vector::default(),
             followed: Time::ZERO,
+            stamped: Spans::default(),
             exchange_at: moment.now,
             confirmed: false,
             exchanged: 0,
@@ -454,6 +460,7 @@ impl Region {
         self.clocks.see(stamp.time);
         let is_own = stamp.origin.life() == self.config.life;
         if is_own {
+            self.stamped.add(stamp.time);
             self.exposed.raise(stamp.origin, stamp.time);
         }
         // After a jump, `Clocks` limits a correction to the size of the jump.

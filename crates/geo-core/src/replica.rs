@@ -1,5 +1,6 @@
 //! A query actor's full replica.
 
+use core::ops::Bound;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::vec;
@@ -11,7 +12,7 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Reader, Writer};
 use crate::message::{Down, Session};
 use crate::planted::planted;
-use crate::region::{AHEAD_MAX_MS, LOST_WRITERS_MAX, LostWrites};
+use crate::region::{AHEAD_MAX_MS, Correction, LOST_WRITERS_MAX, LostWrites, Moment};
 use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
@@ -83,6 +84,8 @@ pub struct Replica {
     merged: usize,
     taken: u64,
     is_ready: bool,
+    /// As the region has sent it, and the offset that applied at the last `on_time`.
+    correction: Correction,
     correction_ms: i64,
     confirmed: bool,
     /// Stamps that were put right: own writes that were on their way to the disk meanwhile have yet to be.
@@ -99,6 +102,7 @@ pub struct Replica {
 #[derive(Debug)]
 struct Update {
     down: Down,
+    correction: Correction,
     table: Option<Box<Table>>,
     changes: vec::IntoIter<Change>,
     adoption: Option<Adoption>,
@@ -128,6 +132,7 @@ impl Replica {
             merged: 0,
             taken: 0,
             is_ready: false,
+            correction: Correction::default(),
             correction_ms: 0,
             confirmed: false,
             shifts: Vec::new(),
@@ -222,6 +227,10 @@ impl Replica {
         self.confirmed &= down.confirmed;
         self.coming.push_back(Update {
             changes: core::mem::take(&mut down.changes).into_iter(),
+            correction: Correction {
+                ms: down.correction_ms,
+                base_ms: share.clock_base_ms,
+            },
             down,
             table: share.table,
             adoption: share.segments.map(Adoption::from),
@@ -235,6 +244,7 @@ impl Replica {
             count -= 1;
             let Some(Update {
                 down,
+                correction,
                 table,
                 changes,
                 adoption,
@@ -244,7 +254,7 @@ impl Replica {
             };
             if let Some(shift) = down.shift.take() {
                 // Both at once: nothing may be stamped by the wrong clock in between.
-                self.correction_ms = down.correction_ms;
+                (self.correction, self.correction_ms) = (*correction, correction.ms);
                 self.shift(shift);
                 continue;
             }
@@ -280,6 +290,7 @@ impl Replica {
             }
             self.merged = 0;
             if let Some(update) = self.coming.pop_front() {
+                (self.correction, self.correction_ms) = (update.correction, update.correction.ms);
                 self.finish(update.down);
             }
         }
@@ -309,7 +320,6 @@ impl Replica {
             self.known = known;
             self.is_ready = true;
         }
-        self.correction_ms = down.correction_ms;
         self.confirmed |= down.confirmed && is_all;
         self.taken = down.number;
     }
@@ -390,7 +400,12 @@ impl Replica {
         self.identity.origin
     }
 
-    /// The wall's clock, put right.
+    /// Adapts the clock correction if the wall clock has stepped. Call it before stamping writes.
+    pub fn on_time(&mut self, moment: Moment) {
+        self.correction_ms = self.correction.at(moment);
+    }
+
+    /// The corrected wall clock.
     #[must_use]
     pub const fn reference_ms(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add_signed(self.correction_ms)
@@ -465,14 +480,9 @@ impl Replica {
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = (&'a [u8], Row<'a>)> + use<'a> {
         let prefix = joined(set, b"");
-        let start = joined(set, after.unwrap_or_default());
-        // The empty member sorts first, and is not after the prefix.
-        let empty = self
-            .table
-            .row(Space::Member, &prefix)
-            .filter(|_| after.is_none());
-        let later = self.table.rows(Space::Member, b"", Some(&start));
-        let rows = empty.into_iter().chain(later);
+        let after = after.map(|after| joined(set, after));
+        let start = (after.as_deref()).map_or(Bound::Included(&prefix[..]), Bound::Excluded);
+        let rows = self.table.starting_at(Space::Member, start);
         let members = rows.map_while(move |row| Some((row.name.strip_prefix(&prefix[..])?, row)));
         members.filter(|(_, row)| row.value.is_some())
     }

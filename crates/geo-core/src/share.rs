@@ -1,4 +1,5 @@
-//! Immutable data that a hub sends to its actors, so that a process holds each key once.
+//! State that a hub shares with its actors: immutable packed keys, so that a process holds each
+//! key once, and the reference point of the clock correction.
 
 use crate::table::{Segments, Table};
 
@@ -10,4 +11,6 @@ pub struct Share {
     pub(crate) table: Option<Box<Table>>,
     /// The hub's segments, if it has packed any since the previous message.
     pub(crate) segments: Option<Segments>,
+    /// See [`Correction::base_ms`](crate::region::Correction::base_ms).
+    pub(crate) clock_base_ms: Option<i64>,
 }

@@ -188,17 +188,29 @@ impl Table {
         prefix: &'prefix [u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Row<'table>> + use<'table, 'prefix> {
-        let (name, start) = match after {
-            Some(after) if after >= prefix => (after, Bound::Excluded(after)),
-            _ => (prefix, Bound::Included(prefix)),
+        let start = match after {
+            Some(after) if after >= prefix => Bound::Excluded(after),
+            _ => Bound::Included(prefix),
         };
+        let rows = self.starting_at(space, start);
+        rows.take_while(move |row| row.name.starts_with(prefix))
+    }
+
+    /// The rows of a space from a bound on, in order, including tombstones.
+    pub fn starting_at<'a>(
+        &'a self,
+        space: Space,
+        start: Bound<&[u8]>,
+    ) -> impl Iterator<Item = Row<'a>> + use<'a> {
         let keys = &self.spaces[space.number()];
-        let at = keys.locate(name);
+        let at = match start {
+            Bound::Included(name) | Bound::Excluded(name) => keys.locate(name),
+            Bound::Unbounded => 0,
+        };
         let later = keys.partitions[at + 1..].iter();
         let later = later.flat_map(|partition| partition.rows(&self.hasher, Bound::Unbounded));
         let rows = keys.partitions[at].rows(&self.hasher, start).chain(later);
         rows.map(|(row, _)| row)
-            .take_while(move |row| row.name.starts_with(prefix))
     }
 
     /// As [`rows`](Self::rows), but unpacks their segments.

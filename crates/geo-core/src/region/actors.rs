@@ -28,7 +28,10 @@ impl Region {
     }
 
     fn share_for(&mut self, at: usize, down: &Down) -> Share {
-        let mut share = Share::default();
+        let mut share = Share {
+            clock_base_ms: self.clocks.correction().base_ms,
+            ..Share::default()
+        };
         // An actor that lags would have to keep its older rows beside the new segments.
         if down.known.is_none() {
             return share;

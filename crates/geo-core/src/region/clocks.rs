@@ -28,6 +28,25 @@ const SAMPLES: usize = 8;
 /// A clock that steps back by so much was put right.
 const STEP_MS: i64 = 1_000;
 
+/// The offset that turns the wall clock into the region's reference time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Correction {
+    pub(crate) ms: i64,
+    /// The wall clock's [base](base_of) when the offset was measured, if known.
+    pub(crate) base_ms: Option<i64>,
+}
+
+impl Correction {
+    /// The offset that applies at a moment. A slow clock that has been set forward since the
+    /// measurement has made up that much; adding it again would yield timestamps in the future.
+    pub(crate) fn at(self, moment: Moment) -> i64 {
+        match self.base_ms.map(|base| base_of(moment) - base) {
+            Some(step) if step > STEP_MS && self.ms > 0 => (self.ms - step).max(0),
+            _ => self.ms,
+        }
+    }
+}
+
 /// This region's clock among the others.
 #[derive(Debug)]
 pub(super) struct Clocks {
@@ -56,6 +75,7 @@ pub(super) struct Distance {
     samples: VecDeque<(u64, i64)>,
 }
 
+/// The wall clock less the monotonic clock. It changes when the wall clock steps.
 fn base_of(moment: Moment) -> i64 {
     let passed = moment.now.since(Instant::EPOCH).as_millis();
     signed(moment.wall_ms) - i64::try_from(passed).unwrap_or(i64::MAX)
@@ -106,9 +126,16 @@ impl Clocks {
         self.correction_ms
     }
 
-    /// The wall's clock, put right.
-    pub(super) const fn reference_ms(&self, moment: Moment) -> u64 {
-        moment.wall_ms.saturating_add_signed(self.correction_ms)
+    pub(super) const fn correction(&self) -> Correction {
+        Correction {
+            ms: self.correction_ms,
+            base_ms: Some(self.base_ms),
+        }
+    }
+
+    /// The corrected wall clock.
+    pub(super) fn reference_ms(&self, moment: Moment) -> u64 {
+        (moment.wall_ms).saturating_add_signed(self.correction().at(moment))
     }
 
     /// Whether a stamp can't have been made yet.
@@ -130,7 +157,12 @@ impl Clocks {
             // It has happened at some moment since the last look, and either may have been stamped then.
             let since = i64::try_from(moment.now.since(ticked_at).as_millis()).unwrap_or(i64::MAX);
             let first = signed(moment.wall_ms) - since;
-            self.jump_ms = Some(first - signed(latest.millis()) - since);
+            let jump = first - signed(latest.millis()) - since;
+            // A slow clock that catches up with the timestamps leaves no gap, and must not limit a
+            // later correction.
+            if jump > signed(AHEAD_MAX_MS) {
+                self.jump_ms = Some(jump);
+            }
         }
         if (base - self.base_ms).abs() > STEP_MS {
             // What was measured with the clock as it was is worth nothing now.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::change::Space;
 use crate::codec::Record;
 use crate::region::clocks::WRONG_MS;
+use crate::region::spans::Span;
 use crate::region::{AHEAD_MAX_MS, Landing, Local, Moment, Region};
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
@@ -58,8 +59,12 @@ impl Region {
             self.exchange_at = moment.now.after(pause);
             return;
         };
-        let reference = self.clocks.reference_ms(moment);
         let joined = self.actors.iter().filter(|actor| actor.has_joined);
+        // An actor whose clock has not passed the gap may have unreported writes in it.
+        if joined.clone().any(|actor| actor.clear < from) {
+            return;
+        }
+        let reference = self.clocks.reference_ms(moment);
         writers.extend(joined.map(|actor| actor.origin));
         writers.insert(self.origin);
         let shift = Shift {
@@ -112,11 +117,12 @@ impl Region {
             stamps.extend(pinned);
             (wrong, by_ms)
         } else {
-            let mut times: Vec<Time> = stamps.iter().map(|stamp| stamp.time).collect();
-            times.retain(|time| *time > floor);
-            times.push(floor);
-            times.sort_unstable();
-            find_gap(&times, wrong, by_ms)?
+            let unshared = self.table.all().filter(|row| !shared.covers(row.stamp));
+            let times = unshared.flat_map(|row| [row.stamp.time, row.seen]);
+            let spans = times.map(|time| (time, time)).chain(self.stamped.iter());
+            let mut spans: Vec<Span> = spans.filter(|(_, last)| *last > floor).collect();
+            spans.sort_unstable();
+            find_gap(floor, &spans, wrong, by_ms)?
         };
         let moved = stamps.iter().filter(|stamp| stamp.time >= from);
         let writers = moved.map(|stamp| stamp.origin).collect();
@@ -154,6 +160,7 @@ impl Region {
             }
         }
         self.clocks.settle(latest);
+        self.stamped.shift(&shift);
         self.followed = self.followed.min(latest);
         let exposed = self
             .exposed
@@ -198,21 +205,24 @@ impl Region {
     }
 }
 
-/// Finds the gap in sorted `times` to close: the time from which timestamps move, and by how much.
+/// Finds the gap to close between `floor` and sorted `spans`: the time from which timestamps move,
+/// and by how much.
 ///
 /// The best gap is the last one before `wrong` that is about `by_ms` wide. Otherwise the widest one
 /// is closed, if that gains anything.
-fn find_gap(times: &[Time], wrong: Time, by_ms: u64) -> Option<(Time, u64)> {
-    let gaps = times
-        .iter()
-        .zip(times.iter().skip(1))
-        .map(|(before, after)| {
-            let width = (after.millis() - before.millis()).saturating_sub(1);
-            (width, *before, *after)
-        });
+fn find_gap(floor: Time, spans: &[Span], wrong: Time, by_ms: u64) -> Option<(Time, u64)> {
+    let gaps = spans.iter().scan(floor, |covered, &(first, last)| {
+        let before = core::mem::replace(covered, last.max(*covered));
+        Some((
+            first.millis().saturating_sub(before.millis() + 1),
+            before,
+            first,
+        ))
+    });
     let gaps = gaps.filter(|(width, ..)| *width > 0);
-    let fitting =
-        (gaps.clone()).rfind(|(width, before, _)| *before < wrong && width + AHEAD_MAX_MS >= by_ms);
+    let fits =
+        |(width, before, _): &(u64, Time, Time)| *before < wrong && width + AHEAD_MAX_MS >= by_ms;
+    let fitting = gaps.clone().filter(fits).last();
     let widest = || gaps.max().filter(|(width, ..)| *width >= AHEAD_MAX_MS);
     let (width, before, after) = fitting.or_else(widest)?;
     let by_ms = by_ms.min(width);

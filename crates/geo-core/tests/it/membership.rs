@@ -125,6 +125,27 @@ fn a_copy_from_before_the_second_region_joined_does_not_spend_twice() {
 }
 
 #[test]
+fn such_a_copy_with_join_does_not_spend_however_long_it_is_partitioned() {
+    let mut world = store(&["eu"]);
+    deposit(&mut world, "eu", 100);
+    let copy = world.pairs["eu"].log.clone();
+    world.add("us", &["eu"]);
+    world.run(3 * SECOND);
+    spend(&mut world, "eu", 100).unwrap();
+    world.run(SECOND);
+    world.is_cut = true;
+    world.restore_joining("eu", copy, &["us"]);
+    world.run(600 * SECOND);
+    assert_eq!(spend(&mut world, "eu", 100), Err(AccountError::Unconfirmed));
+    world.is_cut = false;
+    world.run(10 * SECOND);
+    assert_eq!(
+        spend(&mut world, "eu", 100),
+        Err(AccountError::TooLittle(0))
+    );
+}
+
+#[test]
 fn a_copy_of_the_only_region_spends_after_a_wait() {
     let mut world = store(&["eu"]);
     deposit(&mut world, "eu", 100);

@@ -201,8 +201,13 @@ impl World {
 
     /// Has a region start again with an old copy of what was on its disk.
     pub(crate) fn restore(&mut self, name: &str, copy: Vec<Record>) {
+        self.restore_joining(name, copy, &[]);
+    }
+
+    /// As `restore`, with addresses in `--join`.
+    pub(crate) fn restore_joining(&mut self, name: &str, copy: Vec<Record>, joins: &[&str]) {
         self.pairs.get_mut(name).unwrap().log = copy;
-        self.begin_again(name, false, &[]);
+        self.begin_again(name, false, joins);
     }
 
     fn begin_again(&mut self, name: &str, proven: bool, joins: &[&str]) {

@@ -58,3 +58,23 @@ fn writes_made_while_the_other_region_is_stopped_survive() {
         }
     }
 }
+
+/// These actors never call `Replica::on_time`, so one write gets the obsolete clock correction.
+#[test]
+fn a_write_at_the_moment_a_slow_clock_is_set_forward_replicates() {
+    let mut world = World::new(&["eu", "us"]);
+    world.ahead_ms = ["eu", "us"].map(|name| (name.into(), TRUE_MS)).into();
+    world.run(5 * SECOND);
+    world.put("us", "key", Some("old"));
+    world.run(SECOND);
+    world.ahead_ms.insert("us".into(), TRUE_MS - 3_600_000);
+    world.run(10 * SECOND);
+    world.ahead_ms.insert("us".into(), TRUE_MS - 30_000);
+    world.put("us", "key", Some("new"));
+    world.run(10 * SECOND);
+    world.ahead_ms.insert("us".into(), TRUE_MS);
+    world.run(60 * SECOND);
+    for pair in world.pairs.values() {
+        assert_eq!(pair.contents()[0].1.value, Some("new".into()));
+    }
+}

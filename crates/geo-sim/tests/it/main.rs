@@ -18,7 +18,7 @@ fn regions_agree_after_any_trouble() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 12] = [
+const REGRESSIONS: [u64; 15] = [
     // A region whose clock had been an hour ahead moved the stamps of a former life to a new writer. That one never
     // wrote anything else, so nobody ever knew all of it, and a deletion among it was kept for ever.
     0x17c,
@@ -35,6 +35,11 @@ const REGRESSIONS: [u64; 12] = [
     0xa8,
     // A clock stepped back, and a write was moved behind one that its session had seen.
     0x27b, 0x951,
+    // A correction moved writes behind an overwritten one that an actor still held.
+    0x8dd,
+    // A slow clock was set forward and an actor still added its offset. The step then prevented the
+    // correction of those timestamps.
+    0x6d4, 0xa90,
 ];
 
 #[test]

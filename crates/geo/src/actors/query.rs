@@ -10,8 +10,8 @@ use std::sync::Arc;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Record, Replica,
-    Row, Session, Share, Space, Time, Up, member,
+    Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
+    Replica, Row, Session, Share, Space, Time, Up, member,
 };
 use parking_lot::Mutex;
 use stdx::Instant;
@@ -547,6 +547,11 @@ impl Query {
         more
     }
 
+    fn check_clock(&mut self, context: &Context<'_, QueryMessage>) {
+        let (now, wall_ms) = (context.now(), (self.wall)());
+        self.replica.on_time(Moment { now, wall_ms });
+    }
+
     /// Gives other regions coins that they lack.
     fn grant(&mut self, context: &Context<'_, QueryMessage>) {
         for name in core::mem::take(&mut self.wishes) {
@@ -581,6 +586,7 @@ impl Actor for Query {
         context: &mut Context<'_, QueryMessage>,
         message: QueryMessage,
     ) -> Result<(), Failure> {
+        self.check_clock(context);
         let call = |batch, is_remote, idempotency_key| Call {
             batch,
             is_remote,
@@ -621,6 +627,7 @@ impl Actor for Query {
     fn after_batch(&mut self, context: &mut Context<'_, QueryMessage>) -> Result<Work, Failure> {
         let taken = self.replica.taken();
         let more = self.merge();
+        self.check_clock(context);
         if self.replica.taken() != taken && !self.waiting.is_empty() {
             self.retry(context);
         }
