@@ -14,7 +14,6 @@
 mod change;
 mod codec;
 mod counter;
-mod feed;
 mod fuzz;
 mod marks;
 mod message;
@@ -23,6 +22,7 @@ mod names;
 mod planted;
 mod region;
 mod replica;
+mod share;
 mod shift;
 mod stamp;
 mod state;
@@ -46,8 +46,9 @@ pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
     member, set_of,
 };
+pub use share::Share;
 pub use shift::Shift;
 pub use stamp::{Clock, Life, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Table};
+pub use table::{Applied, Row, Table};
 pub use vector::Vector;

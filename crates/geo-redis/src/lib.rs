@@ -27,7 +27,7 @@ pub use reclaim::{Progress, Reclaimer};
 pub use scan::Cursors;
 pub use session::{Action, Route, Session};
 pub use users::{Account, DEFAULT_USER, Login, Proof, UserError, Users, is_user_record};
-pub use view::{Staged, View};
+pub use view::{Staged, View, is_expiry_record};
 
 /// The first character of names that clients cannot write. They belong to embedded services.
 pub const RESERVED: char = '@';

@@ -5,7 +5,7 @@ use core::ops::Bound;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use geo_core::{Change, CounterPart, Replica, Space, Time, member};
+use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
 /// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
@@ -203,14 +203,8 @@ impl<'a> View<'a> {
     /// A register, unless it is absent or deleted.
     pub(crate) fn get(self, space: Space, name: &[u8]) -> Option<Cell<'a>> {
         let staged = self.staged.by_name[space.number()].get(name);
-        let cell = staged.map(Cell::of).or_else(|| {
-            let entry = self.replica.table().get(space, name)?;
-            Some(Cell {
-                name: &[],
-                time: entry.stamp.time,
-                value: entry.value.as_deref(),
-            })
-        })?;
+        let durable = || self.replica.table().row(space, name).map(Cell::of_row);
+        let cell = staged.map(Cell::of).or_else(durable)?;
         cell.value.is_some().then_some(cell)
     }
 
@@ -227,7 +221,7 @@ impl<'a> View<'a> {
         let staged = staged.range::<[u8], _>((start, Bound::Unbounded));
         let mut staged = staged.map(|(_, change)| Cell::of(change)).peekable();
         let durable = self.replica.table().starting_at(space, start);
-        let mut durable = durable.map(Cell::of).peekable();
+        let mut durable = durable.map(Cell::of_row).peekable();
         let merged = iter::from_fn(move || {
             let Some(first) = staged.peek().map(|cell| cell.name) else {
                 return durable.next();
@@ -242,6 +236,14 @@ impl<'a> View<'a> {
 }
 
 impl<'a> Cell<'a> {
+    const fn of_row(row: Row<'a>) -> Self {
+        Self {
+            name: row.name,
+            time: row.stamp.time,
+            value: row.value,
+        }
+    }
+
     fn of(change: &'a Change) -> Self {
         Self {
             name: &change.key.name,
@@ -249,6 +251,12 @@ impl<'a> Cell<'a> {
             value: change.entry.value.as_deref(),
         }
     }
+}
+
+/// Whether a register of [`Space::Wish`] holds an expiry.
+#[must_use]
+pub fn is_expiry_record(key: &Key) -> bool {
+    key.space == Space::Wish && key.name.starts_with(EXPIRY_PREFIX)
 }
 
 pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {

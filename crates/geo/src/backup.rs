@@ -117,12 +117,9 @@ impl Iterator for Encoder {
         }
         while let Some(&space) = Space::ALL.get(self.space) {
             let (mut changes, mut bytes) = (Vec::new(), 0);
-            for change in (self.snapshot.table)
-                .changes(space, b"", self.after.as_deref())
-                .cloned()
-            {
-                bytes += change.bytes();
-                changes.push(change);
+            for row in (self.snapshot.table).rows(space, b"", self.after.as_deref()) {
+                bytes += row.bytes();
+                changes.push(row.to_change());
                 if bytes >= RECORD_BYTES {
                     break;
                 }

@@ -69,6 +69,7 @@ impl Query {
         let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
         run(Some(&mut keys));
         let changes = keys.into_changes();
+        self.served += changes.len();
         if staged.is_empty() {
             return reply.send(Ok((Vec::new(), Session::default())));
         }
