@@ -9,8 +9,8 @@ use accounts::rules::User;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use geo_redis::{Account, DEFAULT_USER, Login, Proof, UserError, Users, catalogue};
+use listen::Identity;
 use listen::grpc::Peer;
-use listen::{Identity, is_here};
 use passwords::{Attempt, Busy, Edit, EditError, Passwords, Proofs, sha256};
 use thiserror::Error;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -40,6 +40,7 @@ pub(crate) struct Directory {
     users: Arc<Users>,
     /// Why there may be users that the region does not know.
     doubt: Option<Refusal>,
+    security: Security,
 }
 
 /// Whether a change expects its user to exist.
@@ -92,12 +93,10 @@ pub(crate) struct Caller {
 
 impl Directory {
     /// The users that apply to a peer. A region that is still loading cannot know them all, and
-    /// serves only its own machine and node certificates, so that an operator can inspect it.
+    /// serves only local clients and node certificates, so that an operator can inspect it.
     pub(crate) fn users_for(&self, peer: &Peer) -> Result<&Arc<Users>, Refusal> {
-        let is_operator = || {
-            peer.identity.as_deref() == Some(&Identity::Node)
-                || peer.address.is_some_and(|it| is_here(it, peer.local))
-        };
+        let is_operator =
+            || peer.identity.as_deref() == Some(&Identity::Node) || self.security.is_trusted(peer);
         match &self.doubt {
             None => Ok(&self.users),
             Some(Refusal::Loading | Refusal::NameTaken) if is_operator() => Ok(&self.users),
@@ -112,6 +111,7 @@ impl Authenticator {
         let directory = Directory {
             users: Arc::default(),
             doubt: Some(Refusal::Starting),
+            security: security.clone(),
         };
         Self(Arc::new(Shared {
             local,
@@ -159,6 +159,7 @@ impl Authenticator {
         let before = (self.0.directory).send_replace(Directory {
             users: Arc::clone(&users),
             doubt,
+            security: self.0.security.clone(),
         });
         for account in before.users.iter() {
             let kept = users.get(&account.name).map(|it| &it.user.passwords);

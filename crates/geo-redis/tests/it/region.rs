@@ -90,12 +90,17 @@ impl Region {
 
     pub(crate) fn reclaim(&mut self, ms: u64, horizon_ms: u64) {
         let mut reclaimer = self.reclaimer.clone();
-        while self.batch(ms, |keys| reclaimer.step(keys, START_MS + horizon_ms).is_behind) {}
+        while self.batch(ms, |keys| {
+            reclaimer.step(keys, START_MS + horizon_ms).is_behind
+        }) {}
         self.reclaimer = reclaimer;
     }
 
     pub(crate) fn live_registers(&self) -> usize {
-        Space::ALL.iter().map(|it| self.replica.table().live(*it)).sum()
+        Space::ALL
+            .iter()
+            .map(|it| self.replica.table().live(*it))
+            .sum()
     }
 }
 
@@ -103,7 +108,8 @@ impl Region {
 pub(crate) fn heal(regions: &mut [&mut Region]) {
     let all: Vec<Change> = regions.iter().flat_map(|it| it.log.clone()).collect();
     for region in regions {
-        all.iter().for_each(|it| drop(region.replica.commit(it.clone())));
+        all.iter()
+            .for_each(|it| drop(region.replica.commit(it.clone())));
     }
 }
 
@@ -114,7 +120,9 @@ fn show(value: &Value) -> String {
         Value::Simple(text) | Value::Bulk(text) | Value::Error(text) => {
             String::from_utf8_lossy(text).into_owned()
         }
-        Value::Array(items) => format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" ")),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" "))
+        }
         other => format!("{other:?}"),
     }
 }

@@ -219,7 +219,6 @@ impl Connection {
                     Err(error) => self.out().error(&format!("ERR {error}")),
                 }
                 self.send().await?;
-                self.refresh()?;
             }
             Action::RemoveUsers(names) => {
                 let names = names.into_iter().map(<[u8]>::to_vec).collect();
@@ -228,7 +227,6 @@ impl Connection {
                     Err(error) => self.out().error(&format!("ERR {error}")),
                 }
                 self.send().await?;
-                self.refresh()?;
             }
         }
         Ok(())
@@ -291,6 +289,10 @@ impl Connection {
             *output = BytesMut::new();
         }
         output.clear();
+        // A client that is slow to read must not keep its permissions for the rest of its input.
+        if self.directory.has_changed().is_ok_and(|has| has) {
+            self.refresh()?;
+        }
         Ok(())
     }
 }

@@ -70,7 +70,10 @@ impl Redis {
     /// Repeats commands until they get these replies.
     pub(crate) async fn await_replies(&mut self, commands: &str, expected: &str) {
         let limit = 10 * REMOTE;
-        eventually(limit, commands, async || self.ask(commands).await == expected).await;
+        eventually(limit, commands, async || {
+            self.ask(commands).await == expected
+        })
+        .await;
     }
 }
 
@@ -80,7 +83,9 @@ fn show(value: &Value) -> String {
         Value::Integer(number) => number.to_string(),
         Value::Simple(text) | Value::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
         Value::Error(text) => String::from_utf8_lossy(text).split(' ').take(1).collect(),
-        Value::Array(items) => format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" ")),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" "))
+        }
         other => format!("{other:?}"),
     }
 }
@@ -179,7 +184,10 @@ async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
     partition(&regions, true);
     assert_eq!(at_us.ask("SET b kept").await, "OK");
     sleep(Duration::from_secs(40)).await;
-    assert_eq!((&*at_eu.ask("DBSIZE").await, eu.status().await.keys), ("0", 2));
+    assert_eq!(
+        (&*at_eu.ask("DBSIZE").await, eu.status().await.keys),
+        ("0", 2)
+    );
     partition(&regions, false);
     for region in &regions {
         eventually(Duration::from_secs(90), "it is reclaimed", async || {
@@ -198,9 +206,14 @@ async fn commands_that_need_coordination_are_refused_with_the_reason() {
     let mut redis = Redis::of(&region).await;
     for command in ["SET k v NX EX 5", "SETNX k v", "WATCH k", "MULTI", "SPOP s"] {
         let reply = format!("{:?}", redis.replies(command).await);
-        assert!(reply.contains("needs coordination between regions"), "{reply}");
+        assert!(
+            reply.contains("needs coordination between regions"),
+            "{reply}"
+        );
     }
-    let replies = redis.ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a").await;
+    let replies = redis
+        .ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a")
+        .await;
     assert_eq!(replies, "OK; ERR; ERR; ERR; nil; 1");
 }
 
@@ -211,9 +224,15 @@ async fn limits_are_refused_and_the_connection_goes_on() {
     let (key, value) = ("k".repeat(64 << 10), "v".repeat(1 << 20));
     let commands = format!("SET {key} {value}; SET {key}k v; SET k {value}v; SADD s {key}k");
     assert_eq!(redis.ask(&commands).await, "OK; ERR; ERR; ERR");
-    let replies = redis.ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n")).await;
+    let replies = redis
+        .ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n"))
+        .await;
     assert!(replies == format!("OK; {value}; {value}; {value}; 1"));
-    redis.stream.write_all(b"POST / HTTP/1.1\r\nDEL k\r\n").await.unwrap();
+    redis
+        .stream
+        .write_all(b"POST / HTTP/1.1\r\nDEL k\r\n")
+        .await
+        .unwrap();
     assert_eq!(redis.next().await, None);
 }
 
@@ -223,7 +242,9 @@ async fn a_loading_region_says_so() {
     eu.relay.block(true);
     let us = start("us", &[&eu], None).await;
     let mut redis = Redis::of(&us).await;
-    let replies = redis.ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all").await;
+    let replies = redis
+        .ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all")
+        .await;
     assert_eq!(replies, "LOADING; LOADING; PONG; ERR");
     assert!(redis.ask("INFO persistence").await.contains("loading:1"));
 }
