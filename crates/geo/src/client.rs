@@ -23,24 +23,23 @@ use crate::proto::query_client::QueryClient;
 /// The gRPC metadata entry that makes `Add`, `Deposit`, `Spend` and `Transfer` safe to retry.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// The longest answer: a page of a list.
+/// The largest response: one page of a list.
 const ANSWER_BYTES: usize = 16 << 20;
 
-/// Somebody who doesn't take a connection for so long isn't there.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Says which actor a call goes to, as host:port.
+/// Chooses the actor for each call, as `host:port`.
 pub trait Router: Send + Sync {
     /// The address for the next call.
     fn next_address(&self) -> String;
 }
 
-/// Always the same actor.
+/// A [`Router`] that always chooses the same actor.
 #[derive(Clone, Debug)]
 pub struct Always(Box<str>);
 
 impl Always {
-    /// This one.
+    /// Routes to this `host:port`.
     #[must_use]
     pub fn new(address: &str) -> Self {
         Self(address.into())
@@ -53,13 +52,13 @@ impl Router for Always {
     }
 }
 
-/// What a client has seen and written, to be carried from call to call.
+/// A session token, which provides read-your-writes and monotonic reads.
 pub type Session = Bytes;
 
-/// Calls actors. Any number of calls may be under way at once.
+/// A client of the geo store. Any number of calls may be in flight.
 ///
-/// Each call asks the [`Router`] once and makes one request. What goes wrong is the caller's to judge: it may ask
-/// another actor, with the next call.
+/// Each call asks the [`Router`] once and makes one request. It does not retry; the caller may,
+/// at the same or another actor.
 #[derive(Clone)]
 pub struct Client {
     router: Arc<dyn Router>,
@@ -98,7 +97,7 @@ impl Interceptor for Signature {
 }
 
 impl Client {
-    /// A client whose calls know nothing of each other.
+    /// A client without a session.
     #[must_use]
     pub fn new(router: impl Router + 'static) -> Self {
         Self {
@@ -110,8 +109,8 @@ impl Client {
         }
     }
 
-    /// The same, but no answer is older than what was seen or written before, whichever actors are asked. An empty
-    /// session is a new one.
+    /// Carries a session token from call to call, across all actors. An empty token starts a new
+    /// session.
     #[must_use]
     pub fn with_session(mut self, session: Session) -> Self {
         self.session = Some(Arc::new(Mutex::new(session)));
@@ -132,7 +131,7 @@ impl Client {
         self
     }
 
-    /// What it has seen and written; empty without a session.
+    /// The current session token; empty without a session.
     #[must_use]
     pub fn session(&self) -> Session {
         self.session
@@ -193,7 +192,7 @@ impl Client {
 
     fn saw(&self, seen: &Session) {
         if let Some(session) = &self.session {
-            // Calls that were under way together have seen different things: both count.
+            // Concurrent calls return different tokens, so they are merged.
             let mut session = session.lock();
             *session = join(&session, seen);
         }
@@ -203,7 +202,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
         let request = pb::GetRequest {
             key: key.into(),
@@ -218,7 +217,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Status> {
         let request = pb::PutRequest {
             key: key.into(),
@@ -234,7 +233,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), Status> {
         let request = pb::DeleteRequest {
             key: key.into(),
@@ -245,11 +244,11 @@ impl Client {
         Ok(())
     }
 
-    /// Lists the keys with a prefix, in order: one page, behind `after`, and whether more follow.
+    /// Lists the keys with a prefix, in order: one page after `after`, and whether more follow.
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn list(
         &self,
         prefix: impl Into<Bytes>,
@@ -284,7 +283,7 @@ pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
     Ok(request)
 }
 
-/// What either session has seen.
+/// Merges two session tokens.
 fn join(one: &Session, other: &Session) -> Session {
     let (Ok(mut joined), Ok(other)) = (
         geo_core::Session::decode(one),

@@ -19,8 +19,8 @@
 pub mod actors;
 pub mod backup;
 mod client;
-mod door;
 mod expiry;
+mod grpc;
 mod http;
 mod journal;
 mod local;

@@ -13,34 +13,37 @@ use crate::actors::{
     Answer, Batch, Event, Mode, Operation, QueryMessage, Refusal, Transaction, WISH_AGAIN,
 };
 
-/// What names begin with that clients can't write to. They belong to services inside the region.
+/// The first character of names that clients cannot write. They belong to embedded services.
 pub const RESERVED: char = geo_redis::RESERVED;
 
-/// How long a payment waits for coins of other regions, and how often it looks.
-const COINS_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a payment waits for coins of other regions, and the interval of its retries.
+const COINS_TIMEOUT: Duration = Duration::from_secs(3);
 const COINS_PAUSE: Duration = Duration::from_millis(100);
 
-/// The actor that has the region's accounts. Cheap to clone.
+/// A cloneable handle to the region's first actor, which owns its accounts.
 #[derive(Clone, Debug)]
 pub struct Local {
-    purser: ActorRef<QueryMessage>,
+    first_actor: ActorRef<QueryMessage>,
     /// When the region started.
     started: Instant,
 }
 
 impl Local {
-    pub(crate) const fn new(purser: ActorRef<QueryMessage>, started: Instant) -> Self {
-        Self { purser, started }
+    pub(crate) const fn new(first_actor: ActorRef<QueryMessage>, started: Instant) -> Self {
+        Self {
+            first_actor,
+            started,
+        }
     }
 
     /// Runs some operations, all or none. Writes are durable when this returns.
     ///
     /// # Errors
     ///
-    /// Why none was run.
+    /// Returns the reason for refusing the batch.
     pub async fn run(&self, operations: Vec<Operation>) -> Result<Vec<Answer>, Refusal> {
         let (answers, _) = ask(
-            &self.purser,
+            &self.first_actor,
             Session::default(),
             operations,
             QueryMessage::Run,
@@ -49,12 +52,12 @@ impl Local {
         Ok(answers)
     }
 
-    /// The same for operations with a payment. What is short here may be on its way from other regions, so it is tried
-    /// for up to three seconds. `make` is told whether the others shall be asked now.
+    /// As [`run`](Self::run), for a payment. If the region's share is too small, it retries for up
+    /// to three seconds. The argument of `make` says whether to request coins from other regions.
     ///
     /// # Errors
     ///
-    /// Why none was run.
+    /// Returns the reason for refusing the batch.
     pub async fn pay(&self, make: impl Fn(bool) -> Vec<Operation>) -> Result<Vec<Answer>, Refusal> {
         self.pay_with(make, QueryMessage::Run).await
     }
@@ -72,15 +75,15 @@ impl Local {
             if asks {
                 asked = Some(Instant::now());
             }
-            match ask(&self.purser, Session::default(), make(asks), &wrap).await {
+            match ask(&self.first_actor, Session::default(), make(asks), &wrap).await {
                 Err(Refusal::Account(AccountError::Elsewhere(_)))
-                    if started.elapsed() < COINS_PATIENCE =>
+                    if started.elapsed() < COINS_TIMEOUT =>
                 {
                     sleep(COINS_PAUSE).await;
                 }
                 // Just after a start this usually ends by itself.
                 Err(Refusal::Account(AccountError::Unconfirmed))
-                    if self.started.elapsed() < CONTACT_WAIT + COINS_PATIENCE =>
+                    if self.started.elapsed() < CONTACT_WAIT + COINS_TIMEOUT =>
                 {
                     sleep(COINS_PAUSE).await;
                 }
@@ -90,7 +93,7 @@ impl Local {
     }
 
     pub(crate) const fn actor(&self) -> &ActorRef<QueryMessage> {
-        &self.purser
+        &self.first_actor
     }
 
     /// Runs a function on the Redis keyspace, and returns its result once its writes are durable.
@@ -121,11 +124,11 @@ impl Local {
             let _left = sender.send(state).is_err();
         });
         let transact = |reply: Reply<_>| QueryMessage::Transact(Transaction { mode, run, reply });
-        let outcome = self.purser.ask(transact).await.ok()?;
+        let outcome = self.first_actor.ask(transact).await.ok()?;
         Some((returned.try_recv().ok()?, outcome.map(drop)))
     }
 
-    /// Every change of the keys with a prefix from now on. It ends when more than `room` changes wait.
+    /// Subscribes to changes of the keys with a prefix. It ends if more than `room` are unread.
     ///
     /// # Errors
     ///
@@ -137,12 +140,15 @@ impl Local {
     ) -> Result<mpsc::Receiver<Event>, Refusal> {
         let (watcher, events) = mpsc::channel(room);
         let watch = QueryMessage::Watch(prefix.into(), watcher);
-        self.purser.send(watch).await.map_err(|_| Refusal::Gone)?;
+        self.first_actor
+            .send(watch)
+            .await
+            .map_err(|_| Refusal::Gone)?;
         Ok(events)
     }
 }
 
-/// Has an actor run some operations.
+/// Sends a batch to an actor and waits for its answers.
 pub(crate) async fn ask(
     actor: &ActorRef<QueryMessage>,
     session: Session,

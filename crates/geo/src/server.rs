@@ -21,8 +21,8 @@ use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server as Grpc;
 
 use crate::actors::{Hub, HubMessage, Journal, Net, Query, QueryMessage, Unsent, Wall};
-use crate::door::{Authenticate, Door, UserService};
 use crate::expiry::Expiry;
+use crate::grpc::{Authenticate, QueryService, UserService};
 use crate::http::Monitor;
 use crate::journal::{self, Disk, JournalError};
 use crate::local::Local;
@@ -41,7 +41,7 @@ pub(crate) const ACTORS_MAX: usize = 256;
 /// Packets for a region that doesn't take any; more are not even sent.
 const PACKETS_MAX: usize = 24;
 
-/// Packets that made no sense, kept for people.
+/// Malformed packets that are kept for inspection.
 const ASIDE_MAX: u64 = 100;
 
 /// Bytes that a client, or another region, may send ahead.
@@ -54,7 +54,7 @@ pub type Clock = Wall;
 /// Adds services to the port of each actor.
 pub type Services = Arc<dyn Fn(Local, Routes) -> Routes + Send + Sync>;
 
-/// What a region is started with.
+/// The configuration of a region.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
@@ -68,15 +68,15 @@ pub struct Options {
     pub actors: usize,
     /// Other regions, as host:port.
     pub joins: Vec<String>,
-    /// Where it keeps everything. Without one it has only what the others have when it starts.
+    /// The data directory. Without one, the region reloads the store from the others at startup.
     pub data_dir: Option<PathBuf>,
-    /// Where others reach it, if that isn't where it listens.
+    /// The address at which other regions reach it, if that differs from the listen address.
     pub advertise: Option<String>,
-    /// Who may connect.
+    /// The addresses that it may listen on, and whether remote clients count as local.
     pub reach: Reach,
-    /// The wall's clock.
+    /// The wall clock.
     pub clock: Clock,
-    /// What actors' ports offer besides the store.
+    /// Additional gRPC services for the actors' ports.
     pub services: Option<Services>,
     /// Certificates for TLS on every port, and for mTLS between regions.
     pub tls: Option<Tls>,
@@ -123,7 +123,7 @@ impl core::fmt::Debug for Options {
     }
 }
 
-/// Why a region doesn't start.
+/// A failure to start a region.
 #[derive(Debug, Error)]
 pub enum StartError {
     /// It can't listen.
@@ -132,10 +132,10 @@ pub enum StartError {
     /// Its data can't be opened.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The directory isn't its own.
+    /// The directory belongs to another region, or has an unknown format.
     #[error(transparent)]
     Place(#[from] PlaceError),
-    /// A name that can't be one.
+    /// The region's name is invalid.
     #[error("a region's name has 1 to 255 bytes and no control characters, not {0:?}")]
     Name(String),
     /// Too few or too many actors, or no ports for them.
@@ -149,7 +149,7 @@ pub enum StartError {
     Ended,
 }
 
-/// A region that runs. Dropping it ends it.
+/// A running region. Dropping it stops it.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -160,7 +160,7 @@ pub struct Server {
     hub: ActorRef<HubMessage>,
     failed: oneshot::Receiver<()>,
     stop: watch::Sender<bool>,
-    doors: JoinSet<()>,
+    tasks: JoinSet<()>,
     node: Node,
     started: tokio::time::Instant,
 }
@@ -214,7 +214,7 @@ impl Server {
                 hub: hub.clone(),
                 failed,
                 stop: watch::Sender::new(false),
-                doors: JoinSet::new(),
+                tasks: JoinSet::new(),
                 node,
                 started: tokio::time::Instant::now(),
             };
@@ -228,11 +228,11 @@ impl Server {
             server.start_tasks(&options, &monitor, Life::new(life), resp);
             if let Some(listener) = http {
                 server
-                    .doors
+                    .tasks
                     .spawn(monitor.serve(listener, server.stopped()));
             }
             if let Some(place) = place.filter(|place| !place.is_proven) {
-                server.doors.spawn(confirm(hub, place));
+                server.tasks.spawn(confirm(hub, place));
             }
             Ok(server)
         })
@@ -275,14 +275,14 @@ impl Server {
                 let router = grpc.add_service(self.node.service());
                 Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
             } else {
-                let door = Door {
+                let service = QueryService {
                     actor: self.queries[at - 1].clone(),
-                    purser: self.local(),
+                    first_actor: self.local(),
                     hub: self.hub.clone(),
                     disk: Arc::clone(&monitor.disk),
                     backups: Arc::clone(&backups),
                 };
-                let query = QueryServer::new(door).max_decoding_message_size(MESSAGE_BYTES);
+                let query = QueryServer::new(service).max_decoding_message_size(MESSAGE_BYTES);
                 let users = AccountsServer::new(UserService(monitor.authenticator.clone()));
                 let routes = Routes::new(query).add_service(users);
                 let routes = match services {
@@ -294,7 +294,7 @@ impl Server {
                 let router = grpc.add_routes(routes);
                 Box::pin(router.serve_with_incoming_shutdown(arrivals, stopped))
             };
-            self.doors.spawn(async move {
+            self.tasks.spawn(async move {
                 if let Err(error) = served.await {
                     tracing::error!("a listener failed: {error}");
                 }
@@ -336,7 +336,7 @@ impl Server {
 
     fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stopped();
-        self.doors.spawn(async move {
+        self.tasks.spawn(async move {
             tokio::select! {
                 () = task => {}
                 () = stopped => {}
@@ -380,19 +380,19 @@ impl Server {
     ///
     /// # Panics
     ///
-    /// When there are no so many.
+    /// If the index is out of range.
     #[must_use]
     pub fn actor(&self, at: usize) -> &ActorRef<QueryMessage> {
         &self.queries[at]
     }
 
-    /// How many messages its actors have told each other. The first one is the hub.
+    /// Message counts between its actors. The first actor is the hub.
     #[must_use]
     pub fn traffic(&self) -> Vec<Traffic> {
         self.system.traffic()
     }
 
-    /// Bytes told so far, between its actors and to other regions.
+    /// Bytes sent so far: between its actors, and to other regions.
     pub async fn told_bytes(&self) -> (u64, u64) {
         let status = self.hub.ask(HubMessage::Status).await;
         status.map_or((0, 0), |(status, _)| status.told_bytes)
@@ -404,16 +404,16 @@ impl Server {
         status.map_or(0, |(status, _)| status.packets)
     }
 
-    /// Returns when the region can't go on.
+    /// Returns when the region has failed.
     pub async fn failed(&mut self) {
         // There is never a message: the end of the sender is the news.
         let _ended = (&mut self.failed).await.is_err();
     }
 
-    /// Lets calls under way end, for a second at most, and stops.
+    /// Waits up to a second for calls in flight, and stops.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
-        let ends = async { while self.doors.join_next().await.is_some() {} };
+        let ends = async { while self.tasks.join_next().await.is_some() {} };
         // Watches last as long as their clients.
         let _late = tokio::time::timeout(Duration::from_secs(1), ends)
             .await

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::actors::{HubMessage, Refusal};
 use crate::backup::Encoder;
-use crate::door::{ADMINISTRATION, gone, status_of};
+use crate::grpc::{ADMINISTRATION, gone, status_of};
 use crate::proto as pb;
 use crate::users::Caller;
 

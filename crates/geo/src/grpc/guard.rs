@@ -10,7 +10,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 use tower_layer::Layer;
 
-use crate::door::status_of;
+use crate::grpc::status_of;
 use crate::users::{Authenticator, Caller, Denial};
 
 /// Puts a [`Caller`] into the extensions of each request, or refuses it.

@@ -5,7 +5,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Status, Streaming};
 
 use crate::actors::{Answer, Answers, Batch, Operation, QueryMessage};
-use crate::door::{key, session_of, status_of, value};
+use crate::grpc::{key, session_of, status_of, value};
 use crate::proto as pb;
 use crate::proto::operation::Operation as Wanted;
 use crate::users::Caller;

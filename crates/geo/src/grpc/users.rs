@@ -6,8 +6,8 @@ use passwords::EditError;
 use tonic::{Code, Request, Response, Status};
 
 use crate::actors::Refusal;
-use crate::door::guard::{caller, rejected};
-use crate::door::status_of;
+use crate::grpc::guard::{caller, rejected};
+use crate::grpc::status_of;
 use crate::users::{Authenticator, ChangeError, Scope};
 
 #[derive(Debug)]

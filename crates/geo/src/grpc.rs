@@ -32,18 +32,18 @@ const ADMINISTRATION: &str = "kontiki.admin";
 
 /// The `Query` service of one actor.
 #[derive(Clone, Debug)]
-pub(crate) struct Door {
+pub(crate) struct QueryService {
     pub(crate) actor: ActorRef<QueryMessage>,
     /// The actor that owns the region's accounts.
-    pub(crate) purser: Local,
+    pub(crate) first_actor: Local,
     pub(crate) hub: ActorRef<HubMessage>,
     pub(crate) disk: Arc<Failures>,
     /// Limits the region's concurrent backups, each of which holds a snapshot.
     pub(crate) backups: Arc<Semaphore>,
 }
 
-impl Door {
-    /// Has the actor do something, for a client with this session.
+impl QueryService {
+    /// Runs a batch on the actor, within a client's session.
     async fn run(
         &self,
         session: &[u8],
@@ -58,7 +58,7 @@ impl Door {
     async fn one(&self, session: &[u8], operation: Operation) -> Result<(Answer, Bytes), Status> {
         let (answers, session) = self.run(session, vec![operation]).await?;
         let answer = answers.into_iter().next();
-        Ok((answer.ok_or_else(nonsense)?, session))
+        Ok((answer.ok_or_else(unexpected_reply)?, session))
     }
 
     /// Runs an operation on the actor that owns the region's accounts and idempotency keys.
@@ -68,9 +68,11 @@ impl Door {
         operation: impl Fn(bool) -> Operation,
     ) -> Result<Answer, Status> {
         let serve = |batch| QueryMessage::Serve(batch, once.clone());
-        let paid = self.purser.pay_with(|asks| vec![operation(asks)], serve);
+        let paid = self
+            .first_actor
+            .pay_with(|asks| vec![operation(asks)], serve);
         let answers = paid.await.map_err(|refusal| status_of(&refusal))?;
-        answers.into_iter().next().ok_or_else(nonsense)
+        answers.into_iter().next().ok_or_else(unexpected_reply)
     }
 
     async fn pay(
@@ -79,7 +81,7 @@ impl Door {
         operation: impl Fn(bool) -> Operation,
     ) -> Result<Response<pb::AccountResponse>, Status> {
         let Answer::Balance(balance) = self.run_once(once, operation).await? else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
         let (total, here) = (balance.total, balance.here);
         Ok(Response::new(pb::AccountResponse { total, here }))
@@ -112,7 +114,7 @@ fn gone(error: AskError) -> Status {
     }
 }
 
-fn nonsense() -> Status {
+fn unexpected_reply() -> Status {
     Status::internal("unexpected reply from the actor")
 }
 
@@ -148,7 +150,7 @@ fn key(key: Bytes) -> Result<Bytes, Status> {
     Ok(owned(&short(key)?))
 }
 
-/// What is kept for long must not keep the whole message that it came in.
+/// Copies bytes that will be stored, so that they do not keep the whole request in memory.
 fn owned(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
@@ -178,7 +180,7 @@ fn behind(after: Bytes) -> Option<Bytes> {
 }
 
 #[tonic::async_trait]
-impl Query for Door {
+impl Query for QueryService {
     type PipelineStream = ReceiverStream<Result<pb::PipelineResponse, Status>>;
     type BackupStream = ReceiverStream<Result<pb::BackupResponse, Status>>;
     type WatchStream = ReceiverStream<Result<pb::WatchResponse, Status>>;
@@ -193,7 +195,7 @@ impl Query for Door {
             .one(&request.session, Operation::Get(request.key))
             .await?;
         let Answer::Value(value) = answer else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
         Ok(Response::new(pb::GetResponse {
             found: value.is_some(),
@@ -237,7 +239,7 @@ impl Query for Door {
         let operation = Operation::List(request.prefix, behind(request.after), limit);
         let (answer, session) = self.one(&request.session, operation).await?;
         let Answer::Entries(entries, more) = answer else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
         let entries = entries
             .into_iter()
@@ -281,7 +283,7 @@ impl Query for Door {
         };
         match answer {
             Answer::Number(total) => Ok(Response::new(pb::AddResponse { total })),
-            _ => Err(nonsense()),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -295,7 +297,7 @@ impl Query for Door {
             .await?
         {
             (Answer::Number(total), _) => Ok(Response::new(pb::CountResponse { total })),
-            _ => Err(nonsense()),
+            _ => Err(unexpected_reply()),
         }
     }
 
@@ -328,7 +330,7 @@ impl Query for Door {
         let operation = Operation::Members(request.set, behind(request.after));
         let (answer, session) = self.one(&request.session, operation).await?;
         let Answer::Entries(members, more) = answer else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
         Ok(Response::new(pb::MembersResponse {
             members: members.into_iter().map(|(member, _)| member).collect(),
@@ -404,7 +406,7 @@ impl Query for Door {
             .one(b"", Operation::Names(collection, request.after))
             .await?;
         let Answer::Entries(entries, more) = answer else {
-            return Err(nonsense());
+            return Err(unexpected_reply());
         };
         let names = entries.into_iter().map(|(name, _)| name).collect();
         Ok(Response::new(pb::ListNamesResponse { names, more }))

@@ -111,7 +111,7 @@ async fn list(
     let answers = answer.await.map_err(|_| stopping())?;
     let (answers, _) = answers.map_err(|refusal| super::status_of(&refusal))?;
     let Some(Answer::Entries(entries, more)) = answers.into_iter().next() else {
-        return Err(super::nonsense());
+        return Err(super::unexpected_reply());
     };
     let last = entries.last().map(|(key, _)| key.clone()).filter(|_| more);
     for (key, value) in entries {
