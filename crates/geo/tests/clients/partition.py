@@ -36,7 +36,9 @@ def write(client: redis.Redis, name: str) -> None:
     assert client.set(f"session:{name}", "token", ex=1000)
     assert client.sadd("online", name) == 1
     assert refused(lambda: client.set("lock", name, nx=True))
-    assert refused(lambda: client.pipeline().set("lock", name).execute())
+    transaction = client.pipeline()
+    transaction.set("lock", name)
+    assert refused(transaction.execute)
     assert client.get("lock") is None
 
 
