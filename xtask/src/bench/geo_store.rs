@@ -1,4 +1,7 @@
-//! The geo store: inside its process, through gRPC streams beside Redis, and three regions under load.
+//! The geo store: inside its process, through gRPC streams beside Redis, three regions under
+//! load, and one region beside Valkey.
+
+mod scale;
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +22,8 @@ const METHOD: &str = "\
 The load is 50 % reads and 50 % writes on 100,000 keys of 16 B with 64 B\n\
 values, without persistence. Operations are sent in batches of 100; for Redis,\n\
 as a redis-benchmark pipeline on two connections. The three regions are three\n\
-processes on one machine, and each takes a third of the writes. For the last\n\
-rows, a million keys are put in one region while a third region joins and a\n\
+processes on one machine, and each takes a third of the writes. Then\n\
+a million keys are put in one region while a third region joins and a\n\
 client reads continuously in the second.";
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
@@ -58,11 +61,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             results.push(value);
         }
     }
+    let (scale_rows, scale_method) = scale::run(args, &directory)?;
     Ok(Table {
         name: "geo-store",
         title: "The geo store",
-        method: METHOD.to_owned(),
-        rows: rows(results.map(median)),
+        method: format!("{METHOD}\n\n{scale_method}"),
+        rows: [rows(results.map(median)), scale_rows].concat(),
         command: format!("cargo xtask bench geo-store --rounds {}", args.rounds),
     })
 }
