@@ -104,6 +104,10 @@ impl Clocks {
         self.latest = self.latest.max(time);
     }
 
+    pub(super) const fn latest(&self) -> Time {
+        self.latest
+    }
+
     pub(super) const fn note_loaded(&mut self) {
         self.loaded = self.latest;
     }

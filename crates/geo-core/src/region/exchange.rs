@@ -76,8 +76,12 @@ impl Region {
                 .map(|old| (old, self.new_writer()))
                 .collect(),
         };
+        // Sessions will name the new writers. Even if this process crashes before it writes, the
+        // vector must show that they belong to this store.
+        let known = Vector::from_iter([(shift.writers[&self.origin], Time::ZERO.next())]);
         self.tickets += 1;
         let record = Record {
+            known: known.clone(),
             shifts: vec![shift.clone()],
             ..Record::default()
         };
@@ -86,7 +90,7 @@ impl Region {
             ticket: self.tickets,
             changes: Vec::new(),
             repairs: Vec::new(),
-            known: Vector::default(),
+            known,
             packet: None,
             shift: Some(shift),
         });
@@ -190,6 +194,8 @@ impl Region {
         let Some(latest) = self.moved.iter().map(|(_, time)| time).max() else {
             return;
         };
+        // A second correction may have moved these timestamps again, and the actors' clocks too.
+        let latest = latest.min(self.clocks.latest());
         if self.actors.iter().all(|actor| actor.clear >= latest) {
             let known = core::mem::take(&mut self.moved);
             self.land(Vec::new(), Some(known));

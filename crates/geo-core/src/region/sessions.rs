@@ -76,7 +76,16 @@ impl Region {
         }
     }
 
-    fn is_running(&self, life: Life) -> bool {
+    /// Unblocks tombstones that arrived without their writer's vector entry, because a transfer was
+    /// cut short. If the writer has lost its data, that entry never comes. No member has any of the
+    /// writes before such a tombstone that this region lacks, so it counts them as known.
+    pub(super) fn adopt_orphans(&mut self, tombstones: &Vector) {
+        if let Some(lost) = self.on_missing(tombstones) {
+            self.land(Vec::new(), Some(lost.seen));
+        }
+    }
+
+    pub(super) fn is_running(&self, life: Life) -> bool {
         life == self.config.life || self.peers.values().any(|peer| peer.life == Some(life))
     }
 }

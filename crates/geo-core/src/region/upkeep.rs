@@ -91,8 +91,8 @@ impl Region {
             return;
         }
         let mut collected = Vector::default();
-        let mut dropped = Vec::new();
-        while dropped.len() < COLLECTED_MAX
+        let (mut dropped, mut orphans) = (Vec::new(), Vec::new());
+        while dropped.len() + orphans.len() < COLLECTED_MAX
             && let Some(grave) = self.graves.front()
         {
             let (key, stamp) = (&grave.key, grave.entry.stamp);
@@ -100,14 +100,20 @@ impl Region {
             if row.is_some_and(|row| row.stamp == stamp)
                 && let Some(position) = self.table.position_of(key)
             {
-                if !self.is_everywhere(stamp, position) {
+                if self.is_everywhere(stamp, position) {
+                    collected.raise(stamp.origin, stamp.time);
+                    dropped.push((key.clone(), stamp));
+                } else if self.known.covers(stamp) || self.is_running(stamp.origin.life()) {
                     break;
+                } else {
+                    orphans.push(grave.clone());
                 }
-                collected.raise(stamp.origin, stamp.time);
-                dropped.push((key.clone(), stamp));
             }
             self.graves.pop_front();
         }
+        let stamps = orphans.iter().map(|orphan| orphan.entry.stamp);
+        self.adopt_orphans(&stamps.map(|it| (it.origin, it.time)).collect());
+        self.graves.extend(orphans);
         if dropped.is_empty() {
             return;
         }

@@ -3,7 +3,9 @@
 mod planted;
 mod unchanged;
 
-use geo_sim::run;
+use core::time::Duration;
+
+use geo_sim::{Scenario, run, run_with};
 
 /// Seeds of an ordinary test run. `cargo xtask sim geo` takes as many as one likes.
 const SEEDS: u64 = 300;
@@ -18,7 +20,7 @@ fn regions_agree_after_any_trouble() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 15] = [
+const REGRESSIONS: [u64; 17] = [
     // A region whose clock had been an hour ahead moved the stamps of a former life to a new writer. That one never
     // wrote anything else, so nobody ever knew all of it, and a deletion among it was kept for ever.
     0x17c,
@@ -40,12 +42,34 @@ const REGRESSIONS: [u64; 15] = [
     // A slow clock was set forward and an actor still added its offset. The step then prevented the
     // correction of those timestamps.
     0x6d4, 0xa90,
+    // After two corrections in a row, the vector entries of the moved writes never advanced.
+    0xb0a,
+    // A tombstone arrived without its vector entry, its writer lost its disk, and no tombstone was
+    // collected again.
+    0xc65,
 ];
 
 #[test]
 fn seeds_that_have_failed_pass() {
     for seed in REGRESSIONS {
         if let Err(failure) = run(seed) {
+            panic!("{failure}");
+        }
+    }
+}
+
+/// Seeds that have failed once with slow syncs.
+const SLOW_DISK_REGRESSIONS: [u64; 1] = [
+    // A process corrected timestamps and crashed. Sessions then waited forever for its writers.
+    0x463,
+];
+
+#[test]
+fn seeds_that_have_failed_on_a_slow_disk_pass() {
+    for seed in SLOW_DISK_REGRESSIONS {
+        let mut scenario = Scenario::draw(seed);
+        scenario.disk.sync_mean = Duration::from_millis(50);
+        if let Err(failure) = run_with(&scenario) {
             panic!("{failure}");
         }
     }
