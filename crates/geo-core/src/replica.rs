@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::codec::{Reader, Writer};
+use crate::counter::CounterPart;
 use crate::message::{Down, Session};
 use crate::planted::planted;
 use crate::region::{AHEAD_MAX_MS, Correction, LOST_WRITERS_MAX, LostWrites, Moment};
@@ -400,6 +401,12 @@ impl Replica {
         self.identity.origin
     }
 
+    /// The ID of this replica's part of every counter.
+    #[must_use]
+    pub const fn writer(&self) -> u64 {
+        self.identity.writer
+    }
+
     /// Adapts the clock correction if the wall clock has stepped. Call it before stamping writes.
     pub fn on_time(&mut self, moment: Moment) {
         self.correction_ms = self.correction.at(moment);
@@ -456,8 +463,11 @@ impl Replica {
 
     fn sum(&self, counter: &[u8]) -> i128 {
         let prefix = joined(counter, b"");
-        let parts = self.table.rows(Space::Count, &prefix, None);
-        parts.map(|row| i128::from(part_of(row))).sum()
+        let rows = self.table.rows(Space::Count, &prefix, None);
+        let keys = rows.filter_map(|it| Some((&it.name[prefix.len()..], it.stamp.time, it.value?)));
+        let parts = CounterPart::collect(keys);
+        let amounts = parts.iter().filter_map(CounterPart::amount);
+        amounts.map(i128::from).sum()
     }
 
     /// The distinct names of the counters, sets or accounts in a space that follow `after`. The

@@ -19,6 +19,7 @@ mod cluster;
 mod commands;
 mod faults;
 mod geo;
+mod geo_users;
 mod kmeans;
 mod kmeans_tables;
 mod leases;

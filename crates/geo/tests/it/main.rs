@@ -6,12 +6,17 @@
 mod relay;
 
 mod accounts;
+mod backups;
 mod clients;
 mod durable;
 mod local_sync;
 mod one_actor;
+mod redis;
+mod redis_clients;
+mod redis_differential;
 mod regions;
 mod remote_sync;
 mod requests;
 mod startup;
 mod trouble;
+mod users;

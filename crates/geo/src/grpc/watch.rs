@@ -7,6 +7,7 @@ use tonic::Status;
 
 use crate::actors::{Answer, Batch, Event, Operation, QueryMessage};
 use crate::proto as pb;
+use crate::users::Caller;
 
 /// Changes that wait for one client. One that is slower loses its watch, and begins again.
 const EVENTS_MAX: usize = 1 << 16;
@@ -16,11 +17,18 @@ type Response = Result<pb::WatchResponse, Status>;
 /// Begins to tell.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
+    caller: Caller,
     request: pb::WatchRequest,
 ) -> mpsc::Receiver<Response> {
     let (responses, events) = mpsc::channel(64);
     tokio::spawn(async move {
-        if let Err(status) = tell(&actor, request, &responses).await {
+        let prefix = request.prefix.clone();
+        let outcome = tokio::select! {
+            biased;
+            denial = caller.revoked(|it| it.allow_prefix("get", &prefix)) => Err(denial.into()),
+            outcome = tell(&actor, request, &responses) => outcome,
+        };
+        if let Err(status) = outcome {
             // The client learns it if it is still there.
             let _gone = responses.send(Err(status)).await.is_err();
         }
@@ -103,7 +111,7 @@ async fn list(
     let answers = answer.await.map_err(|_| stopping())?;
     let (answers, _) = answers.map_err(|refusal| super::status_of(&refusal))?;
     let Some(Answer::Entries(entries, more)) = answers.into_iter().next() else {
-        return Err(super::nonsense());
+        return Err(super::unexpected_reply());
     };
     let last = entries.last().map(|(key, _)| key.clone()).filter(|_| more);
     for (key, value) in entries {

@@ -1,0 +1,128 @@
+//! A replica with one Redis connection, whose writes reach other replicas only when told.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use geo_core::{Change, Identity, Life, Origin, Replica, Space};
+use geo_redis::{
+    Cursors, DEFAULT_USER, Keyspace, Login, Pipeline, Proof, Reclaimer, Route, Session, Staged,
+};
+use resp::{Decoder, Encoder, Limits, Protocol, Value, ValueDecoder, encode_request};
+
+pub(crate) const START_MS: u64 = 1_800_000_000_000;
+
+pub(crate) struct Region {
+    pub(crate) replica: Replica,
+    /// Its own writes, in order.
+    pub(crate) log: Vec<Change>,
+    cursors: Cursors,
+    reclaimer: Reclaimer,
+    session: Session,
+}
+
+impl Region {
+    pub(crate) fn new(number: u64) -> Self {
+        let life = Life::new(number + 1);
+        let login = Login {
+            name: DEFAULT_USER.into(),
+            proof: Proof::Trusted,
+        };
+        Self {
+            replica: Replica::new(Identity::new("r", Origin::new(life, 1), number + 1, 0)),
+            log: Vec::new(),
+            cursors: Cursors::default(),
+            reclaimer: Reclaimer::new(life),
+            session: Session::new(1, String::new(), login, Arc::default()),
+        }
+    }
+
+    /// Runs a function as one batch, `ms` after the start, and commits its writes.
+    pub(crate) fn batch<T>(&mut self, ms: u64, run: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+        let (mut staged, wall_ms) = (Staged::new(), START_MS + ms);
+        let mut keys = Keyspace::new(&mut self.replica, &mut staged, &mut self.cursors, wall_ms);
+        let result = run(&mut keys);
+        for change in keys.into_changes() {
+            self.replica.commit(change.clone());
+            self.log.push(change);
+        }
+        result
+    }
+
+    /// Runs commands, separated by `;`, as one pipeline. Returns the replies in the same way.
+    pub(crate) fn run(&mut self, ms: u64, commands: &str) -> String {
+        let mut pipeline = Pipeline::default();
+        for command in commands.split(';') {
+            let mut input = BytesMut::new();
+            encode_request(&mut input, &command.split_whitespace().collect::<Vec<_>>());
+            let mut decoder = Decoder::new(Limits::default());
+            let request = decoder.decode(&input).unwrap().unwrap();
+            let route = self.session.route(&request, false, &mut pipeline);
+            if !matches!(route, Route::Queued) {
+                self.drain(ms, &mut pipeline);
+            }
+            let mut out = Encoder::new(&mut pipeline.output, Protocol::Resp2);
+            match route {
+                Route::Queued => {}
+                Route::Error(error) => out.error(&error),
+                Route::Local(command) => {
+                    let length = out.len();
+                    let action = self.session.answer(command, &request, &mut out);
+                    if out.len() == length {
+                        out.simple(&format!("{action:?}"));
+                    }
+                }
+            }
+        }
+        self.drain(ms, &mut pipeline);
+        let mut decoder = ValueDecoder::new();
+        let replies = std::iter::from_fn(|| decoder.decode(&mut pipeline.output).unwrap());
+        let replies: Vec<String> = replies.map(|reply| show(&reply)).collect();
+        assert_eq!(replies.len(), commands.split(';').count(), "{commands}");
+        replies.join("; ")
+    }
+
+    fn drain(&mut self, ms: u64, pipeline: &mut Pipeline) {
+        while pipeline.waiting() > 0 {
+            self.batch(ms, |keys| pipeline.run(keys));
+            pipeline.commit();
+        }
+    }
+
+    pub(crate) fn reclaim(&mut self, ms: u64, horizon_ms: u64) {
+        let mut reclaimer = self.reclaimer.clone();
+        while self.batch(ms, |keys| {
+            reclaimer.step(keys, START_MS + horizon_ms).is_behind
+        }) {}
+        self.reclaimer = reclaimer;
+    }
+
+    pub(crate) fn live_registers(&self) -> usize {
+        Space::ALL
+            .iter()
+            .map(|it| self.replica.table().live(*it))
+            .sum()
+    }
+}
+
+/// Gives every region every write.
+pub(crate) fn heal(regions: &mut [&mut Region]) {
+    let all: Vec<Change> = regions.iter().flat_map(|it| it.log.clone()).collect();
+    for region in regions {
+        all.iter()
+            .for_each(|it| drop(region.replica.commit(it.clone())));
+    }
+}
+
+fn show(value: &Value) -> String {
+    match value {
+        Value::Null => "nil".to_owned(),
+        Value::Integer(number) => number.to_string(),
+        Value::Simple(text) | Value::Bulk(text) | Value::Error(text) => {
+            String::from_utf8_lossy(text).into_owned()
+        }
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" "))
+        }
+        other => format!("{other:?}"),
+    }
+}
