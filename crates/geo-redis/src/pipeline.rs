@@ -16,7 +16,7 @@ use crate::users::Account;
 const COMMANDS_MAX: usize = 4_096;
 const ARGUMENT_BYTES_MAX: usize = 1 << 20;
 
-/// After this many bytes of replies, the rest of a pipeline waits until they have been sent.
+/// After this many bytes of replies, a run ends, so that the connection can send them.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 /// The capacity of each buffer that an idle connection keeps.
@@ -100,7 +100,7 @@ impl Pipeline {
         self.before = (self.done, self.output.len());
         while self.waiting() > 0 && !keys.is_full() {
             let ran = self.done - self.before.0;
-            if ran > 0 && self.output.len() >= OUTPUT_BYTES_MAX {
+            if self.output.len() - self.before.1 >= OUTPUT_BYTES_MAX {
                 return;
             }
             if ran.is_multiple_of(Replica::TOGETHER) && self.waiting() > 1 {

@@ -337,3 +337,38 @@ fn basic(header: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         .eq_ignore_ascii_case(b"basic ")
         .then_some(credentials)
 }
+
+#[cfg(test)]
+mod tests {
+    use listen::Reach;
+
+    use super::*;
+
+    #[test]
+    fn a_loading_region_serves_only_local_clients_and_nodes() {
+        let client = Identity::Client(b"ann"[..].into());
+        for (address, identity, reach, is_served) in [
+            ("127.0.0.1:1", None, Reach::Known, true),
+            ("192.0.2.2:1", None, Reach::Known, false),
+            ("192.0.2.2:1", Some(client), Reach::Known, false),
+            ("192.0.2.2:1", Some(Identity::Node), Reach::Known, true),
+            ("192.0.2.2:1", None, Reach::Anybody, true),
+        ] {
+            let peer = Peer {
+                address: address.parse().ok(),
+                local: "192.0.2.1:6001".parse().ok(),
+                identity: identity.map(Arc::new),
+            };
+            let directory = Directory {
+                users: Arc::default(),
+                doubt: Some(Refusal::Loading),
+                security: Security {
+                    reach,
+                    tls: None,
+                    quotas: None,
+                },
+            };
+            assert_eq!(directory.users_for(&peer).is_ok(), is_served, "{peer:?}");
+        }
+    }
+}

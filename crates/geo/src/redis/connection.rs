@@ -8,7 +8,7 @@ use bytes::{Buf as _, BufMut as _, BytesMut};
 use geo_core::{Access, VALUE_BYTES_MAX};
 use geo_redis::{Action, Info, Pipeline, Route, Session};
 use listen::grpc::Peer;
-use listen::{Held, Stream};
+use listen::{Held, ReadHalf, Stream, WriteHalf};
 use resp::{Decoder, Encoder, Limits, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
@@ -27,8 +27,12 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
 const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// Replies are sent once there are this many bytes. The client is not read until it takes them.
-const OUTPUT_BYTES_MAX: usize = 256 << 10;
+/// Within a pipeline, replies are sent once there are this many bytes.
+const SEND_BYTES: usize = 256 << 10;
+
+/// With this many bytes of unread replies, the client is not read from. It is generous because some
+/// clients, such as redis-py, read nothing until they have sent a whole pipeline.
+const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 const LIMITS: Limits = Limits {
     bulk_bytes_max: VALUE_BYTES_MAX,
@@ -40,7 +44,8 @@ const LIMITS: Limits = Limits {
 
 struct Connection {
     frontend: Arc<Frontend>,
-    stream: Stream,
+    reader: ReadHalf,
+    writer: WriteHalf,
     peer: Peer,
     session: Session,
     pipeline: Pipeline,
@@ -59,11 +64,13 @@ pub(super) async fn serve(frontend: Arc<Frontend>, stream: Stream, id: u64) {
     directory.mark_changed();
     let quota = frontend.quotas.as_ref().zip(peer.address);
     let login = authenticator.login_of(&peer);
+    let (reader, writer) = stream.into_split();
     let mut connection = Connection {
         session: Session::new(id, address, login, authenticator.users()),
         memory: quota.and_then(|(quotas, address)| quotas.hold(address)),
         frontend,
-        stream,
+        reader,
+        writer,
         peer,
         pipeline: Pipeline::default(),
         directory,
@@ -72,28 +79,29 @@ pub(super) async fn serve(frontend: Arc<Frontend>, stream: Stream, id: u64) {
     if let Err(error) = connection.run().await {
         tracing::debug!("closing Redis connection {id}: {error}");
     }
-    connection.stream.close().await;
+    connection.writer.close().await;
 }
 
 impl Connection {
     async fn run(&mut self) -> io::Result<()> {
         let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
-        let mut read_bytes = READ_BYTES_MIN;
+        let (mut read_bytes, mut is_flushed) = (READ_BYTES_MIN, true);
         loop {
-            if !self.session.is_authenticated() {
+            let is_authenticated = self.session.is_authenticated();
+            if !is_authenticated {
                 read_bytes = UNAUTHENTICATED_READ_BYTES;
                 if input.len() > UNAUTHENTICATED_REQUEST_BYTES_MAX {
-                    return self
-                        .abort("Protocol error: unauthenticated request is too large")
-                        .await;
+                    let why = "Protocol error: unauthenticated request is too large";
+                    return self.abort(why).await;
                 }
             }
-            if input.is_empty() && input.try_reclaim(8 * read_bytes) {
+            if input.is_empty() && input.try_reclaim(8 * read_bytes.max(READ_BYTES_MIN)) {
                 input = BytesMut::new();
                 decoder.shrink();
             }
             input.reserve(read_bytes);
-            if let Some(Err(error)) = self.memory.as_mut().map(|it| it.set(input.capacity())) {
+            let held = input.len() + self.pipeline.output.len();
+            if let Some(Err(error)) = self.memory.as_mut().map(|it| it.set(held)) {
                 return self.abort(&error.to_string()).await;
             }
             let mut room = (&mut input).limit(read_bytes);
@@ -103,10 +111,14 @@ impl Connection {
                     self.refresh()?;
                     continue;
                 }
-                count = self.stream.read_buf(&mut room) => count?,
+                sent = flush(&mut self.writer, &mut self.pipeline.output), if !is_flushed => {
+                    sent?;
+                    is_flushed = true;
+                    continue;
+                }
+                count = self.reader.read_buf(&mut room), if is_flushed || is_authenticated => count?,
             };
-            let is_partial = count < read_bytes;
-            read_bytes = if is_partial {
+            read_bytes = if count < read_bytes {
                 (2 * count).max(read_bytes / 2)
             } else {
                 2 * read_bytes
@@ -114,10 +126,10 @@ impl Connection {
             read_bytes = read_bytes.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let is_open = count > 0 && self.process(&mut input, &mut decoder).await?;
             self.execute().await?;
-            self.send().await?;
             if !is_open {
-                return Ok(());
+                return self.send().await;
             }
+            is_flushed = false;
         }
     }
 
@@ -168,8 +180,8 @@ impl Connection {
     /// Runs the queued commands.
     async fn execute(&mut self) -> io::Result<()> {
         loop {
-            if self.pipeline.output.len() >= OUTPUT_BYTES_MAX {
-                self.send().await?;
+            if self.pipeline.output.len() >= SEND_BYTES {
+                self.send_some().await?;
             }
             if self.pipeline.waiting() == 0 {
                 return Ok(());
@@ -278,23 +290,40 @@ impl Connection {
         Encoder::new(&mut self.pipeline.output, self.session.protocol())
     }
 
-    async fn send(&mut self) -> io::Result<()> {
-        let output = &mut self.pipeline.output;
+    /// Sends what the socket takes at once, or everything if too much is unread.
+    async fn send_some(&mut self) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            sent = flush(&mut self.writer, &mut self.pipeline.output) => sent?,
+            () = core::future::ready(()) => {}
+        }
+        let unread = self.pipeline.output.len();
         if let Some(memory) = &mut self.memory {
-            memory.set(output.len()).map_err(io::Error::other)?;
+            memory.set(unread).map_err(io::Error::other)?;
         }
-        self.stream.write_all(output).await?;
-        self.stream.flush().await?;
-        if output.capacity() > OUTPUT_BYTES_MAX.max(8 * output.len()) {
-            *output = BytesMut::new();
+        if unread >= UNREAD_BYTES_MAX {
+            self.send().await?;
         }
-        output.clear();
+        Ok(())
+    }
+
+    async fn send(&mut self) -> io::Result<()> {
+        flush(&mut self.writer, &mut self.pipeline.output).await?;
         // A client that is slow to read must not keep its permissions for the rest of its input.
         if self.directory.has_changed().is_ok_and(|has| has) {
             self.refresh()?;
         }
         Ok(())
     }
+}
+
+/// Sends all replies. If it is cancelled, `output` has those that were not sent.
+async fn flush(writer: &mut WriteHalf, output: &mut BytesMut) -> io::Result<()> {
+    writer.write_all_buf(output).await?;
+    if output.try_reclaim(SEND_BYTES) {
+        *output = BytesMut::new();
+    }
+    writer.flush().await
 }
 
 fn is_http(request: &Request<'_>) -> bool {

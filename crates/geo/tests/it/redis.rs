@@ -248,3 +248,36 @@ async fn a_loading_region_says_so() {
     assert_eq!(replies, "LOADING; LOADING; PONG; ERR");
     assert!(redis.ask("INFO persistence").await.contains("loading:1"));
 }
+
+#[tokio::test]
+async fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let region = start("eu", &[], None).await;
+    let mut redis = Redis::of(&region).await;
+    // Both directions exceed what the sockets buffer.
+    let echo = format!("ECHO {}", "v".repeat(1 << 20));
+    let pipeline = vec![echo; 48].join(";");
+    let replies = within("the pipeline", redis.replies(&pipeline)).await;
+    assert_eq!(replies.len(), 48);
+}
+
+#[tokio::test]
+async fn client_quotas_apply() {
+    let region = Region::start_with("eu", 1, &[], |options| {
+        options.resp_listen = Some("127.0.0.1:0".to_owned());
+        options.client_allowance.connections = Some(1);
+        options.client_allowance.memory = Some(10_000);
+    })
+    .await;
+    let mut first = Redis::of(&region).await;
+    assert_eq!(first.ask("PING").await, "PONG");
+    assert_eq!(Redis::of(&region).await.next().await, None);
+    let request = format!("*2\r\n$4\r\nECHO\r\n$99999\r\n{}", "v".repeat(20_000));
+    first.stream.write_all(request.as_bytes()).await.unwrap();
+    // The close may overtake the error.
+    while let Some(reply) = first.next().await {
+        assert!(
+            format!("{reply:?}").contains("--client-memory"),
+            "{reply:?}"
+        );
+    }
+}

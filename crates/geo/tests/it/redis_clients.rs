@@ -64,3 +64,17 @@ async fn ioredis_works_through_a_partition() {
     }
     through_a_partition(node.as_os_str(), "partition.js").await;
 }
+
+#[test]
+fn the_python_client_type_checks() {
+    let Some(python) = peers::python(&["mypy", "redis"]) else {
+        return;
+    };
+    let (cache, mut mypy) = (tempfile::tempdir().unwrap(), Command::new(python));
+    mypy.args(["-m", "mypy", "--disallow-untyped-defs", "--cache-dir"]);
+    mypy.arg(cache.path())
+        .current_dir(env!("CARGO_MANIFEST_DIR"));
+    let output = mypy.arg("tests/clients/partition.py").output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{report}");
+}

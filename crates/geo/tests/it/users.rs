@@ -32,7 +32,10 @@ async fn permissions_apply_to_redis_clients() {
             "GET bob:1; PING; INFO; HELLO 3",
             "NOAUTH; NOAUTH; NOAUTH; NOAUTH",
         ),
-        ("AUTH bob a; AUTH b; AUTH bob b", "WRONGPASS; WRONGPASS; OK"),
+        (
+            "AUTH bob a; AUTH default b; AUTH bob b",
+            "WRONGPASS; WRONGPASS; OK",
+        ),
         ("SET bob:1 v; GET news:1; SET news:1 v", "OK; 1; NOPERM"),
         ("MGET bob:1 secret; MSET bob:1 v secret v", "NOPERM; NOPERM"),
         (
