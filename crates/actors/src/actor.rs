@@ -8,28 +8,28 @@ use crate::actor_ref::{ActorRef, TellError};
 use crate::card::End;
 use crate::timers::Timers;
 
-/// An error of a handler. It is reported, and the actor goes on.
+/// A handler's error. It is logged, and the actor continues.
 pub type Failure = Box<dyn core::error::Error + Send + Sync>;
 
-/// Whether an actor has something to do though no message waits.
+/// Whether an actor has work left although its mailbox is empty.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Work {
-    /// Nothing.
+    /// No work is left.
     Done,
-    /// More: it is called again after whatever messages have arrived, and after other actors had their turn.
+    /// The actor is called again, after its waiting messages and after other actors have run.
     More,
 }
 
-/// State that only its messages touch. Handlers never wait: an answer from elsewhere is a message, too.
+/// A state machine driven by messages. Handlers never block: replies arrive as messages too.
 pub trait Actor: Send + Sized + 'static {
-    /// What it can be told.
+    /// The type of its messages.
     type Message: Send + 'static;
 
-    /// Called once before the first message, and again when it was made anew.
+    /// Called before the first message, and again after each restart.
     ///
     /// # Errors
     ///
-    /// Whatever is worth a report.
+    /// An error is logged, and the actor continues.
     fn on_start(&mut self, _context: &mut Context<'_, Self::Message>) -> Result<(), Failure> {
         Ok(())
     }
@@ -38,25 +38,24 @@ pub trait Actor: Send + Sized + 'static {
     ///
     /// # Errors
     ///
-    /// Whatever is worth a report.
+    /// An error is logged, and the actor continues.
     fn on_message(
         &mut self,
         context: &mut Context<'_, Self::Message>,
         message: Self::Message,
     ) -> Result<(), Failure>;
 
-    /// Called when all messages that had arrived together are handled: the place for what is cheaper
-    /// once for many than for each, and for long work in small steps.
+    /// Called after each batch of messages. Use it to batch work, and to do long work in steps.
     ///
     /// # Errors
     ///
-    /// Whatever is worth a report.
+    /// An error is logged, and the actor continues.
     fn after_batch(&mut self, _context: &mut Context<'_, Self::Message>) -> Result<Work, Failure> {
         Ok(Work::Done)
     }
 }
 
-/// What an actor may do while it handles a message.
+/// The runtime's services for a handler.
 pub struct Context<'a, M> {
     pub(crate) myself: &'a ActorRef<M>,
     pub(crate) now: Instant,
@@ -65,7 +64,7 @@ pub struct Context<'a, M> {
 }
 
 impl<M: Send + 'static> Context<'_, M> {
-    /// The time. In a simulation it is the simulation's.
+    /// The current time, which is virtual in a simulation.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
@@ -77,11 +76,11 @@ impl<M: Send + 'static> Context<'_, M> {
         self.myself
     }
 
-    /// As [`ActorRef::tell`]; besides, it is counted who told whom.
+    /// As [`ActorRef::tell`], and counts the message in the system's traffic.
     ///
     /// # Errors
     ///
-    /// With the message, when the mailbox is full or nobody reads it any more.
+    /// Returns the message if the mailbox is full or closed.
     pub fn tell<N: Send + 'static>(
         &self,
         to: &ActorRef<N>,
@@ -92,11 +91,11 @@ impl<M: Send + 'static> Context<'_, M> {
         Ok(())
     }
 
-    /// Tells an actor something after a while; one whose mailbox is full then gets it as soon as it has room.
+    /// Sends a message after a delay. If the mailbox is full then, delivery waits for room.
     ///
     /// # Errors
     ///
-    /// With the message, when 65,536 messages of this actor wait for their time already.
+    /// Returns the message if this actor already has 65,536 delayed messages.
     pub fn tell_after<N: Send + 'static>(
         &mut self,
         to: &ActorRef<N>,
@@ -109,8 +108,8 @@ impl<M: Send + 'static> Context<'_, M> {
         Ok(())
     }
 
-    /// Has this actor told when another one ends, with a message that `make` makes. A place in the mailbox
-    /// is kept for it, so that it can't get lost.
+    /// Sends this actor the result of `make` when another one terminates. A mailbox slot is
+    /// reserved for it.
     ///
     /// # Errors
     ///

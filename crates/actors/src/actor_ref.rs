@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::card::{ActorId, Card, End};
 use crate::queue::{Reserved, Sender};
 
-/// The address of an actor. Cheap to clone, and never the reason why an actor lives on.
+/// The address of an actor. It is cheap to clone, and does not keep the actor alive.
 pub struct ActorRef<M> {
     pub(crate) mail: Sender<M>,
     pub(crate) card: Arc<Card>,
@@ -21,7 +21,7 @@ impl<M> ActorRef<M> {
     ///
     /// # Errors
     ///
-    /// With the message, when the mailbox is full or nobody reads it any more.
+    /// Returns the message if the mailbox is full or closed.
     #[inline]
     pub fn tell(&self, message: M) -> Result<(), TellError<M>> {
         let sent = self.mail.try_send(message);
@@ -31,11 +31,11 @@ impl<M> ActorRef<M> {
         sent
     }
 
-    /// Keeps room for one message that is to come later, from anywhere. So it can't find a full mailbox.
+    /// Reserves a mailbox slot, so that a later message cannot be refused.
     ///
     /// # Errors
     ///
-    /// When the mailbox is full now, or nobody reads it any more.
+    /// If the mailbox is full or closed.
     pub fn place(&self) -> Result<Place<M>, TellError<()>> {
         self.mail.try_reserve().map(Place)
     }
@@ -44,12 +44,12 @@ impl<M> ActorRef<M> {
     ///
     /// # Errors
     ///
-    /// With the message, when nobody reads the mailbox any more.
+    /// Returns the message if the mailbox is closed.
     pub async fn send(&self, message: M) -> Result<(), TellError<M>> {
         self.mail.send(message).await
     }
 
-    /// Asks something and waits for the answer.
+    /// Sends a request and waits for the reply.
     ///
     /// `make` puts the [`Reply`] into the message: `counter.ask(Message::Read)`.
     ///
@@ -80,7 +80,7 @@ impl<M> ActorRef<M> {
         self.mail.room()
     }
 
-    /// Which actor it is.
+    /// The actor's ID.
     #[must_use]
     pub fn id(&self) -> ActorId {
         self.card.id
@@ -108,11 +108,11 @@ impl<M> fmt::Debug for ActorRef<M> {
     }
 }
 
-/// Room for one message in a mailbox.
+/// A reserved mailbox slot.
 pub struct Place<M>(Reserved<M>);
 
 impl<M> Place<M> {
-    /// Puts the message there.
+    /// Delivers a message into the slot.
     pub fn tell(self, message: M) {
         self.0.send(message);
     }
@@ -124,26 +124,25 @@ impl<M> fmt::Debug for Place<M> {
     }
 }
 
-/// Where the answer to a question goes. A second answer is impossible, and one that nobody waits for any
-/// more is dropped.
+/// The sender of a request's one reply. A reply to a caller that has left is dropped.
 pub struct Reply<R>(pub(crate) oneshot::Sender<R>);
 
 impl<R> Reply<R> {
-    /// For an answer that somebody awaits by other means than [`ActorRef::ask`].
+    /// A reply channel, for callers that do not use [`ActorRef::ask`].
     #[must_use]
     pub fn channel() -> (Self, oneshot::Receiver<R>) {
         let (reply, answer) = oneshot::channel();
         (Self(reply), answer)
     }
 
-    /// Answers.
+    /// Sends the reply.
     #[inline]
     pub fn send(self, answer: R) {
         // Whoever asked may have left, which is no failure of who answers.
         let _left = self.0.send(answer).is_err();
     }
 
-    /// Whether nobody waits for the answer any more.
+    /// Whether the caller has stopped waiting.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.0.is_closed()
@@ -156,9 +155,9 @@ impl<R> fmt::Debug for Reply<R> {
     }
 }
 
-/// Why a message was handed back.
+/// An undelivered message, with the cause.
 pub enum TellError<M> {
-    /// The mailbox is full: the actor is slower than those who write to it.
+    /// The mailbox is full: the actor is slower than its senders.
     Full(M),
     /// The actor has ended.
     Ended(M),
@@ -173,7 +172,7 @@ impl<M> TellError<M> {
         }
     }
 
-    /// Whether it can help to try again later.
+    /// Whether a retry may succeed.
     #[must_use]
     pub const fn is_full(&self) -> bool {
         matches!(self, Self::Full(_))
@@ -197,7 +196,7 @@ impl<M> fmt::Display for TellError<M> {
 
 impl<M> core::error::Error for TellError<M> {}
 
-/// Why there is no answer.
+/// A request that got no reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AskError {
     /// The actor has ended; the question was not read.

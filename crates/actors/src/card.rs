@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 stdx::id! {
-    /// An actor of one process. Numbers are never used twice.
+    /// Identifies an actor within a process. IDs are never reused.
     pub struct ActorId("a");
 }
 
-/// Why an actor is no more.
+/// The cause of an actor's termination.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum End {
     /// It stopped, or its system did.
@@ -20,10 +20,10 @@ pub enum End {
     Failed,
 }
 
-/// What an actor has done so far.
+/// An actor's counters.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Report {
-    /// Its number.
+    /// Its ID.
     pub id: ActorId,
     /// Its name.
     pub name: Box<str>,
@@ -33,22 +33,22 @@ pub struct Report {
     pub refused: u64,
     /// Errors that its handlers returned.
     pub errors: u64,
-    /// How often it was made anew after a panic.
+    /// Restarts after a panic.
     pub restarts: u64,
 }
 
 /// How many messages one actor has sent to another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Traffic {
-    /// Who sent.
+    /// The sender.
     pub from: ActorId,
-    /// Who received; the same actor for what it told itself.
+    /// The receiver, which may be the sender.
     pub to: ActorId,
-    /// How many.
+    /// The number of messages.
     pub messages: u64,
 }
 
-/// Shared by an actor and everybody who has its address.
+/// Shared by an actor and its references.
 pub(crate) struct Card {
     pub(crate) id: ActorId,
     pub(crate) name: Box<str>,
@@ -106,7 +106,7 @@ impl Card {
         }
     }
 
-    /// Tells everybody who watches. Only the first end counts.
+    /// Notifies the watchers. Only the first termination counts.
     pub(crate) fn end(&self, end: End) {
         self.close();
         let watchers = {

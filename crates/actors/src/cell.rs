@@ -17,12 +17,12 @@ use crate::timers::Timers;
 /// Messages handled before an actor looks at its timers and its other work.
 const BATCH_MESSAGES: usize = 1_024;
 
-/// How often an actor may be made anew.
+/// A limit on an actor's restarts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Budget {
-    /// So many times ..
+    /// The number of restarts allowed within the window.
     pub restarts: u32,
-    /// .. in any span of this length.
+    /// The length of the sliding window.
     pub within: Duration,
 }
 
@@ -34,7 +34,7 @@ impl Budget {
     };
 }
 
-/// How an actor is run.
+/// An actor's name, mailbox capacity and restart budget.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Setup {
@@ -56,22 +56,22 @@ impl Setup {
         }
     }
 
-    /// So many messages fit the mailbox.
+    /// Sets the mailbox capacity.
     pub const fn room(mut self, room: usize) -> Self {
         self.room = room;
         self
     }
 
-    /// How many panics are survived.
+    /// Sets the restart budget.
     pub const fn budget(mut self, budget: Budget) -> Self {
         self.budget = budget;
         self
     }
 }
 
-/// Who can run actors.
+/// A runtime that can start actors.
 pub trait Spawn {
-    /// Starts an actor. `make` makes it, and makes it anew after a panic.
+    /// Starts an actor. `make` creates it, and recreates it after a panic.
     fn spawn<A: Actor>(
         &mut self,
         setup: Setup,
@@ -83,7 +83,7 @@ pub(crate) struct Cell<A: Actor> {
     actor: A,
     make: Box<dyn FnMut() -> A + Send>,
     budget: Budget,
-    /// When it was made anew lately.
+    /// The times of recent restarts.
     restarts: VecDeque<Instant>,
     myself: ActorRef<A::Message>,
     pub(crate) mail: Mailbox<A::Message>,

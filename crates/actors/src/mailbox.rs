@@ -11,10 +11,10 @@ use crate::queue::{Receiver, queue};
 /// The number of the last mailbox.
 static LAST: AtomicU64 = AtomicU64::new(0);
 
-/// The largest mailbox that there is.
+/// The largest mailbox capacity.
 pub(crate) const ROOM_MAX: usize = 1 << 24;
 
-/// A mailbox of its own, for a program that isn't an actor but wants to be told things by actors.
+/// A standalone mailbox, for code that is not an actor but receives messages from actors.
 ///
 /// # Panics
 ///
@@ -33,15 +33,15 @@ pub fn mailbox<M>(name: &str, room: usize) -> (ActorRef<M>, Mailbox<M>) {
     (address, Mailbox { mail, card })
 }
 
-/// The end of a mailbox that messages are taken out of.
+/// The receiving end of a mailbox.
 pub struct Mailbox<M> {
     pub(crate) mail: Receiver<M>,
     card: Arc<Card>,
 }
 
 impl<M> Mailbox<M> {
-    /// The next message; waits until there is one. `None` once the mailbox is closed, even if messages
-    /// remain, or when nobody has its address.
+    /// Waits for the next message. Returns `None` once the mailbox is closed, even if messages
+    /// remain, or once it has no references.
     pub async fn pop(&mut self) -> Option<M> {
         if self.card.is_closed() {
             return None;
@@ -64,7 +64,7 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Closes it: whoever writes to it learns so, and what remains is never read.
+    /// Closes the mailbox. Senders get an error, and the remaining messages are never read.
     pub fn close(&mut self) {
         self.card.close();
         self.mail.close();

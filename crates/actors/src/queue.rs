@@ -25,14 +25,14 @@ struct Queue<M> {
 struct State<M> {
     messages: VecDeque<M>,
     reader: Option<Waker>,
-    /// Nobody will ever read again.
+    /// The receiver is gone.
     is_ended: bool,
 }
 
-/// The end that is written to.
+/// The sending end.
 pub(crate) struct Sender<M>(Arc<Queue<M>>);
 
-/// The end that is read from.
+/// The receiving end.
 pub(crate) struct Receiver<M>(Arc<Queue<M>>);
 
 /// Room for one message.
@@ -112,7 +112,7 @@ impl<M> Sender<M> {
         self.0.room.available_permits()
     }
 
-    /// Returns when a quarter of the queue is free, or nobody reads any more.
+    /// Returns when a quarter of the queue is free, or the receiver is gone.
     pub(crate) async fn has_much_room(&self) {
         let many = u32::try_from(self.0.size.div_ceil(4)).unwrap_or(u32::MAX);
         // An error is the end of it, which the next message finds out.
@@ -139,7 +139,7 @@ impl<M> Drop for Sender<M> {
 }
 
 impl<M> Reserved<M> {
-    /// Puts the message there. If nobody reads any more it is dropped.
+    /// Delivers the message, or drops it if the receiver is gone.
     pub(crate) fn send(mut self, message: M) {
         if let Some(sender) = self.0.take() {
             let _ended = sender.0.push(message).is_err();
@@ -156,7 +156,7 @@ impl<M> Drop for Reserved<M> {
 }
 
 impl<M> Receiver<M> {
-    /// Waits for messages and takes all of them. Without any there is nobody left who could write.
+    /// Waits for messages and takes all of them. Returns none if all senders are gone.
     pub(crate) async fn take_all(&self, messages: &mut VecDeque<M>) {
         poll_fn(|context| {
             self.poll(context, |waiting| {
@@ -167,7 +167,7 @@ impl<M> Receiver<M> {
         .await;
     }
 
-    /// The next message. `None` when there is nobody left who could write.
+    /// The next message, or `None` if all senders are gone.
     pub(crate) async fn take(&self) -> Option<M> {
         let mut message = None;
         poll_fn(|context| {
@@ -216,7 +216,7 @@ impl<M> Receiver<M> {
         self.0.state.lock().messages.is_empty()
     }
 
-    /// Lets nobody write any more.
+    /// Closes the queue.
     pub(crate) fn close(&self) {
         self.0.room.close();
     }

@@ -8,7 +8,8 @@
 //!
 //! There is no remote `ask`: a request carries the address of the actor that wants the reply.
 
-mod door;
+mod compat;
+mod inbound;
 mod link;
 
 use core::fmt;
@@ -27,7 +28,10 @@ use tonic::transport::{Channel, Endpoint};
 use crate::actor_ref::{ActorRef, TellError};
 use link::{Letter, Link};
 
-pub use door::Door;
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old path must keep working")]
+pub use compat::Door;
+pub use inbound::Inbound;
 
 /// The messages and stubs of package `kontiki.actors.v1`.
 #[expect(
@@ -43,8 +47,8 @@ pub mod proto {
     tonic::include_proto!("kontiki.actors.v1");
 }
 
-/// The gRPC service that takes letters from other nodes.
-pub type Service = proto::remote_server::RemoteServer<Door>;
+/// The gRPC service that receives messages from other nodes.
+pub type Service = proto::remote_server::RemoteServer<Inbound>;
 
 /// Opens a connection to the node at `host:port`, for example with TLS.
 pub type Connect = Arc<dyn Fn(Endpoint, &str) -> Connecting + Send + Sync>;
@@ -62,38 +66,38 @@ pub const LETTER_BYTES_MAX: usize = 32 << 20;
 /// Bytes of letters in one frame, unless a single one is longer.
 const FRAME_BYTES: usize = 256 << 10;
 
-/// What may wait for one other node.
+/// The limits of the queue for one other node.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
 const QUEUE_LETTERS_MAX: usize = 1 << 20;
 
 /// Other nodes that one node writes to.
 const LINKS_MAX: usize = 1_024;
 
-/// A message that can leave its process.
+/// A message that can be sent to another process.
 pub trait Wire: Send + Sized + 'static {
     /// The message as bytes.
     fn encode(&self) -> Bytes;
 
-    /// The message that the bytes are.
+    /// Decodes a message.
     ///
     /// # Errors
     ///
-    /// A text that says what is wrong with them.
+    /// Returns a description of the defect.
     fn decode(bytes: Bytes) -> Result<Self, String>;
 }
 
-/// Why a message for another node was not taken.
+/// A message for another node that was not queued.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum RemoteError {
-    /// Too much waits for that node: it is slow, or away.
+    /// The queue for that node is full: it is slow or unreachable.
     #[error("the queue for that node is full (64 MiB or a million messages)")]
     Full,
-    /// No message may be that long.
+    /// The message exceeds the size limit.
     #[error("the message is longer than 32 MiB")]
     TooLong,
 }
 
-/// This process, among others that it exchanges messages with.
+/// This process's endpoint for remote messaging.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -104,7 +108,7 @@ struct Inner {
     connect: Connect,
     links: Mutex<Links>,
     names: Arc<Names>,
-    door: Door,
+    inbound: Inbound,
 }
 
 /// What goes to other nodes, by their addresses.
@@ -113,7 +117,7 @@ type Links = BTreeMap<Box<str>, (Arc<Link>, AbortHandle)>;
 /// The actors that other nodes can write to.
 type Names = Mutex<BTreeMap<Box<str>, Arc<dyn Target>>>;
 
-/// An actor whose messages' type is forgotten.
+/// A type-erased actor.
 trait Target: Send + Sync {
     fn deliver(&self, body: Bytes) -> Delivered;
     /// Returns when the mailbox has room again, or nobody reads it any more.
@@ -150,7 +154,7 @@ impl<M: Wire> Target for ActorRef<M> {
 }
 
 impl Node {
-    /// A node that is known by `life`: a number that no other process has, nor this one when it starts again.
+    /// A node identified by `life`, which must differ between processes and between restarts.
     #[must_use]
     pub fn new(life: u64) -> Self {
         let plaintext: Connect =
@@ -167,13 +171,13 @@ impl Node {
                 life,
                 connect,
                 links: Mutex::default(),
-                door: Door::new(Arc::clone(&names)),
+                inbound: Inbound::new(Arc::clone(&names)),
                 names,
             }),
         }
     }
 
-    /// Lets other nodes write to an actor, under a name. An actor that had it before loses it.
+    /// Publishes an actor under a name, replacing any previous one.
     pub fn publish<M: Wire>(&self, name: &str, actor: &ActorRef<M>) {
         let target = Arc::new(actor.clone());
         self.inner.names.lock().insert(name.into(), target);
@@ -182,7 +186,7 @@ impl Node {
     /// The service to put into the server that listens for other nodes.
     #[must_use]
     pub fn service(&self) -> Service {
-        Service::new(self.inner.door.clone())
+        Service::new(self.inner.inbound.clone())
             .max_decoding_message_size(LETTER_BYTES_MAX + FRAME_BYTES)
     }
 
@@ -211,7 +215,7 @@ impl Node {
         })
     }
 
-    /// Writes nothing more to a node; what still waits for it is dropped.
+    /// Stops sending to a node, and drops its queued messages.
     pub fn forget(&self, address: &str) {
         let link = self.inner.links.lock().remove(address);
         if let Some((_, task)) = link {
@@ -220,7 +224,7 @@ impl Node {
     }
 }
 
-/// Why there is no address: a node writes to at most 1,024 others.
+/// The node already has connections to 1,024 others.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("this node already has connections to 1,024 others")]
 pub struct TooManyNodes;
@@ -247,11 +251,11 @@ pub struct RemoteRef<M> {
 }
 
 impl<M: Wire> RemoteRef<M> {
-    /// Sends a message on its way. Never waits, wherever the other node is.
+    /// Queues a message. It never blocks.
     ///
     /// # Errors
     ///
-    /// When it is too long, or too much waits for that node already.
+    /// If the message is too long, or the node's queue is full.
     pub fn tell(&self, message: &M) -> Result<(), RemoteError> {
         self.link.push(Letter {
             to: Arc::clone(&self.name),
@@ -259,7 +263,7 @@ impl<M: Wire> RemoteRef<M> {
         })
     }
 
-    /// Messages for that node, to whichever actor, that no receipt has come for.
+    /// The unacknowledged messages for that node, over all its actors.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.link.waiting()

@@ -1,4 +1,4 @@
-//! A deterministic scheduler: actors in an order drawn from a seed, in whatever time a simulation makes.
+//! A deterministic scheduler: it runs actors in a seeded order, in virtual time.
 
 use stdx::{Instant, Prng};
 
@@ -6,15 +6,15 @@ use crate::actor::Actor;
 use crate::actor_ref::ActorRef;
 use crate::cell::{Cell, Setup, Spawn};
 
-/// Runs actors one message at a time. Who is next is drawn from the seed, so that a run that fails can be
-/// repeated, and many seeds see many orders. It needs no runtime.
+/// Runs actors one message at a time, in an order drawn from a seed, so that a failure can be
+/// reproduced. It needs no runtime.
 pub struct Stage {
     prng: Prng,
     now: Instant,
     cells: Vec<Box<dyn Staged>>,
 }
 
-/// A cell whose messages' type is forgotten.
+/// A type-erased cell.
 trait Staged: Send {
     fn is_ready(&self, now: Instant) -> bool;
     fn next(&self) -> Option<Instant>;
@@ -70,11 +70,11 @@ impl Stage {
         true
     }
 
-    /// Lets everybody do everything that there is to do at `now`.
+    /// Runs all actors until they are idle at `now`.
     ///
     /// # Panics
     ///
-    /// When that is more than `steps_max` messages: actors that tell each other things for ever.
+    /// After more than `steps_max` messages, which indicates a message loop.
     pub fn run(&mut self, now: Instant, steps_max: usize) {
         for _ in 0..steps_max {
             if !self.step(now) {
@@ -84,7 +84,7 @@ impl Stage {
         panic!("the actors found no end in {steps_max} steps");
     }
 
-    /// When somebody wants to be woken.
+    /// The time of the next timer.
     #[must_use]
     pub fn next(&self) -> Option<Instant> {
         self.cells.iter().filter_map(|cell| cell.next()).min()

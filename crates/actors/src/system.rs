@@ -41,14 +41,14 @@ impl System {
         }
     }
 
-    /// What every actor that lives has done.
+    /// The counters of all live actors.
     #[must_use]
     pub fn reports(&self) -> Vec<Report> {
         let actors = self.inner.actors.lock();
         actors.iter().map(|(card, _)| card.report()).collect()
     }
 
-    /// Who told whom how often, as far as handlers did it through their [`Context`](crate::Context).
+    /// Message counts between actors, for messages sent through a [`Context`](crate::Context).
     #[must_use]
     pub fn traffic(&self) -> Vec<Traffic> {
         let actors = self.inner.actors.lock();

@@ -15,9 +15,9 @@ use super::{Delivered, Names, Target, VERSION};
 /// Senders that are remembered: those that wrote last.
 const SENDERS_MAX: usize = 4_096;
 
-/// Takes letters from other nodes.
+/// Receives messages from other nodes.
 #[derive(Clone)]
-pub struct Door {
+pub struct Inbound {
     names: Arc<Names>,
     senders: Arc<Mutex<Senders>>,
 }
@@ -37,7 +37,7 @@ struct Inbox {
     stream: u64,
 }
 
-impl Door {
+impl Inbound {
     pub(super) fn new(names: Arc<Names>) -> Self {
         Self {
             names,
@@ -155,7 +155,7 @@ impl Door {
 }
 
 #[tonic::async_trait]
-impl Remote for Door {
+impl Remote for Inbound {
     type DeliverStream = ReceiverStream<Result<Receipt, Status>>;
 
     async fn deliver(
@@ -163,9 +163,9 @@ impl Remote for Door {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::DeliverStream>, Status> {
         let (receipts, stream) = mpsc::channel(4);
-        let door = self.clone();
+        let inbound = self.clone();
         tokio::spawn(async move {
-            if let Err(status) = door.take(request.into_inner(), receipts.clone()).await {
+            if let Err(status) = inbound.take(request.into_inner(), receipts.clone()).await {
                 // The sender learns it if it is still there.
                 let _gone = receipts.send(Err(status)).await.is_err();
             }
@@ -174,8 +174,8 @@ impl Remote for Door {
     }
 }
 
-impl core::fmt::Debug for Door {
+impl core::fmt::Debug for Inbound {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "door for {} names", self.names.lock().len())
+        write!(f, "inbound for {} names", self.names.lock().len())
     }
 }
