@@ -13,7 +13,7 @@
 
 mod change;
 mod codec;
-mod feed;
+mod counter;
 mod fuzz;
 mod marks;
 mod message;
@@ -22,6 +22,7 @@ mod names;
 mod planted;
 mod region;
 mod replica;
+mod share;
 mod shift;
 mod stamp;
 mod state;
@@ -31,6 +32,7 @@ mod vector;
 
 pub use change::{Change, Entry, KEY_BYTES_MAX, Key, Space, VALUE_BYTES_MAX, Write};
 pub use codec::{Malformed, Record};
+pub use counter::{CounterPart, Total, split_name};
 #[doc(hidden)]
 pub use fuzz::fuzz_decode;
 pub use message::{Data, Down, Hello, Listing, NAME_BYTES_MAX, Note, Packet, Session, Up};
@@ -44,8 +46,9 @@ pub use replica::{
     AccountError, Balance, IDEMPOTENCY_KEY_BYTES_MAX, Identity, KeyReused, Overflow, Replica,
     member, set_of,
 };
+pub use share::Share;
 pub use shift::Shift;
 pub use stamp::{Clock, Life, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Table};
+pub use table::{Applied, Row, Table};
 pub use vector::Vector;

@@ -5,10 +5,15 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use listen::Tls;
 use listen::grpc::Connector;
 use parking_lot::Mutex;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
@@ -18,24 +23,23 @@ use crate::proto::query_client::QueryClient;
 /// The gRPC metadata entry that makes `Add`, `Deposit`, `Spend` and `Transfer` safe to retry.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// The longest answer: a page of a list.
+/// The largest response: one page of a list.
 const ANSWER_BYTES: usize = 16 << 20;
 
-/// Somebody who doesn't take a connection for so long isn't there.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Says which actor a call goes to, as host:port.
+/// Chooses the actor for each call, as `host:port`.
 pub trait Router: Send + Sync {
     /// The address for the next call.
     fn next_address(&self) -> String;
 }
 
-/// Always the same actor.
+/// A [`Router`] that always chooses the same actor.
 #[derive(Clone, Debug)]
 pub struct Always(Box<str>);
 
 impl Always {
-    /// This one.
+    /// Routes to this `host:port`.
     #[must_use]
     pub fn new(address: &str) -> Self {
         Self(address.into())
@@ -48,23 +52,52 @@ impl Router for Always {
     }
 }
 
-/// What a client has seen and written, to be carried from call to call.
+/// A session token, which provides read-your-writes and monotonic reads.
 pub type Session = Bytes;
 
-/// Calls actors. Any number of calls may be under way at once.
+/// A client of the geo store. Any number of calls may be in flight.
 ///
-/// Each call asks the [`Router`] once and makes one request. What goes wrong is the caller's to judge: it may ask
-/// another actor, with the next call.
+/// Each call asks the [`Router`] once and makes one request. It does not retry; the caller may,
+/// at the same or another actor.
 #[derive(Clone)]
 pub struct Client {
     router: Arc<dyn Router>,
-    connections: Arc<Mutex<BTreeMap<String, QueryClient<Channel>>>>,
+    connections: Arc<Mutex<BTreeMap<String, Channel>>>,
     session: Option<Arc<Mutex<Session>>>,
     tls: Option<Tls>,
+    signature: Signature,
+}
+
+/// A stub whose calls carry the client's credentials.
+pub type SignedStub = QueryClient<InterceptedService<Channel, Signature>>;
+
+/// Adds a user's name and password, if there are any, to every call.
+#[derive(Clone, Debug, Default)]
+pub struct Signature(Option<AsciiMetadataValue>);
+
+impl Signature {
+    /// The credentials of a user.
+    #[must_use]
+    pub fn new(user: &str, password: &str) -> Self {
+        let header = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+        // Base64 is always a valid header value.
+        let mut header = header.parse::<AsciiMetadataValue>().ok();
+        header.iter_mut().for_each(|it| it.set_sensitive(true));
+        Self(header)
+    }
+}
+
+impl Interceptor for Signature {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(header) = &self.0 {
+            (request.metadata_mut()).insert("authorization", header.clone());
+        }
+        Ok(request)
+    }
 }
 
 impl Client {
-    /// A client whose calls know nothing of each other.
+    /// A client without a session.
     #[must_use]
     pub fn new(router: impl Router + 'static) -> Self {
         Self {
@@ -72,11 +105,12 @@ impl Client {
             connections: Arc::default(),
             session: None,
             tls: None,
+            signature: Signature::default(),
         }
     }
 
-    /// The same, but no answer is older than what was seen or written before, whichever actors are asked. An empty
-    /// session is a new one.
+    /// Carries a session token from call to call, across all actors. An empty token starts a new
+    /// session.
     #[must_use]
     pub fn with_session(mut self, session: Session) -> Self {
         self.session = Some(Arc::new(Mutex::new(session)));
@@ -90,7 +124,14 @@ impl Client {
         self
     }
 
-    /// What it has seen and written; empty without a session.
+    /// Authenticates every call as a user.
+    #[must_use]
+    pub fn with_credentials(mut self, signature: Signature) -> Self {
+        self.signature = signature;
+        self
+    }
+
+    /// The current session token; empty without a session.
     #[must_use]
     pub fn session(&self) -> Session {
         self.session
@@ -98,16 +139,41 @@ impl Client {
             .map_or_else(Bytes::new, |session| session.lock().clone())
     }
 
-    /// The stub for the next call, for what this type has no method for.
+    /// A stub for the next call, without the client's credentials.
     ///
     /// # Errors
     ///
-    /// When the router's address is none.
+    /// If the router's address is invalid.
     pub fn stub(&self) -> Result<QueryClient<Channel>, Status> {
+        Ok(QueryClient::new(self.channel()?).max_decoding_message_size(ANSWER_BYTES))
+    }
+
+    /// A stub for the next call, for the operations that this type has no method for.
+    ///
+    /// # Errors
+    ///
+    /// If the router's address is invalid.
+    pub fn signed_stub(&self) -> Result<SignedStub, Status> {
+        Ok(QueryClient::new(self.signed_channel()?).max_decoding_message_size(ANSWER_BYTES))
+    }
+
+    /// The connection for the next call, for other services on an actor's port.
+    ///
+    /// # Errors
+    ///
+    /// If the router's address is invalid.
+    pub fn signed_channel(&self) -> Result<InterceptedService<Channel, Signature>, Status> {
+        Ok(InterceptedService::new(
+            self.channel()?,
+            self.signature.clone(),
+        ))
+    }
+
+    fn channel(&self) -> Result<Channel, Status> {
         let address = self.router.next_address();
         let mut connections = self.connections.lock();
-        if let Some(stub) = connections.get(&address) {
-            return Ok(stub.clone());
+        if let Some(channel) = connections.get(&address) {
+            return Ok(channel.clone());
         }
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint
@@ -120,14 +186,13 @@ impl Client {
             }
             None => endpoint.connect_lazy(),
         };
-        let stub = QueryClient::new(channel).max_decoding_message_size(ANSWER_BYTES);
-        connections.insert(address, stub.clone());
-        Ok(stub)
+        connections.insert(address, channel.clone());
+        Ok(channel)
     }
 
     fn saw(&self, seen: &Session) {
         if let Some(session) = &self.session {
-            // Calls that were under way together have seen different things: both count.
+            // Concurrent calls return different tokens, so they are merged.
             let mut session = session.lock();
             *session = join(&session, seen);
         }
@@ -137,13 +202,13 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Status> {
         let request = pb::GetRequest {
             key: key.into(),
             session: self.session(),
         };
-        let response = self.stub()?.get(request).await?.into_inner();
+        let response = self.signed_stub()?.get(request).await?.into_inner();
         self.saw(&response.session);
         Ok(Some(response.value).filter(|_| response.found))
     }
@@ -152,14 +217,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Status> {
         let request = pb::PutRequest {
             key: key.into(),
             value: value.into(),
             session: self.session(),
         };
-        let response = self.stub()?.put(request).await?.into_inner();
+        let response = self.signed_stub()?.put(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
     }
@@ -168,22 +233,22 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), Status> {
         let request = pb::DeleteRequest {
             key: key.into(),
             session: self.session(),
         };
-        let response = self.stub()?.delete(request).await?.into_inner();
+        let response = self.signed_stub()?.delete(request).await?.into_inner();
         self.saw(&response.session);
         Ok(())
     }
 
-    /// Lists the keys with a prefix, in order: one page, behind `after`, and whether more follow.
+    /// Lists the keys with a prefix, in order: one page after `after`, and whether more follow.
     ///
     /// # Errors
     ///
-    /// What the actor or the network says.
+    /// Returns the status of a refused or failed call.
     pub async fn list(
         &self,
         prefix: impl Into<Bytes>,
@@ -195,7 +260,7 @@ impl Client {
             limit: 0,
             session: self.session(),
         };
-        let response = self.stub()?.list(request).await?.into_inner();
+        let response = self.signed_stub()?.list(request).await?.into_inner();
         self.saw(&response.session);
         let entries = response
             .entries
@@ -218,7 +283,7 @@ pub fn idempotent<T>(message: T, key: &str) -> Result<Request<T>, Status> {
     Ok(request)
 }
 
-/// What either session has seen.
+/// Merges two session tokens.
 fn join(one: &Session, other: &Session) -> Session {
     let (Ok(mut joined), Ok(other)) = (
         geo_core::Session::decode(one),

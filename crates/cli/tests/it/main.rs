@@ -20,6 +20,7 @@ mod commands;
 mod console;
 mod faults;
 mod geo;
+mod geo_users;
 mod kmeans;
 mod kmeans_tables;
 mod leases;

@@ -102,8 +102,8 @@ impl Pair {
             self.log.push(record);
             self.region.on_durable(ticket);
         }
-        while let Some((_, down)) = self.region.poll_down() {
-            self.replica.take(down);
+        while let Some((_, down, share)) = self.region.poll_update() {
+            self.replica.update(down, share);
         }
         while self.replica.merge(1_000, |_, _| {}) {}
         for change in self.replica.take_back(moment.wall_ms) {
@@ -201,8 +201,13 @@ impl World {
 
     /// Has a region start again with an old copy of what was on its disk.
     pub(crate) fn restore(&mut self, name: &str, copy: Vec<Record>) {
+        self.restore_joining(name, copy, &[]);
+    }
+
+    /// As `restore`, with addresses in `--join`.
+    pub(crate) fn restore_joining(&mut self, name: &str, copy: Vec<Record>, joins: &[&str]) {
         self.pairs.get_mut(name).unwrap().log = copy;
-        self.begin_again(name, false, &[]);
+        self.begin_again(name, false, joins);
     }
 
     fn begin_again(&mut self, name: &str, proven: bool, joins: &[&str]) {

@@ -8,8 +8,8 @@ use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Space, State, Status, Up,
-    Vector, Warning,
+    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Share, Space, State, Status,
+    Up, Vector, Warning,
 };
 
 use crate::actors::{Journal, Net, QueryMessage, Wall};
@@ -37,6 +37,14 @@ pub struct Health {
     pub known: Vector,
 }
 
+/// The state of a region at one moment.
+#[derive(Debug)]
+pub struct Snapshot {
+    pub(crate) table: geo_core::Table,
+    /// The version vectors and clock corrections that belong to the table.
+    pub(crate) vectors: Record,
+}
+
 /// What the hub can be told.
 #[derive(Debug)]
 pub enum HubMessage {
@@ -58,6 +66,8 @@ pub enum HubMessage {
     Health(Reply<Health>),
     /// Sessions at an actor are waiting for these writes.
     Missing(usize, Vector),
+    /// Requests a snapshot with every write that the region has acknowledged.
+    Snapshot(Reply<Snapshot>),
 }
 
 /// Only packets travel.
@@ -79,7 +89,7 @@ pub struct Hub {
     region: Region,
     actors: Vec<ActorRef<QueryMessage>>,
     /// Messages that found a full mailbox; at most one for each actor.
-    stuck: Vec<Option<(Down, Access)>>,
+    stuck: Vec<Option<(Down, Share, Access)>>,
     journal: Option<Arc<dyn Journal>>,
     /// Records that wait for the disk to have room.
     unwritten: VecDeque<(u64, Bytes)>,
@@ -89,6 +99,8 @@ pub struct Hub {
     /// After a refusal nothing is written until some time has passed.
     pauses: bool,
     checkpoint: Checkpoint,
+    /// Requests for snapshots that wait for the actors to report their writes.
+    snapshots: Vec<Reply<Snapshot>>,
     net: Arc<dyn Net>,
     wall: Wall,
     aside: u64,
@@ -130,6 +142,7 @@ impl Hub {
             refused: VecDeque::new(),
             pauses: false,
             checkpoint: Checkpoint::None,
+            snapshots: Vec::new(),
             net,
             wall,
             aside: 0,
@@ -185,15 +198,15 @@ impl Hub {
                 self.writing.extend(self.unwritten.pop_front());
             }
         }
-        while let Some((at, down)) = self.region.poll_down() {
-            self.stuck[at] = Some((down, self.region.access()));
+        while let Some((at, down, share)) = self.region.poll_update() {
+            self.stuck[at] = Some((down, share, self.region.access()));
         }
         for (actor, stuck) in self.actors.iter().zip(&mut self.stuck) {
-            if let Some((down, access)) = stuck.take()
-                && let Err(TellError::Full(QueryMessage::Update(down, access))) =
-                    context.tell(actor, QueryMessage::Update(down, access))
+            if let Some((down, share, access)) = stuck.take()
+                && let Err(TellError::Full(QueryMessage::Update(down, share, access))) =
+                    context.tell(actor, QueryMessage::Update(down, share, access))
             {
-                *stuck = Some((down, access));
+                *stuck = Some((down, share, access));
             }
         }
         while let Some((address, packet)) = self.region.poll_packet() {
@@ -234,27 +247,21 @@ impl Hub {
                     return Work::Done;
                 }
                 journal.begin_checkpoint(*position);
-                let known = Record {
-                    known: self.region.known().clone(),
-                    collected: self.region.collected().clone(),
-                    shifts: self.region.shifts().cloned().collect(),
-                    ..Record::default()
-                };
-                if journal.add_to_checkpoint(&known.encode()) {
+                if journal.add_to_checkpoint(&vectors(&self.region).encode()) {
                     self.checkpoint = Checkpoint::Writes(Space::Value, None);
                 }
                 Work::More
             }
             Checkpoint::Writes(space, after) => {
-                let entries = (self.region.table()).changes(*space, b"", after.as_deref());
+                let rows = (self.region.table()).rows(*space, b"", after.as_deref());
+                let entries = rows.map(|row| row.to_change());
                 let mut bytes = 0;
-                let fits = |change: &&Change| {
+                let fits = |change: &Change| {
                     let is_first = bytes == 0;
                     bytes += change.bytes();
                     is_first || bytes <= STEP_BYTES
                 };
-                let changes: Vec<Change> =
-                    entries.take(STEP_KEYS).take_while(fits).cloned().collect();
+                let changes: Vec<Change> = entries.take(STEP_KEYS).take_while(fits).collect();
                 if let Some(last) = changes.last().map(|change| change.key.name.clone()) {
                     let record = Record {
                         changes,
@@ -273,6 +280,15 @@ impl Hub {
                 Work::More
             }
         }
+    }
+}
+
+fn vectors(region: &Region) -> Record {
+    Record {
+        known: region.known().clone(),
+        collected: region.collected().clone(),
+        shifts: region.shifts().cloned().collect(),
+        ..Record::default()
     }
 }
 
@@ -337,6 +353,10 @@ impl Actor for Hub {
                     let _is_full = context.tell(actor, QueryMessage::Lost(lost)).is_err();
                 }
             }
+            HubMessage::Snapshot(reply) => {
+                self.snapshots.push(reply);
+                self.region.ask_actors();
+            }
             HubMessage::Notes(reply) => reply.send(self.region.notes().cloned().collect()),
             HubMessage::Forget(region, reply) => reply.send(self.region.forget(moment, &region)),
         }
@@ -345,6 +365,10 @@ impl Actor for Hub {
 
     fn after_batch(&mut self, context: &mut Context<'_, HubMessage>) -> Result<Work, Failure> {
         self.carry_out(context);
+        while let Some(reply) = self.snapshots.pop_if(|_| self.region.have_answered()) {
+            let (table, vectors) = (self.region.table().clone(), vectors(&self.region));
+            reply.send(Snapshot { table, vectors });
+        }
         Ok(self.write_checkpoint())
     }
 }

@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod transaction;
 mod waiting;
 
 use core::time::Duration;
@@ -10,8 +11,8 @@ use std::sync::Arc;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, AccountError, Applied, Change, Down, Entry, GAP, Identity, Key, LostWrites, Record,
-    Replica, Session, Space, Time, Up, member,
+    Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
+    Replica, Row, Session, Share, Space, Time, Up, member,
 };
 use parking_lot::Mutex;
 use stdx::Instant;
@@ -21,9 +22,12 @@ use crate::actors::{
     Answer, Answers, Batch, Collection, Event, HubMessage, Journal, Operation, Refusal, Wall,
 };
 use idempotency::outcome_of;
+pub(crate) use transaction::Mode;
+pub use transaction::Transaction;
+use transaction::Transactions;
 use waiting::Call;
 
-/// Changes merged before clients have their turn again.
+/// Changes merged before clients have their turn again, plus two for each of their operations.
 const STEP_CHANGES: usize = 256;
 
 /// Bytes of changes in one record, unless one call has more.
@@ -51,7 +55,7 @@ pub enum QueryMessage {
     /// `Deposit`, `Spend` or `Transfer`.
     Serve(Batch, Option<Bytes>),
     /// Changes from the region, and what the actor may serve once it has merged them.
-    Update(Down, Access),
+    Update(Down, Share, Access),
     /// Writes that sessions need not wait for.
     Lost(LostWrites),
     /// News of the region.
@@ -64,6 +68,10 @@ pub enum QueryMessage {
     IsReady(Reply<()>),
     /// A copy of everything, for tests of all kinds.
     Inspect(Reply<geo_core::Table>),
+    /// Runs a function on the Redis keyspace.
+    Transact(Transaction),
+    /// Replaces the subscriber that is notified when users may have changed.
+    WatchUsers(mpsc::Sender<()>),
     /// Some time has passed.
     Tick,
 }
@@ -102,9 +110,12 @@ pub struct Query {
     /// The access that takes effect once the message with this number is merged.
     next_access: Option<(u64, Access)>,
     watchers: Vec<(Bytes, mpsc::Sender<Event>)>,
+    transactions: Transactions,
     waiting_for_ready: Vec<Reply<()>>,
     /// Other regions' wishes that have come.
     wishes: BTreeSet<Bytes>,
+    /// Client operations since the last merge step.
+    served: usize,
 }
 
 /// A batch with writes, to be finished once they are durable.
@@ -163,9 +174,11 @@ impl Query {
             keys_in_flight: BTreeSet::new(),
             access: Access::Full,
             next_access: None,
+            transactions: Transactions::default(),
             watchers: Vec::new(),
             waiting_for_ready: Vec::new(),
             wishes: BTreeSet::new(),
+            served: 0,
         }
     }
 
@@ -176,6 +189,7 @@ impl Query {
         batch: Batch,
         once: Option<(Bytes, Vec<u8>)>,
     ) {
+        self.purge_expired(context, &batch.operations);
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
             Err(refusal) => return batch.reply.send(Err(refusal)),
@@ -198,12 +212,12 @@ impl Query {
 
     /// Takes changes from the region. A restriction applies at once, a relaxation only when the
     /// replica has caught up.
-    fn update(&mut self, down: Down, access: Access) {
+    fn update(&mut self, down: Down, share: Share, access: Access) {
         // A message for the actor that ran here before a panic is obsolete.
         if down.start == self.start {
-            self.access = self.access.min(access);
+            self.set_access(self.access.min(access));
             self.next_access = down.known.is_some().then_some((down.number, access));
-            self.replica.take(down);
+            self.replica.update(down, share);
         }
     }
 
@@ -231,6 +245,7 @@ impl Query {
             return Err(Refusal::Busy);
         }
         let wall = if writes { (self.wall)() } else { 0 };
+        self.served += operations.len();
         let mut steps = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter();
         while let [_, rest @ ..] = operations.as_slice() {
@@ -261,6 +276,7 @@ impl Query {
             }
             Operation::Add(counter, by) => {
                 let (change, total) = replica.add(wall, &counter, by).map_err(overflow)?;
+                let total = total.saturating_sub(self.expired_count(&counter));
                 Step::Write(change, None, Answer::Number(total))
             }
             Operation::Deposit(account, amount) => {
@@ -326,7 +342,7 @@ impl Query {
                     }
                     answer
                 }
-                Step::Read(operation) => self.read(operation, &mut session),
+                Step::Read(operation) => self.read_unexpired(operation, &mut session),
             });
         }
         if let Some(key) = idempotency_key {
@@ -346,47 +362,43 @@ impl Query {
         let key = change.key.clone();
         let is_news = matches!(self.replica.commit(change), Applied::Won(_));
         // What the key holds now, whoever wrote that.
-        let entry = self.replica.table().get(key.space, &key.name);
-        let value = entry.and_then(|entry| entry.value.clone());
+        let row = self.replica.table().row(key.space, &key.name);
+        let value = row.and_then(|row| row.to_value());
         tell_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
     }
 
     fn read(&self, operation: Operation, session: &mut Session) -> Answer {
         let replica = &self.replica;
-        let mut see = |entry: &Entry| {
-            session.seen.raise(entry.stamp.origin, entry.stamp.time);
+        let mut see = |row: &Row<'_>| {
+            session.seen.raise(row.stamp.origin, row.stamp.time);
         };
         match operation {
             Operation::Get(key) => {
-                let entry = replica.get(&key);
-                entry.into_iter().for_each(&mut see);
-                Answer::Value(entry.and_then(|entry| entry.value.clone()))
+                let row = replica.row(&key).inspect(&mut see);
+                Answer::Value(row.and_then(|row| row.to_value()))
             }
             Operation::List(prefix, after, limit) => {
-                let all = replica
-                    .table()
-                    .range(Space::Value, &prefix, after.as_deref());
-                let live = all.filter_map(|(key, entry)| Some((key, entry, entry.value.as_ref()?)));
+                let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
                 let (mut page, mut bytes) = (Vec::new(), 0);
-                for (key, entry, value) in live {
+                for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
                     if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(entry);
-                    bytes += key.len() + value.len();
-                    page.push((key.clone(), value.clone()));
+                    see(&row);
+                    bytes += row.name.len() + value.len();
+                    page.push((row.to_name(), value));
                 }
                 Answer::Entries(page, false)
             }
             Operation::Members(set, after) => {
                 let (mut page, mut bytes) = (Vec::new(), 0);
-                for (name, entry) in replica.members(&set, after.as_deref()) {
+                for (name, row) in replica.member_rows(&set, after.as_deref()) {
                     if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
                         return Answer::Entries(page, true);
                     }
-                    see(entry);
+                    see(&row);
                     bytes += name.len();
-                    page.push((name, Bytes::new()));
+                    page.push((Bytes::copy_from_slice(name), Bytes::new()));
                 }
                 Answer::Entries(page, false)
             }
@@ -478,6 +490,7 @@ impl Query {
             self.keys_in_flight.clear();
             self.replica.recount();
         }
+        self.restage();
     }
 
     /// Tells the region what is new here.
@@ -526,9 +539,13 @@ impl Query {
     fn merge(&mut self) -> bool {
         let (watchers, wishes) = (&mut self.watchers, &mut self.wishes);
         let answers_wishes = self.at == 0;
-        let more = self.replica.merge(STEP_CHANGES, |key, entry| {
-            if key.space == Space::Wish && answers_wishes {
+        let count = STEP_CHANGES + 2 * core::mem::take(&mut self.served);
+        let more = self.replica.merge(count, |key, entry| {
+            if key.space == Space::Wish && answers_wishes && !geo_redis::is_expiry_record(key) {
                 wishes.insert(key.name.clone());
+            }
+            if geo_redis::is_user_record(key) {
+                self.transactions.notify();
             }
             if !watchers.is_empty() {
                 tell_watchers(watchers, key, entry.value.as_ref(), (false, true));
@@ -536,7 +553,7 @@ impl Query {
         });
         let taken = self.replica.taken();
         if let Some((_, access)) = self.next_access.take_if(|(number, _)| *number <= taken) {
-            self.access = access;
+            self.set_access(access);
         }
         if !more && self.replica.is_ready() {
             for reply in self.waiting_for_ready.drain(..) {
@@ -544,6 +561,11 @@ impl Query {
             }
         }
         more
+    }
+
+    fn check_clock(&mut self, context: &Context<'_, QueryMessage>) {
+        let (now, wall_ms) = (context.now(), (self.wall)());
+        self.replica.on_time(Moment { now, wall_ms });
     }
 
     /// Gives other regions coins that they lack.
@@ -580,6 +602,7 @@ impl Actor for Query {
         context: &mut Context<'_, QueryMessage>,
         message: QueryMessage,
     ) -> Result<(), Failure> {
+        self.check_clock(context);
         let call = |batch, is_remote, idempotency_key| Call {
             batch,
             is_remote,
@@ -589,8 +612,8 @@ impl Actor for Query {
         match message {
             QueryMessage::Run(batch) => self.run(context, call(batch, false, None)),
             QueryMessage::Serve(batch, key) => self.run(context, call(batch, true, key)),
-            QueryMessage::Down(down) => self.update(down, Access::Full),
-            QueryMessage::Update(down, access) => self.update(down, access),
+            QueryMessage::Down(down) => self.update(down, Share::default(), Access::Full),
+            QueryMessage::Update(down, share, access) => self.update(down, share, access),
             QueryMessage::Lost(lost) => self.replica.write_off(&lost),
             QueryMessage::Written(ticket, outcome) => self.on_written(ticket, &outcome),
             QueryMessage::Watch(prefix, to) => {
@@ -605,6 +628,8 @@ impl Actor for Query {
                 }
             }
             QueryMessage::Inspect(reply) => reply.send(self.replica.table().clone()),
+            QueryMessage::Transact(transaction) => self.transact(context, transaction),
+            QueryMessage::WatchUsers(subscriber) => self.transactions.users = Some(subscriber),
             QueryMessage::Tick => {
                 self.report(context);
                 self.retry(context);
@@ -620,6 +645,7 @@ impl Actor for Query {
     fn after_batch(&mut self, context: &mut Context<'_, QueryMessage>) -> Result<Work, Failure> {
         let taken = self.replica.taken();
         let more = self.merge();
+        self.check_clock(context);
         if self.replica.taken() != taken && !self.waiting.is_empty() {
             self.retry(context);
         }

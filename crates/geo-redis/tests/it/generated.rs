@@ -1,0 +1,89 @@
+//! Seeded histories: convergence, harmless reclamation, and arbitrary requests.
+
+use geo_redis::catalogue;
+use stdx::Prng;
+
+use crate::region::{Region, heal};
+
+const STATE: &str = "KEYS *; DBSIZE; GET a; SMEMBERS a; PTTL a; GET b; SMEMBERS b; PTTL b";
+
+const WRITES: [&str; 10] = [
+    "SET _ 5",
+    "SET _ text PX 40",
+    "INCR _",
+    "INCRBY _ 10",
+    "SADD _ x",
+    "SADD _ y",
+    "SREM _ x",
+    "DEL _",
+    "PEXPIRE _ 30",
+    "PERSIST _",
+];
+
+fn write(random: &mut Prng) -> String {
+    WRITES[random.index(WRITES.len())].replace('_', ["a", "b"][random.index(2)])
+}
+
+#[test]
+fn regions_converge_and_reclaim_everything_that_was_deleted() {
+    for seed in 0..200 {
+        let mut random = Prng::from_seed(seed);
+        let mut regions = [0, 1, 2].map(Region::new);
+        let mut horizon_ms = 0;
+        for ms in (10..1_000).step_by(10) {
+            let at = random.index(3);
+            match random.below(8) {
+                0 => {
+                    heal(&mut regions.each_mut());
+                    horizon_ms = ms;
+                    let states = regions.each_mut().map(|it| it.run(ms, STATE));
+                    assert!(states.iter().all(|it| *it == states[0]), "seed {seed}");
+                }
+                1 => {
+                    let before = regions[at].run(ms, STATE);
+                    regions[at].reclaim(ms, horizon_ms);
+                    assert_eq!(regions[at].run(ms, STATE), before, "seed {seed} at {ms}");
+                }
+                _ => drop(regions[at].run(ms, &write(&mut random))),
+            }
+        }
+        heal(&mut regions.each_mut());
+        regions[0].run(2_000, "DEL a b");
+        regions[0].reclaim(4_000, 3_000);
+        assert_eq!(regions[0].live_registers(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_pipeline_has_the_replies_of_its_commands_run_one_by_one() {
+    for seed in 0..100 {
+        let mut random = Prng::from_seed(seed);
+        let (mut batched, mut single) = (Region::new(0), Region::new(0));
+        for ms in (0..200).step_by(20) {
+            let commands = format!("{}; {}; {STATE}", write(&mut random), write(&mut random));
+            let replies: Vec<_> = commands.split(';').map(|it| single.run(ms, it)).collect();
+            assert_eq!(
+                batched.run(ms, &commands),
+                replies.join("; "),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn every_request_gets_exactly_one_reply() {
+    let words = "a b 0 1 -1 3 9223372036854775807 -9223372036854775808 EX PXAT KEEPTTL PERSIST NX \
+                 GT MATCH COUNT TYPE * AUTH SETNAME default get acl lib-name @all é";
+    let words: Vec<&str> = words.split(' ').collect();
+    let (mut random, mut region) = (Prng::from_seed(1), Region::new(0));
+    for ms in 0..30_000 {
+        let name = catalogue().name(random.index(catalogue().len()));
+        let mut command = name.replace('|', " ");
+        for _ in 0..random.below(6) {
+            command = format!("{command} {}", words[random.index(words.len())]);
+        }
+        // `run` asserts the number of replies.
+        region.run(ms, &command);
+    }
+}

@@ -1,0 +1,7 @@
+//! Concurrent Redis commands in several regions converge to what `docs/geo-redis.md` states.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod generated;
+mod region;
+mod stories;

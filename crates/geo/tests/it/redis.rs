@@ -1,0 +1,283 @@
+//! The Redis frontend: connections, limits, durability, and its relation to the native protocol.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use geo::{Options, StartError, proto as pb};
+use resp::{Value, ValueDecoder, encode_request};
+use testkit::clock::{go_virtual, within};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+
+use crate::regions::{REMOTE, Region, eventually, everything};
+
+/// A Redis connection.
+pub(crate) struct Redis {
+    pub(crate) stream: TcpStream,
+    input: BytesMut,
+    decoder: ValueDecoder,
+}
+
+impl Redis {
+    pub(crate) async fn at(address: SocketAddr) -> Self {
+        let stream = TcpStream::connect(address).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self {
+            stream,
+            input: BytesMut::new(),
+            decoder: ValueDecoder::new(),
+        }
+    }
+
+    pub(crate) async fn of(region: &Region) -> Self {
+        Self::at(region.server.resp_address().unwrap()).await
+    }
+
+    /// The next reply, or `None` once the connection is closed.
+    pub(crate) async fn next(&mut self) -> Option<Value> {
+        loop {
+            if let Some(value) = self.decoder.decode(&mut self.input).unwrap() {
+                return Some(value);
+            }
+            let read = within("a reply", self.stream.read_buf(&mut self.input)).await;
+            read.ok().filter(|count| *count > 0)?;
+        }
+    }
+
+    /// Sends commands, separated by `;`, in one write.
+    pub(crate) async fn replies(&mut self, commands: &str) -> Vec<Value> {
+        let mut output = BytesMut::new();
+        for command in commands.split(';') {
+            encode_request(&mut output, &command.split_whitespace().collect::<Vec<_>>());
+        }
+        self.stream.write_all(&output).await.unwrap();
+        let mut replies = Vec::new();
+        for _ in commands.split(';') {
+            replies.push(self.next().await.unwrap());
+        }
+        replies
+    }
+
+    /// As [`replies`](Self::replies), as text. Of an error it has only the code.
+    pub(crate) async fn ask(&mut self, commands: &str) -> String {
+        let replies = self.replies(commands).await;
+        replies.iter().map(show).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Repeats commands until they get these replies.
+    pub(crate) async fn await_replies(&mut self, commands: &str, expected: &str) {
+        let limit = 10 * REMOTE;
+        eventually(limit, commands, async || {
+            self.ask(commands).await == expected
+        })
+        .await;
+    }
+}
+
+fn show(value: &Value) -> String {
+    match value {
+        Value::Null => "nil".to_owned(),
+        Value::Integer(number) => number.to_string(),
+        Value::Simple(text) | Value::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
+        Value::Error(text) => String::from_utf8_lossy(text).split(' ').take(1).collect(),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(show).collect::<Vec<_>>().join(" "))
+        }
+        other => format!("{other:?}"),
+    }
+}
+
+/// Starts a region with a Redis listener, once an earlier one has released its directory.
+pub(crate) async fn start(name: &str, joins: &[&Region], dir: Option<&Path>) -> Region {
+    let started = std::time::Instant::now();
+    loop {
+        let change = |options: &mut Options| {
+            options.resp_listen = Some("127.0.0.1:0".to_owned());
+            options.data_dir = dir.map(Path::to_owned);
+        };
+        match Region::try_start_with(name, 2, joins, change).await {
+            Err(StartError::Journal(_)) if started.elapsed() < testkit::DEADLINE => {
+                sleep(Duration::from_millis(10)).await;
+            }
+            started => return started.unwrap(),
+        }
+    }
+}
+
+/// Two regions that have loaded the store.
+pub(crate) async fn pair() -> [Region; 2] {
+    let eu = start("eu", &[], None).await;
+    let us = start("us", &[&eu], None).await;
+    Redis::of(&us).await.await_replies("DBSIZE", "0").await;
+    eu.meet(1).await;
+    [eu, us]
+}
+
+pub(crate) fn partition(regions: &[Region], is_on: bool) {
+    regions.iter().for_each(|region| region.relay.block(is_on));
+}
+
+#[tokio::test]
+async fn concurrent_increments_are_distinct_and_survive_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let region = start("eu", &[], Some(dir.path())).await;
+    let mut clients = tokio::task::JoinSet::new();
+    for _ in 0..8 {
+        let mut redis = Redis::of(&region).await;
+        clients.spawn(async move {
+            let mut replies = Vec::new();
+            for _ in 0..10 {
+                replies.push(redis.ask("INCR n; INCR n; INCR n").await);
+            }
+            replies.join("; ")
+        });
+    }
+    let replies = clients.join_all().await.join("; ");
+    let mut numbers: Vec<u32> = replies.split("; ").map(|it| it.parse().unwrap()).collect();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=240));
+    let writes = "SET k v PXAT 4000000000000; SADD s a b; SREM s a; INCR d; DEL d";
+    Redis::of(&region).await.ask(writes).await;
+    drop(region);
+    let region = start("eu", &[], Some(dir.path())).await;
+    let mut redis = Redis::of(&region).await;
+    let replies = redis.ask("INCR n; PEXPIRETIME k; SMEMBERS s; INCR d").await;
+    assert_eq!(replies, "241; 4000000000000; [b]; 1");
+}
+
+#[tokio::test]
+async fn both_protocols_share_values_counters_sets_and_expiry() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, client) = (Redis::of(&region).await, region.client(0));
+    let add = async |amount| {
+        let counter = "n".into();
+        let mut stub = client.stub().unwrap();
+        let added = stub.add(pb::AddRequest { counter, amount }).await;
+        added.unwrap().into_inner().total
+    };
+    client.put("k", "native").await.unwrap();
+    assert_eq!(add(5).await, 5);
+    assert_eq!(redis.ask("GET k; INCR n").await, "native; 6");
+    assert_eq!(add(1).await, 7);
+    assert_eq!(redis.ask("DEL n; SET @k v").await, "1; ERR");
+    assert_eq!(add(2).await, 2);
+    redis.ask("EXPIRE k 1; EXPIRE n 1; SET z kept").await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(client.get("k").await.unwrap(), None);
+    assert_eq!(everything(&client).await, [("z".into(), "kept".into())]);
+    assert_eq!(add(3).await, 3);
+    assert_eq!(redis.ask("GET n; TTL n").await, "3; -1");
+}
+
+#[tokio::test]
+async fn expired_keys_are_reclaimed_but_not_during_a_partition() {
+    go_virtual();
+    let regions = pair().await;
+    let [eu, us] = &regions;
+    let (mut at_eu, mut at_us) = (Redis::of(eu).await, Redis::of(us).await);
+    at_eu.ask("SET a 1 EX 10; SET b 1 EX 10").await;
+    at_us.await_replies("DBSIZE", "2").await;
+    partition(&regions, true);
+    assert_eq!(at_us.ask("SET b kept").await, "OK");
+    sleep(Duration::from_secs(40)).await;
+    assert_eq!(
+        (&*at_eu.ask("DBSIZE").await, eu.status().await.keys),
+        ("0", 2)
+    );
+    partition(&regions, false);
+    for region in &regions {
+        eventually(Duration::from_secs(90), "it is reclaimed", async || {
+            sleep(Duration::from_secs(1)).await;
+            let status = region.status().await;
+            (status.keys, status.deleted) == (1, 0)
+        })
+        .await;
+        assert_eq!(Redis::of(region).await.ask("MGET a b").await, "[nil kept]");
+    }
+}
+
+#[tokio::test]
+async fn commands_that_need_coordination_are_refused_with_the_reason() {
+    let region = start("eu", &[], None).await;
+    let mut redis = Redis::of(&region).await;
+    for command in ["SET k v NX EX 5", "SETNX k v", "WATCH k", "MULTI", "SPOP s"] {
+        let reply = format!("{:?}", redis.replies(command).await);
+        assert!(
+            reply.contains("needs coordination between regions"),
+            "{reply}"
+        );
+    }
+    let replies = redis
+        .ask("SET a 1; MULTI; SET k v; EXEC; GET k; GET a")
+        .await;
+    assert_eq!(replies, "OK; ERR; ERR; ERR; nil; 1");
+}
+
+#[tokio::test]
+async fn limits_are_refused_and_the_connection_goes_on() {
+    let region = start("eu", &[], None).await;
+    let mut redis = Redis::of(&region).await;
+    let (key, value) = ("k".repeat(64 << 10), "v".repeat(1 << 20));
+    let commands = format!("SET {key} {value}; SET {key}k v; SET k {value}v; SADD s {key}k");
+    assert_eq!(redis.ask(&commands).await, "OK; ERR; ERR; ERR");
+    let replies = redis
+        .ask(&format!("SET k {value}; GET k; GET k; GET k; INCR n"))
+        .await;
+    assert!(replies == format!("OK; {value}; {value}; {value}; 1"));
+    redis
+        .stream
+        .write_all(b"POST / HTTP/1.1\r\nDEL k\r\n")
+        .await
+        .unwrap();
+    assert_eq!(redis.next().await, None);
+}
+
+#[tokio::test]
+async fn a_loading_region_says_so() {
+    let eu = start("eu", &[], None).await;
+    eu.relay.block(true);
+    let us = start("us", &[&eu], None).await;
+    let mut redis = Redis::of(&us).await;
+    let replies = redis
+        .ask("GET k; INCR n; PING; ACL SETUSER eve on nopass +@all")
+        .await;
+    assert_eq!(replies, "LOADING; LOADING; PONG; ERR");
+    assert!(redis.ask("INFO persistence").await.contains("loading:1"));
+}
+
+#[tokio::test]
+async fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let region = start("eu", &[], None).await;
+    let mut redis = Redis::of(&region).await;
+    // Both directions exceed what the sockets buffer.
+    let echo = format!("ECHO {}", "v".repeat(1 << 20));
+    let pipeline = vec![echo; 48].join(";");
+    let replies = within("the pipeline", redis.replies(&pipeline)).await;
+    assert_eq!(replies.len(), 48);
+}
+
+#[tokio::test]
+async fn client_quotas_apply() {
+    let region = Region::start_with("eu", 1, &[], |options| {
+        options.resp_listen = Some("127.0.0.1:0".to_owned());
+        options.client_allowance.connections = Some(1);
+        options.client_allowance.memory = Some(10_000);
+    })
+    .await;
+    let mut first = Redis::of(&region).await;
+    assert_eq!(first.ask("PING").await, "PONG");
+    assert_eq!(Redis::of(&region).await.next().await, None);
+    let request = format!("*2\r\n$4\r\nECHO\r\n$99999\r\n{}", "v".repeat(20_000));
+    first.stream.write_all(request.as_bytes()).await.unwrap();
+    // The close may overtake the error.
+    while let Some(reply) = first.next().await {
+        assert!(
+            format!("{reply:?}").contains("--client-memory"),
+            "{reply:?}"
+        );
+    }
+}
