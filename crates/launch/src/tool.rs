@@ -1,0 +1,47 @@
+//! Running a scheduler's command-line client.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use crate::LaunchError;
+
+/// How long one call may take.
+const TIMEOUT: Duration = Duration::from_mins(2);
+
+/// Runs a program with `input` as its standard input, and returns its standard output.
+pub(crate) async fn call(
+    program: &str,
+    args: &[String],
+    input: &str,
+) -> Result<String, LaunchError> {
+    let mut child = Command::new(program)
+        .args(args)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        // Ctrl-C is handled by the parent, which still needs the client to clean up.
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(LaunchError::of(format!("run {program} (is it on PATH?)")))?;
+    let mut stdin = child.stdin.take().expect("it is piped");
+    let write = async move { stdin.write_all(input.as_bytes()).await };
+    let both = async { tokio::join!(write, child.wait_with_output()) };
+    let (written, output) = tokio::time::timeout(TIMEOUT, both)
+        .await
+        .map_err(|_| LaunchError(format!("{program} did not finish within {TIMEOUT:?}")))?;
+    let output = output.map_err(LaunchError::of(format!("run {program}")))?;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(LaunchError(format!(
+            "{program} failed ({}): {}",
+            output.status,
+            message.trim()
+        )));
+    }
+    written.map_err(LaunchError::of(format!("write to {program}")))?;
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
