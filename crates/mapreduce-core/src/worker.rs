@@ -108,6 +108,17 @@ impl Job {
         self.step();
     }
 
+    /// Changes how many attempts this job may run on a worker that it shares with other jobs.
+    /// Running attempts are not preempted. The limit applies from the next input on.
+    pub fn set_slots(&mut self, worker: WorkerId, slots: u32) {
+        if let Some(found) = self.workers.get_mut(&worker) {
+            found.slots = slots.max(1);
+        }
+        if let Some((early, _)) = self.early.get_mut(&worker) {
+            *early = slots;
+        }
+    }
+
     pub(crate) fn register(&mut self, id: WorkerId, slots: u32, held: &[Held]) {
         let now = self.now;
         let worker = self

@@ -7,6 +7,7 @@ use crate::function::Job;
 use crate::settings;
 use crate::spec::Args;
 
+mod convert;
 mod distinct;
 mod grep;
 mod groupby;
@@ -26,6 +27,11 @@ type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;
 
 /// By name: what it does, the arguments that it takes, how it is made.
 const JOBS: &[(&str, &[&str], Factory)] = &[
+    (
+        "convert",
+        &["delimiter", "null", "output", convert::TYPES],
+        convert::make,
+    ),
     ("distinct", &[], distinct::make),
     ("grep", &["pattern"], grep::make),
     (
@@ -62,8 +68,8 @@ pub(crate) fn resolve(name: &str, args: &Args) -> Result<Arc<dyn Job>, SpecError
             known: known.join(", "),
         });
     };
-    let is_known =
-        |arg: &str| known.contains(&arg) || [settings::HEADER, settings::PLAN].contains(&arg);
+    let settings = [settings::HEADER, settings::PLAN, settings::MAP_ONLY];
+    let is_known = |arg: &str| known.contains(&arg) || settings.contains(&arg);
     if let Some(unknown) = args.keys().find(|arg| !is_known(arg)) {
         let reason = format!("it has no such argument; it has [{}]", known.join(", "));
         return Err(SpecError::argument(job, unknown, &reason));

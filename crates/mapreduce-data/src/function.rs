@@ -36,6 +36,17 @@ pub trait Mapper {
     /// What the function itself finds wrong, or [`Stopped`] as it came from `out`.
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError>;
 
+    /// Offers the task's next split. If the mapper accepts, it receives that split's records too;
+    /// otherwise it is finished and a new one is made.
+    ///
+    /// # Errors
+    ///
+    /// When the split can't be read.
+    fn continue_with(&mut self, split: &Split) -> Result<bool, TaskError> {
+        let _ = split;
+        Ok(false)
+    }
+
     /// Called after the last record.
     ///
     /// # Errors
@@ -133,6 +144,18 @@ pub trait Output {
     ///
     /// When the task can't go on: return it.
     fn write_line(&mut self, line: &[u8]) -> Result<(), Stopped>;
+
+    /// Appends bytes that hold `records` records to a Parquet output file. For the built-in job
+    /// `convert`; a task writes either lines or this.
+    ///
+    /// # Errors
+    ///
+    /// When the task can't go on, or this output is not a file.
+    #[doc(hidden)]
+    fn write_binary(&mut self, bytes: &[u8], records: u64) -> Result<(), Stopped> {
+        let _ = (bytes, records);
+        Err(Stopped)
+    }
 
     /// Adds to a counter of the task.
     fn count(&mut self, group: &str, name: &str, amount: i64);

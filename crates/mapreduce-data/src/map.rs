@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::digest::Digest;
 use crate::error::{SpecError, TaskError, UserError};
-use crate::function::{BlockMapper, Emit, Record, TaskContext};
+use crate::function::{BlockMapper, Emit, Mapper, Record, TaskContext};
 use crate::guard;
 use crate::input::{self, Block, Reader};
 use crate::limits;
@@ -100,8 +100,27 @@ fn read_all(
             by_blocks(mapper, alike, collector, context, progress, state)?;
             continue;
         }
-        for split in alike {
-            by_records(task, split, collector, context, progress, state)?;
+        let mut reused = None;
+        for (at, split) in alike.iter().enumerate() {
+            let reader = state.open(split, progress)?;
+            let mut mapper = match reused.take() {
+                Some(mapper) => mapper,
+                None => task.job.split_mapper(split, context)?,
+            };
+            let input = (*split, reader);
+            by_records(
+                task,
+                &mut *mapper,
+                input,
+                collector,
+                context,
+                progress,
+                state,
+            )?;
+            match alike.get(at + 1) {
+                Some(next) if mapper.continue_with(next)? => reused = Some(mapper),
+                _ => guard::call(|| mapper.finish(collector)).map_err(TaskError::user)?,
+            }
         }
     }
     Ok(())
@@ -187,16 +206,15 @@ fn by_blocks(
 
 fn by_records(
     task: &MapTask,
-    split: &Split,
+    mapper: &mut dyn Mapper,
+    (split, mut reader): (&Split, Reader),
     collector: &mut Collector<'_>,
     context: &TaskContext,
     progress: &Progress,
     state: &mut State,
 ) -> Result<(), TaskError> {
-    let mut reader = state.open(split, progress)?;
     count_notes(split, &reader, collector);
     let number = state.digests.len();
-    let mut mapper = task.job.split_mapper(split, context)?;
     let mut emitted = collector.emitted;
     while let Some(block) = reader.next_block()? {
         context.cancel.check()?;
@@ -230,5 +248,5 @@ fn by_records(
     }
     state.position = None;
     state.digests.push(reader.digest());
-    guard::call(|| mapper.finish(collector)).map_err(TaskError::user)
+    Ok(())
 }

@@ -2,9 +2,9 @@
 //!
 //! Endpoints and credentials come from the stores' standard environment variables
 //! (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL`, `GOOGLE_SERVICE_ACCOUNT`,
-//! `AZURE_STORAGE_ACCOUNT_NAME`, ..). Tasks are blocking code, so requests run on a small private
-//! runtime while the caller waits on a channel. That works on any thread, including one of another
-//! runtime.
+//! `AZURE_STORAGE_ACCOUNT_NAME`, ..), and for S3 also from the profile files. Tasks are blocking
+//! code, so requests run on a small private runtime while the caller waits on a channel. That works
+//! on any thread, including one of another runtime.
 
 use std::future::Future;
 use std::io::{self, Read};
@@ -19,6 +19,7 @@ use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
 mod azure;
+mod profile;
 
 pub(crate) use azure::{CopyStatus, copy_status};
 
@@ -47,10 +48,14 @@ pub(crate) fn connect(
     let _chosen = rustls::crypto::ring::default_provider().install_default();
     let url = url::Url::parse(&format!("{bucket}/")).map_err(|error| error.to_string())?;
     let text = |name: std::ffi::OsString| name.into_string().ok();
-    let environment: Vec<(String, String)> = std::env::vars_os()
+    let mut environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
         .filter(|(name, value)| is_option(name) && !value.is_empty())
         .collect();
+    if matches!(url.scheme(), "s3" | "s3a") {
+        let from_profile = profile::variables(&environment, std::env::home_dir().as_deref())?;
+        environment.extend(from_profile);
+    }
     let defaults = defaults.iter().copied().chain(plain_http(&environment));
     let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
     // The last of two counts.

@@ -8,13 +8,25 @@ pub const ROWS: &str = "mapreduce_input_rows";
 /// The names of a streaming job's side files, separated by `/`. Programs then run in the
 /// directory [`FILES_DIRECTORY`], which the caller fills.
 pub const FILES: &str = "mapreduce_job_files";
-/// Makes a streaming job map-only. The value is its number of map tasks.
+/// Makes a streaming job map-only, and keeps the rows of `convert` in order. The value is its number of map tasks.
 pub const MAP_ONLY: &str = "mapreduce_job_map_only";
+/// Secondary sort in a streaming job: `text`, `number`, `text-desc` or `number-desc`.
+pub const SECONDARY_SORT: &str = "mapreduce_job_secondary_sort";
+/// If set, one streaming mapper process reads all files of a map task.
+pub const REUSE_MAPPER: &str = "mapreduce_job_reuse_mapper";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 5] = [HEADER, ROWS, FILES, MAP_ONLY, PLAN];
+pub(crate) const ALL: [&str; 7] = [
+    HEADER,
+    ROWS,
+    FILES,
+    MAP_ONLY,
+    SECONDARY_SORT,
+    REUSE_MAPPER,
+    PLAN,
+];
 
 /// The directory for side files, inside an attempt's directory.
 pub const FILES_DIRECTORY: &str = "files";

@@ -129,6 +129,18 @@ impl FunctionSpec {
         }
     }
 
+    /// Whether this is the built-in job `convert`, which keeps its rows in input order.
+    #[must_use]
+    pub fn is_convert(&self) -> bool {
+        matches!(self, Self::Builtin { name, .. } if name == "convert")
+    }
+
+    /// Whether the job's output files are Parquet instead of lines.
+    #[must_use]
+    pub fn writes_parquet(&self) -> bool {
+        self.is_convert() && self.setting("output") == Some("parquet")
+    }
+
     /// The value of one of the [`settings`].
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {

@@ -28,8 +28,10 @@ mod input;
 mod map_only;
 mod program;
 mod report;
+mod secondary;
 
-pub(crate) use command_line::split as split_command;
+pub use command_line::split as split_command;
+pub(crate) use map_only::{TaskRanges, Verbatim};
 pub(crate) use program::{Sink, lines, pass_on};
 pub(crate) use report::Errors;
 
@@ -44,28 +46,36 @@ const COLUMNS_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     let words = |command: &Option<String>| command.as_deref().map(command_line::split).transpose();
-    let maps = spec
-        .env
-        .get(settings::MAP_ONLY)
-        .map(|text| text.parse::<u32>());
-    let maps = maps
-        .transpose()
-        .map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))?;
+    let maps = map_tasks(&spec.env)?;
     if maps.is_some() && (spec.reduce.is_some() || spec.combine.is_some()) {
         return Err(SpecError::Task(
             "a map-only job has no reducer or combiner".to_owned(),
         ));
     }
+    let order = spec.env.get(settings::SECONDARY_SORT);
+    if order.is_some() && (maps.is_some() || spec.combine.is_some()) {
+        return Err(SpecError::Task(
+            "secondary sort cannot be used with a combiner or in a map-only job".to_owned(),
+        ));
+    }
     let mut env = spec.env.clone();
     env.remove(settings::PLAN);
     Ok(Arc::new(Streaming {
-        input: Input::parse(&spec.env)?,
+        input: Arc::new(Input::parse(&spec.env)?),
         map_only: maps,
+        order: order.map(|text| text.parse()).transpose()?,
         map: command_line::split(&spec.map)?,
         reduce: words(&spec.reduce)?,
         combine: words(&spec.combine)?,
         env,
     }))
+}
+
+/// The value of [`settings::MAP_ONLY`].
+pub(crate) fn map_tasks(args: &Args) -> Result<Option<u32>, SpecError> {
+    let maps = args.get(settings::MAP_ONLY).map(|text| text.parse());
+    maps.transpose()
+        .map_err(|error| SpecError::Task(format!("{}: {error}", settings::MAP_ONLY)))
 }
 
 /// A line's key and value: what stands before the first tab and after it.
@@ -78,9 +88,10 @@ pub(crate) fn split_pair(line: &[u8]) -> (&[u8], &[u8]) {
 
 #[derive(Debug)]
 struct Streaming {
-    input: Input,
+    input: Arc<Input>,
     /// The number of map tasks, in a map-only job.
     map_only: Option<u32>,
+    order: Option<secondary::Order>,
     map: Vec<String>,
     reduce: Option<Vec<String>>,
     combine: Option<Vec<String>>,
@@ -104,7 +115,15 @@ impl Streaming {
             context: context.clone(),
             program: None,
             feed: Feed::default(),
-            task_key: self.map_only.map(|_| context.task.to_be_bytes()),
+            reused: self
+                .env
+                .contains_key(settings::REUSE_MAPPER)
+                .then(|| Arc::clone(&self.input)),
+            keying: match (self.map_only, self.order) {
+                (Some(_), _) => Keying::Task(context.task.to_be_bytes()),
+                (None, Some(order)) => Keying::Ranked(order),
+                (None, None) => Keying::Plain,
+            },
         }
     }
 }
@@ -136,7 +155,8 @@ impl Job for Streaming {
 
     fn partitioner(&self) -> Box<dyn Partitioner> {
         match self.map_only {
-            Some(maps) => Box::new(map_only::TaskRanges(maps)),
+            Some(maps) => Box::new(TaskRanges(maps)),
+            None if self.order.is_some() => Box::new(secondary::ByPrimaryKey),
             None => Box::new(HashPartitioner),
         }
     }
@@ -144,7 +164,7 @@ impl Job for Streaming {
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
         Ok(match &self.reduce {
             Some(command) => Box::new(self.pipe(command, context)),
-            None if self.map_only.is_some() => Box::new(map_only::Verbatim),
+            None if self.map_only.is_some() => Box::new(Verbatim),
             None => Box::new(Identity),
         })
     }
@@ -168,6 +188,7 @@ impl Reducer for Identity {
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
+        let (key, _rank) = split_pair(key);
         while let Some(value) = values.next()? {
             out.write(key, value)?;
         }
@@ -182,8 +203,20 @@ struct Pipe {
     context: TaskContext,
     program: Option<Program>,
     feed: Feed,
-    /// The key of every line, in a map-only job.
-    task_key: Option<[u8; 4]>,
+    /// The job's input settings, if one process reads several files.
+    reused: Option<Arc<Input>>,
+    keying: Keying,
+}
+
+/// How a mapper's line gets its shuffle key.
+#[derive(Clone, Copy)]
+enum Keying {
+    /// The text before the first tab.
+    Plain,
+    /// The task's number, in a map-only job.
+    Task([u8; 4]),
+    /// The plain key and the rank of the next field.
+    Ranked(secondary::Order),
 }
 
 impl Pipe {
@@ -219,11 +252,11 @@ impl Pipe {
 
 impl Mapper for Pipe {
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        if self.program.is_none() {
+        if self.program.is_none() && self.reused.is_none() {
             let name = "mapreduce_map_input_file".to_owned();
             self.env.insert(name, record.location.to_owned());
         }
-        let pairs = &mut Pairs(out, self.task_key);
+        let pairs = &mut Pairs(out, self.keying);
         let Some((decoder, dialect, schema)) = &self.feed.rows else {
             return self.send(&[record.bytes, b"\n"], pairs);
         };
@@ -237,12 +270,25 @@ impl Mapper for Pipe {
         self.send(&[&line, b"\n"], pairs)
     }
 
+    fn continue_with(&mut self, split: &Split) -> Result<bool, TaskError> {
+        let Some(input) = &self.reused else {
+            return Ok(false);
+        };
+        let feed = input.feed(split)?;
+        // The program has been told its columns once.
+        let is_alike = feed.columns == self.feed.columns && !self.feed.is_unsplit;
+        if is_alike {
+            self.feed = feed;
+        }
+        Ok(is_alike)
+    }
+
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         if self.feed.is_unsplit {
             let name = "files not split because they may have a header (see --header)";
             out.count("input", name, 1);
         }
-        Self::finish(self, &mut Pairs(out, self.task_key))
+        Self::finish(self, &mut Pairs(out, self.keying))
     }
 }
 
@@ -253,6 +299,7 @@ impl Reducer for Pipe {
         values: &mut dyn Values,
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
+        let (key, _rank) = split_pair(key);
         while let Some(value) = values.next()? {
             self.send(&[key, b"\t", value, b"\n"], &mut Lines(out))?;
         }
@@ -265,15 +312,16 @@ impl Reducer for Pipe {
 }
 
 /// A mapper's lines are pairs, or values of one key.
-struct Pairs<'a>(&'a mut dyn Emit, Option<[u8; 4]>);
+struct Pairs<'a>(&'a mut dyn Emit, Keying);
 
 impl Sink for Pairs<'_> {
     fn line(&mut self, line: &[u8]) -> Result<(), Stopped> {
-        let (key, value) = self
-            .1
-            .as_ref()
-            .map_or_else(|| split_pair(line), |key| (key, line));
-        self.0.emit(key, value)
+        let (key, value) = split_pair(line);
+        match self.1 {
+            Keying::Plain => self.0.emit(key, value),
+            Keying::Task(task) => self.0.emit(&task, line),
+            Keying::Ranked(order) => self.0.emit(&order.shuffle_key(key, value), value),
+        }
     }
 
     fn count(&mut self, group: &str, name: &str, amount: i64) {

@@ -20,6 +20,7 @@ mod rooms;
 mod run;
 mod serve;
 mod show;
+mod step;
 mod stop;
 
 use std::io::Write as _;
@@ -50,7 +51,8 @@ pub struct Program {
 ///   kontiki mr run wordcount --input '/usr/share/doc/**' --output counts
 ///   kontiki mr run --map 'python3 m.py' --reduce 'python3 r.py' --input logs --output out
 ///
-/// On several machines: one `coordinator`, a `worker` each, then `submit`.
+/// On several machines: `run --on slurm`, `run --on kubernetes`, or one `coordinator`, a `worker`
+/// on each machine, and `submit`.
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub struct MrArgs {
@@ -60,7 +62,7 @@ pub struct MrArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Run a job on this machine: starts a coordinator and workers, and stops them at the end.
+    /// Run a job: starts a coordinator and workers, here or on a scheduler, and stops them at the end.
     Run(Box<run::RunArgs>),
     /// Submit a job to a running coordinator.
     Submit(Box<run::SubmitArgs>),

@@ -1,8 +1,9 @@
 //! The coordinator: an event loop around the job state machine, with its journal and gRPC services.
 //!
-//! Jobs run one at a time, in submission order. All persistent state is in the store, so a
-//! restarted coordinator resumes from the journal. Of several coordinators that share a database,
-//! one leads and the others, including deposed leaders, stand by.
+//! Jobs start in submission order, and those that run share every worker's slots equally. All
+//! persistent state is in the store, so a restarted coordinator resumes from the journals. Of
+//! several coordinators that share a database, one leads and the others, including deposed leaders,
+//! stand by.
 
 mod driver;
 pub(crate) mod history;
@@ -10,6 +11,7 @@ mod leader;
 mod peer;
 mod plan;
 pub(crate) mod publish;
+mod running;
 mod service;
 mod state;
 
@@ -19,8 +21,10 @@ use std::path::{Path, PathBuf};
 
 use kv::service::ServiceDoor;
 use kv::store::{Location, Store};
+use launch::RequireCertificate;
 use mapreduce_data::Registry;
 use tokio::sync::{mpsc, watch};
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
 use crate::error::{Context as _, Error};
@@ -67,6 +71,7 @@ pub async fn run(
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
+    let server = InterceptedService::new(server, RequireCertificate::new(config.door.tls.as_ref()));
     let server = tokio::spawn(
         Server::builder()
             .layer(config.door.clone())

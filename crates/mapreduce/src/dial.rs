@@ -64,7 +64,10 @@ impl Dialer {
         let connected = match &self.0 {
             None => endpoint.connect().await,
             Some(tls) => {
-                let connector = Connector::new(tls.clone(), address);
+                let connector = Connector {
+                    name: launch::server_name(tls, address).into(),
+                    ..Connector::new(tls.clone(), address)
+                };
                 endpoint.connect_with_connector(connector).await
             }
         };

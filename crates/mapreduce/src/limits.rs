@@ -47,6 +47,8 @@ pub const CONNECT_BACKOFF: (Duration, Duration) =
 pub const STATUS_EVERY: Duration = Duration::from_millis(100);
 /// Tries of a write to the store whose outcome stays unknown.
 pub const STORE_TRIES_MAX: u32 = 20;
+/// Jobs that run concurrently.
+pub const RUNNING_MAX: usize = 8;
 /// Jobs that wait for their turn.
 pub const QUEUE_MAX: usize = 1_000;
 /// How often a coordinator says that it is alive, where several could be.

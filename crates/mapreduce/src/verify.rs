@@ -5,7 +5,9 @@ use std::io::{BufRead as _, BufReader};
 
 use mapreduce_core::{Digest as CoreDigest, Receipt, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
-use mapreduce_data::{Digest, InputError, Split, input_digest, len_now, read_contents};
+use mapreduce_data::{
+    Digest, InputError, Split, StreamDigest, input_digest, len_now, read_contents,
+};
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
 use crate::error::{Context as _, Error, chain};
@@ -228,6 +230,17 @@ fn check_file(storage: &dyn Storage, file: &OutputFile) -> Result<(), Error> {
     let found = found.ok_or_else(|| Error::new(format!("{path} is missing")))?;
     let mut reader = BufReader::with_capacity(1 << 20, found);
     let (mut bytes, mut records, mut digest) = (0, 0, Digest::EMPTY);
+    if file.name.ends_with(publish::PARQUET) {
+        let mut stream = StreamDigest::new();
+        while let block @ [_, ..] = reader.fill_buf().context(cannot())? {
+            let read = block.len();
+            stream.update(block);
+            reader.consume(read);
+            bytes += read as u64;
+        }
+        // Equal bytes hold equally many rows.
+        (records, digest) = (file.records, stream.finish());
+    }
     let mut line = Vec::new();
     loop {
         line.clear();

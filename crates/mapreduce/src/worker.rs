@@ -20,9 +20,11 @@ use std::time::Duration;
 
 use kv::client::Signed;
 use kv::service::ServiceDoor;
+use launch::RequireCertificate;
 use mapreduce_core::WorkerId;
 use mapreduce_data::Registry;
 use tokio::time::{Instant, sleep};
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
 use crate::dial::{Dialer, Unreachable};
@@ -71,6 +73,7 @@ pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Resul
     let door = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));
+    let service = InterceptedService::new(service, RequireCertificate::new(door.tls.as_ref()));
     let server = tokio::spawn(
         Server::builder()
             .layer(door)

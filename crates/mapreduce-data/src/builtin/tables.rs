@@ -36,7 +36,7 @@ impl TableArgs {
             delimiters(text).ok_or_else(|| arguments.error("delimiter", reason))
         };
         let output = |text: &str| {
-            let wrong = |_| arguments.error("output", "must be csv, tsv or jsonl");
+            let wrong = |_| arguments.error("output", "must be csv, tsv, jsonl or parquet");
             text.parse().map_err(wrong)
         };
         Ok(Self {

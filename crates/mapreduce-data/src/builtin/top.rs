@@ -12,7 +12,7 @@ use crate::function::{
 };
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Cell, Decoder, Kind, Schema};
+use crate::table::{Decoder, Schema};
 
 /// The largest `n`. Each mapper holds that many rows in memory.
 const ROWS_MAX: usize = 100_000;
@@ -100,24 +100,6 @@ impl Partitioner for First {
     }
 }
 
-/// Bytes that sort in output order. No rank is a prefix of another, so a row can be appended.
-fn rank(cell: &Cell<'_>, column: Kind, is_descending: bool) -> Vec<u8> {
-    if cell.kind() == Kind::Null {
-        return vec![1];
-    }
-    let (mut key, mut rank) = (Vec::new(), vec![0]);
-    cell.write_sort_key(column, &mut key);
-    for byte in key {
-        rank.push(byte);
-        rank.extend((byte == 0).then_some(0xff));
-    }
-    rank.extend([0, 0]);
-    if is_descending {
-        rank[1..].iter_mut().for_each(|byte| *byte = !*byte);
-    }
-    rank
-}
-
 struct TopMapper {
     plan: Arc<TablePlan>,
     decoder: Decoder,
@@ -139,7 +121,7 @@ impl Mapper for TopMapper {
             return Ok(());
         };
         tables::check_order(column, cell)?;
-        let rank = rank(cell, column.kind, self.is_descending);
+        let rank = cell.rank(column.kind, self.is_descending);
         if self.best.len() == self.count && self.best.peek().is_some_and(|worst| worst.0 < rank) {
             return Ok(());
         }

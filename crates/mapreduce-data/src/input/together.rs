@@ -140,18 +140,22 @@ pub fn find_record(splits: &[Split], position: u64) -> Result<Option<Place>, Inp
     let mut line = 1;
     let mut is_first = true;
     while let Some(block) = reader.next_block()? {
+        // Counted in the block, because blank lines may be between the records.
+        let lines = |bytes: &[u8]| memchr::memchr_iter(b'\n', bytes).count() as u64;
         for (start, bytes) in block.records() {
-            if is_first && start > first {
-                // The line with the columns' names is no record.
+            let offset = bytes.as_ptr().addr() - block.bytes.as_ptr().addr();
+            if is_first && start > first + offset as u64 {
+                // The header is in no block.
                 line += 1;
             }
             is_first = false;
             if start >= at {
-                let location = split.location.clone();
+                let (location, line) =
+                    (split.location.clone(), line + lines(&block.bytes[..offset]));
                 return Ok(Some(Place { location, line }));
             }
-            line += 1 + memchr::memchr_iter(b'\n', bytes).count() as u64;
         }
+        line += lines(block.bytes);
     }
     Ok(None)
 }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use crate::counters::Counters;
-use crate::digest::Digest;
+use crate::digest::{Digest, StreamDigest};
 use crate::error::{Stopped, TaskError};
 use crate::function::Output;
 use crate::progress::Progress;
@@ -25,6 +25,8 @@ pub(crate) struct Lines<'a> {
     file: File,
     buffer: Vec<u8>,
     written: Written,
+    /// The digest of binary output, which has no lines.
+    binary: Option<StreamDigest>,
     /// Records that the progress knows of.
     told: u64,
     /// Written since the disk was last set to work.
@@ -52,6 +54,7 @@ impl<'a> Lines<'a> {
             file,
             buffer: Vec::with_capacity(WRITE_BYTES + 4_096),
             written: Written::default(),
+            binary: None,
             told: 0,
             unsynced: 0,
             syncer: None,
@@ -79,6 +82,11 @@ impl<'a> Lines<'a> {
         self.written.digest.add(Digest::of_joined(rest, rest.len()));
         self.written.records += 1;
         self.buffer.push(b'\n');
+        self.write_if_full()
+    }
+
+    #[inline]
+    fn write_if_full(&mut self) -> Result<(), Stopped> {
         if self.buffer.len() >= WRITE_BYTES {
             self.write_out().map_err(|error| {
                 self.failure.get_or_insert(error);
@@ -130,6 +138,9 @@ impl<'a> Lines<'a> {
                 None => self.file.sync_data(),
             };
             synced.map_err(|error| self.unsyncable(error))?;
+        }
+        if let Some(binary) = &self.binary {
+            self.written.digest = binary.finish();
         }
         Ok(self.written)
     }
@@ -188,6 +199,15 @@ impl Output for Lines<'_> {
         let start = self.buffer.len();
         self.buffer.extend_from_slice(line);
         self.end_line(start)
+    }
+
+    fn write_binary(&mut self, bytes: &[u8], records: u64) -> Result<(), Stopped> {
+        self.binary
+            .get_or_insert_with(StreamDigest::new)
+            .update(bytes);
+        self.written.records += records;
+        self.buffer.extend_from_slice(bytes);
+        self.write_if_full()
     }
 
     fn count(&mut self, group: &str, name: &str, amount: i64) {

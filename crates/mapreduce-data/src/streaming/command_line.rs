@@ -4,7 +4,11 @@
 use crate::error::SpecError;
 
 /// The words of a command line; at least one.
-pub(crate) fn split(command: &str) -> Result<Vec<String>, SpecError> {
+///
+/// # Errors
+///
+/// When it is empty, or a quote is not closed.
+pub fn split(command: &str) -> Result<Vec<String>, SpecError> {
     let error = |reason: &str| SpecError::CommandLine {
         command: command.to_owned(),
         reason: reason.to_owned(),

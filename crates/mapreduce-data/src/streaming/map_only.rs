@@ -7,7 +7,7 @@ use crate::error::UserError;
 use crate::function::{Output, Partitioner, Reducer, Values};
 
 /// Partitions the numbers of this many map tasks into equal ranges.
-pub(super) struct TaskRanges(pub(super) u32);
+pub(crate) struct TaskRanges(pub(crate) u32);
 
 impl Partitioner for TaskRanges {
     fn partition(&self, key: &[u8], partitions: u32) -> u32 {
@@ -20,7 +20,7 @@ impl Partitioner for TaskRanges {
 }
 
 /// Writes each value as a line.
-pub(super) struct Verbatim;
+pub(crate) struct Verbatim;
 
 impl Reducer for Verbatim {
     fn reduce(

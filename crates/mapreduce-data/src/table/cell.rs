@@ -123,6 +123,24 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// Bytes that sort in this order, nulls last. No rank is a prefix of another, so more can be appended.
+    pub(crate) fn rank(&self, column: Kind, is_descending: bool) -> Vec<u8> {
+        if self.kind() == Kind::Null {
+            return vec![1];
+        }
+        let (mut key, mut rank) = (Vec::new(), vec![0]);
+        self.write_sort_key(column, &mut key);
+        for byte in key {
+            rank.push(byte);
+            rank.extend((byte == 0).then_some(0xff));
+        }
+        rank.extend([0, 0]);
+        if is_descending {
+            rank[1..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        rank
+    }
+
     fn write_field(&self, delimiter: u8, out: &mut Vec<u8>) {
         match self.source {
             Some((own, field)) if own == delimiter => out.extend_from_slice(field),

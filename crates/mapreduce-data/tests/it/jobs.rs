@@ -209,5 +209,5 @@ fn a_job_that_can_not_be_is_refused() {
         );
         assert!(expected, "{job:?}: {error}");
     }
-    assert_eq!(builtin_jobs().count(), 8);
+    assert_eq!(builtin_jobs().count(), 9);
 }

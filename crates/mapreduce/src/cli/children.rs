@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use launch::Fleet;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
@@ -58,14 +59,22 @@ fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
 }
 
 /// Starts a coordinator; returns its address as soon as it listens.
-pub(crate) async fn coordinator(program: &Program, store: &Path) -> Result<(Kept, String), Error> {
+pub(crate) async fn coordinator(
+    program: &Program,
+    store: &Path,
+    fleet: Option<&Fleet>,
+) -> Result<(Kept, String), Error> {
     let words = |listen: &str| -> Vec<String> {
         let store = store.to_string_lossy();
-        ["coordinator", "--listen", listen, "--store", &store]
-            .map(str::to_owned)
-            .into()
+        let words = ["coordinator", "--listen", listen, "--store", &store].map(str::to_owned);
+        let tls = fleet.map(|fleet| format!("--tls-dir={}", fleet.tls().dir().display()));
+        words.into_iter().chain(tls).collect()
     };
-    let mut first = command(program, &words("127.0.0.1:0"))?;
+    let listen = fleet.map_or_else(
+        || "127.0.0.1:0".to_owned(),
+        |fleet| fleet.listen().to_string(),
+    );
+    let mut first = command(program, &words(&listen))?;
     let mut child = first
         .stdout(Stdio::piped())
         .spawn()

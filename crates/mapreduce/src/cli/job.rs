@@ -1,54 +1,33 @@
 //! Command-line arguments that describe a job.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use mapreduce_core::Config;
 use mapreduce_data::{
-    CsvOptions, Durability, Encoding, Format, FunctionSpec, InputOptions, OutputOptions, Registry,
-    ShuffleCompression, StreamingSpec, settings,
+    CsvOptions, Durability, Encoding, Format, InputOptions, OutputOptions, Registry,
+    ShuffleCompression, storage,
 };
 use stdx::ByteSize;
 
 use crate::cli::absolute;
+use crate::cli::step::StepArgs;
+use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
+use crate::side_files;
 use crate::spec::{JobRequest, TaskOptions};
+use crate::wire::v1::SideFile;
 
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct JobArgs {
-    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join, groupby, top), or one
-    /// registered in this binary
-    #[arg(required_unless_present = "map", conflicts_with = "map")]
-    job: Option<String>,
-    /// Mapper command: reads lines and writes `key<TAB>value` lines. For a pipeline, use "sh -c 'a
-    /// | b'"
-    #[arg(long, value_name = "COMMAND")]
-    map: Option<String>,
-    /// Reducer command: reads `key<TAB>value` lines sorted by key
-    #[arg(long, value_name = "COMMAND", requires = "map")]
-    reduce: Option<String>,
-    /// Combiner command: reduces each map task's output before the shuffle
-    #[arg(long, value_name = "COMMAND", requires = "map")]
-    combine: Option<String>,
-    /// Set an environment variable for the programs; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", requires = "map")]
-    env: Vec<String>,
-    /// Copy this file into the programs' working directory on every worker; may be repeated
-    #[arg(long = "file", value_name = "PATH", requires = "map")]
-    pub(super) files: Vec<PathBuf>,
-    /// Read the inputs as one table and pass its rows to the mapper in this format
-    #[arg(long, value_name = "FORMAT", requires = "map", value_parser = ["csv", "tsv", "jsonl"])]
-    rows: Option<String>,
-    /// The first row of CSV inputs: `none` if it is data, `skip` if it is a header, `repeat` to
-    /// also pass the header to every mapper [default: auto, which detects a header for table jobs
-    /// and gives a file with a header to a single mapper]
-    #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "skip", "repeat"])]
-    header: Option<String>,
-    /// An argument of the job, such as --arg pattern=error
-    #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
-    arguments: Vec<String>,
+    #[command(flatten)]
+    first: StepArgs,
+    /// Run another job on the output, such as --then 'top --arg by=2'; may be repeated. Earlier
+    /// steps write to OUTPUT.steps/1, 2, ...
+    #[arg(long, value_name = "JOB", allow_hyphen_values = true)]
+    then: Vec<String>,
     /// Files, directories, patterns; may be repeated
     #[arg(long, short, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
@@ -59,9 +38,6 @@ pub(crate) struct JobArgs {
     /// Replace an earlier job's output once this job has succeeded
     #[arg(long)]
     overwrite: bool,
-    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot]
-    #[arg(long, short, value_name = "N")]
-    reduces: Option<u32>,
     /// Input format [default: by extension: .csv, .tsv, .jsonl, .parquet, otherwise text]
     #[arg(long, value_name = "FORMAT")]
     format: Option<FormatName>,
@@ -93,6 +69,13 @@ pub(crate) struct JobArgs {
     limits: LimitArgs,
 }
 
+/// One job of a chain, ready to be submitted.
+#[derive(Clone, Debug)]
+pub(crate) struct Step {
+    pub(crate) request: JobRequest,
+    pub(crate) files: Vec<SideFile>,
+}
+
 /// How failures are handled.
 #[derive(Args, Clone, Debug)]
 struct LimitArgs {
@@ -117,9 +100,9 @@ struct LimitArgs {
     /// Fail an attempt after this long without progress
     #[arg(long, default_value_t = 600.0, value_name = "SECONDS")]
     task_timeout: f64,
-    /// Fail the job after this long without any worker
-    #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
-    no_worker_timeout: f64,
+    /// Fail the job after this long without any worker [default: 60, or 3600 with --on]
+    #[arg(long, value_name = "SECONDS")]
+    no_worker_timeout: Option<f64>,
     /// Fail the job if it runs longer than this
     #[arg(long, value_name = "SECONDS")]
     deadline: Option<f64>,
@@ -139,17 +122,57 @@ enum FormatName {
 }
 
 impl JobArgs {
-    /// What a coordinator is asked for. `slots` is how much runs at once, if that is known.
-    pub(crate) fn into_request(self, registry: &Registry, slots: u32) -> Result<JobRequest, Error> {
-        let mut function = self.function(registry)?;
-        for (name, value) in [
-            (settings::HEADER, &self.header),
-            (settings::ROWS, &self.rows),
-        ] {
-            if let Some(value) = value {
-                function = function.with_setting(name, value);
-            }
+    /// The jobs to run, in order. `slots` is the number of concurrent tasks, if that is known.
+    pub(crate) fn into_steps(self, registry: &Registry, slots: u32) -> Result<Vec<Step>, Error> {
+        let mut steps = vec![self.first.clone()];
+        for text in &self.then {
+            steps.push(StepArgs::parse_step(text)?);
         }
+        let steps: Vec<StepArgs> = steps
+            .into_iter()
+            .flat_map(|step| step.expand(registry))
+            .collect();
+        let output = located(&self.output)?;
+        let mut jobs: Vec<Step> = Vec::new();
+        for (number, step) in (1..).zip(&steps) {
+            let mut request = self.request(step, registry, slots)?;
+            if let Some(previous) = jobs.last() {
+                let resolved = request.function.resolve(registry);
+                resolved.context(format!("step {number} (`{}`) can't be run", request.name))?;
+                request.inputs = vec![previous.request.output.clone()];
+                (request.input.format, request.input.encoding) = (None, Encoding::Bytes);
+            }
+            if number < steps.len() {
+                request.output = format!("{}.steps/{number}", output.trim_end_matches('/'));
+                request.overwrite = true;
+                request.options.output.separator = b'\t';
+            }
+            jobs.push(Step {
+                request,
+                files: side_files::read(&step.files)?,
+            });
+        }
+        // Otherwise this would be noticed only after the earlier steps have run.
+        if jobs.len() > 1 && !self.overwrite && publish::has_output(&*storage::open(&output)?)? {
+            return Err(publish::not_empty(&output));
+        }
+        Ok(jobs)
+    }
+
+    /// Waits as long as a scheduler's queue may take, unless the user set a timeout.
+    pub(crate) fn expect_queue(&mut self) {
+        self.limits
+            .no_worker_timeout
+            .get_or_insert_with(|| launch::QUEUE_SECONDS.into());
+    }
+
+    fn request(
+        &self,
+        step: &StepArgs,
+        registry: &Registry,
+        slots: u32,
+    ) -> Result<JobRequest, Error> {
+        let function = step.function(registry)?;
         let output = located(&self.output)?;
         let input: Result<Vec<String>, Error> =
             self.input.iter().map(|i| locate_input(i)).collect();
@@ -182,7 +205,7 @@ impl JobArgs {
             },
             output,
             overwrite: self.overwrite,
-            reduces: self.reduces.unwrap_or(slots),
+            reduces: step.reduces.unwrap_or(slots),
             options: TaskOptions {
                 memory_bytes: self.memory.get(),
                 output: OutputOptions {
@@ -192,24 +215,6 @@ impl JobArgs {
                 compression: ShuffleCompression::default(),
             },
             config: self.limits.config()?,
-        })
-    }
-
-    fn function(&self, registry: &Registry) -> Result<FunctionSpec, Error> {
-        if let Some(map) = &self.map {
-            return Ok(FunctionSpec::Streaming(StreamingSpec {
-                map: map.clone(),
-                reduce: self.reduce.clone(),
-                combine: self.combine.clone(),
-                env: pairs("--env", &self.env)?,
-            }));
-        }
-        let name = self.job.clone().unwrap_or_default();
-        let args = pairs("--arg", &self.arguments)?;
-        Ok(if registry.names().any(|native| native == name) {
-            FunctionSpec::Native { name, args }
-        } else {
-            FunctionSpec::Builtin { name, args }
         })
     }
 }
@@ -232,7 +237,10 @@ impl LimitArgs {
         Ok(Config {
             lease: seconds("--lease", self.lease)?,
             stall: seconds("--task-timeout", self.task_timeout)?,
-            no_worker: seconds("--no-worker-timeout", self.no_worker_timeout)?,
+            no_worker: seconds(
+                "--no-worker-timeout",
+                self.no_worker_timeout.unwrap_or(60.0),
+            )?,
             deadline,
             user_failures_max: self.max_failures.max(1),
             failures_max: self.max_worker_failures.max(1),
@@ -255,19 +263,6 @@ impl LimitArgs {
 )]
 fn permille(part: f64) -> u32 {
     (part * 1000.0).round() as u32
-}
-
-fn pairs(
-    flag: &str,
-    words: &[String],
-) -> Result<std::collections::BTreeMap<String, String>, Error> {
-    let pair = |word: &String| {
-        let (name, value) = word
-            .split_once('=')
-            .ok_or_else(|| Error::new(format!("{flag} {word}: write NAME=VALUE")))?;
-        Ok((name.to_owned(), value.to_owned()))
-    };
-    words.iter().map(pair).collect()
 }
 
 /// Rejects paths that name a different file in each process.

@@ -1,17 +1,20 @@
 //! `run` and `submit`.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use launch::{Fleet, LaunchArgs, Workers};
 use mapreduce_core::{Failure, JobError, Outcome};
 use mapreduce_data::FunctionSpec;
 use mapreduce_data::storage;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::cli::children::{self, Kept};
-use crate::cli::job::JobArgs;
+use crate::cli::job::{JobArgs, Step};
 use crate::cli::progress::Display;
 use crate::cli::rooms::Rooms;
 use crate::cli::serve::processors;
@@ -20,9 +23,7 @@ use crate::cli::{Program, To, show};
 use crate::client::Client;
 use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
-use crate::side_files;
 use crate::spec::{JobRequest, State, Status, new_id};
-use crate::wire::v1::SideFile;
 
 /// Arguments of `run`.
 #[derive(Args, Clone, Debug)]
@@ -36,9 +37,11 @@ pub(crate) struct RunArgs {
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     slots: u32,
     /// Directory for intermediate data [default: in the output directory, or the system's temporary
-    /// directory if the output is a URL]
+    /// directory if the output is a URL or with --on]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    launch: LaunchArgs,
 }
 
 /// Arguments of `submit`.
@@ -54,33 +57,40 @@ pub(crate) struct SubmitArgs {
 }
 
 pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCode, Error> {
-    let files = side_files::read(&args.job.files)?;
-    let request = args.job.into_request(&program.registry, processors())?;
+    let mut steps = args.job.into_steps(&program.registry, processors())?;
     let mut client = args.to.client()?;
-    let job = client.submit_with(&request, files).await?;
     if args.detach {
-        say!("{job}");
+        if steps.len() > 1 {
+            return Err(Error::new(
+                "--detach cannot be used with several steps (--then, output=parquet)",
+            )
+            .hint("this command submits each step when the one before it has succeeded"));
+        }
+        let Step { request, files } = steps.remove(0);
+        say!("{}", client.submit_with(&request, files).await?);
         return Ok(ExitCode::SUCCESS);
     }
-    let started = Instant::now();
-    let status = follow(&mut client, &job).await?;
-    conclude(&status, &request, started.elapsed())
+    let mut started = Instant::now();
+    let (status, request) = run_steps(&mut client, &steps, &mut started, || {}).await?;
+    conclude(&status, request, started.elapsed())
 }
 
-pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Error> {
-    let started = Instant::now();
+pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode, Error> {
+    let mut started = Instant::now();
     // Before anything is written that has to be removed.
     let mut signals = Signals::listen()?;
     let workers = args.workers.unwrap_or_else(processors);
-    let slots = args.slots;
-    let files = side_files::read(&args.job.files)?;
-    let mut request = args
-        .job
-        .into_request(&program.registry, workers.saturating_mul(slots))?;
-    let id = new_id(publish::RUN);
-    request.id = Some(id.clone());
-    let storage = storage::open(&request.output)?;
-    let rooms = Rooms::take(&*storage, args.dir.as_deref())?;
+    if args.launch.is_scheduled() {
+        args.job.expect_queue();
+    }
+    let slots = workers.saturating_mul(args.slots);
+    let mut steps = args.job.clone().into_steps(&program.registry, slots)?;
+    let claims = name_steps(&mut steps)?;
+    let storage = Arc::clone(&claims.last().expect("there is a step").0);
+    let fleet = Fleet::prepare(&args.launch)
+        .await
+        .context("cannot use the scheduler")?;
+    let rooms = Rooms::take(&*storage, args.dir.as_deref().filter(|_| fleet.is_none()))?;
     if rooms.is_alone() {
         match publish::take_over(&*storage) {
             Ok(false) => {}
@@ -96,79 +106,186 @@ pub(crate) async fn run(args: RunArgs, program: Program) -> Result<ExitCode, Err
     }
     let (ask, asked) = watch::channel(None);
     let job = async {
-        let result = with_children(&program, &request, files, workers, slots, &rooms, asked).await;
-        tokio::task::spawn_blocking(move || {
-            if result.is_err()
-                && let Err(error) = publish::abandon(&*storage, &id)
-            {
-                tracing::warn!("cannot remove the files of attempts: {}", error.line());
+        let processes = Processes {
+            program: &program,
+            args: &args,
+            workers,
+            rooms: &rooms,
+        };
+        let result = processes.run(fleet, &steps, &mut started, asked).await;
+        let claims = if result.is_err() { claims } else { Vec::new() };
+        let cleanup = tokio::task::spawn_blocking(move || {
+            for (storage, id) in claims {
+                if let Err(error) = publish::abandon(&*storage, &id) {
+                    tracing::warn!("cannot remove the files of attempts: {}", error.line());
+                }
             }
             rooms.leave();
-            result
-        })
-        .await
-        .context("the files of the run can't be removed")?
+        });
+        cleanup
+            .await
+            .context("the files of the run can't be removed")?;
+        let (status, request) = result?;
+        conclude(&status, request, started.elapsed())
     };
     tokio::pin!(job);
-    let status = tokio::select! {
-        status = &mut job => status,
+    tokio::select! {
+        code = &mut job => code,
         signal = signals.next() => {
             ask.send_replace(Some(signal));
             tokio::select! {
-                status = &mut job => status,
+                code = &mut job => code,
                 _ = signals.next() => Err(Error::new("interrupted twice: the job was left as it is")
                     .hint("the next run with this output removes the leftover files")),
             }
         }
-    };
-    conclude(&status?, &request, started.elapsed())
+    }
 }
 
-/// Starts the processes, runs the job, stops the processes.
-async fn with_children(
-    program: &Program,
-    request: &JobRequest,
-    files: Vec<SideFile>,
+/// An output, and the ID of the job that will claim it.
+type Claim = (Arc<dyn storage::Storage>, String);
+
+/// Gives every step its job ID.
+fn name_steps(steps: &mut [Step]) -> Result<Vec<Claim>, Error> {
+    let first = new_id(publish::RUN);
+    let mut claims = Vec::new();
+    for (number, Step { request, .. }) in (1..).zip(steps) {
+        let id = if number == 1 {
+            first.clone()
+        } else {
+            format!("{first}s{number}")
+        };
+        request.id = Some(id.clone());
+        claims.push((storage::open(&request.output)?, id));
+    }
+    Ok(claims)
+}
+
+/// The coordinator and workers of `run`.
+struct Processes<'a> {
+    program: &'a Program,
+    args: &'a RunArgs,
     workers: u32,
-    slots: u32,
-    rooms: &Rooms,
-    mut asked: watch::Receiver<Option<&'static str>>,
-) -> Result<Status, Error> {
-    let (coordinator, address) = children::coordinator(program, &rooms.state).await?;
-    tracing::info!(address, "the coordinator listens");
-    let mut kept: Vec<Kept> = Vec::new();
-    for number in 1..=workers {
-        kept.push(children::worker(
+    rooms: &'a Rooms,
+}
+
+impl Processes<'_> {
+    /// Starts the processes, runs the steps, and stops the processes.
+    async fn run<'s>(
+        &self,
+        mut fleet: Option<Fleet>,
+        steps: &'s [Step],
+        started: &mut Instant,
+        mut asked: watch::Receiver<Option<&'static str>>,
+    ) -> Result<(Status, &'s JobRequest), Error> {
+        let Self {
             program,
-            number,
-            slots,
-            &address,
-            &rooms.work,
-        )?);
-    }
-    let mut client = Client::new(vec![address], Duration::from_secs(30));
-    let job = async {
-        let job = client.submit_with(request, files).await?;
-        follow(&mut client, &job).await
-    };
-    let result = tokio::select! {
-        result = job => result,
-        () = coordinator.given_up() => {
-            Err(Error::new("the job was given up: its coordinator can't go on, see above"))
+            args,
+            rooms,
+            ..
+        } = *self;
+        let (coordinator, address) =
+            children::coordinator(program, &rooms.state, fleet.as_ref()).await?;
+        tracing::info!(address, "the coordinator listens");
+        let mut local: SocketAddr = address
+            .parse()
+            .context("the coordinator's address is invalid")?;
+        match local.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => local.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => local.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
         }
-        signal = asked.wait_for(Option::is_some) => {
-            let signal = signal.ok().and_then(|signal| *signal).unwrap_or("its end");
-            Err(Error::new(format!("interrupted by {signal}: the job was given up")))
+        let mut kept: Vec<Kept> = Vec::new();
+        for number in (1..=self.workers).filter(|_| fleet.is_none()) {
+            kept.push(children::worker(
+                program,
+                number,
+                args.slots,
+                &address,
+                &rooms.work,
+            )?);
         }
-    };
-    for worker in &kept {
-        worker.ask_to_stop();
+        let tls = fleet.as_ref().map(|fleet| fleet.tls().clone());
+        let mut client =
+            Client::new(vec![local.to_string()], Duration::from_secs(30)).with_tls(tls);
+        let accepted = Notify::new();
+        let scheduled = async {
+            let Some(fleet) = &mut fleet else {
+                return std::future::pending().await;
+            };
+            // A job that is refused never enters the scheduler's queue.
+            accepted.notified().await;
+            let workers = self.scheduled_workers(&fleet.advertised(local.port()));
+            let Err(error) = fleet.run(&workers, |line| eprintln!("{line}")).await;
+            error
+        };
+        let result = tokio::select! {
+            result = run_steps(&mut client, steps, started, || accepted.notify_one()) => result,
+            error = scheduled => Err(Error::new("cannot run the workers").because(error)),
+            () = coordinator.given_up() => {
+                Err(Error::new("the job was given up: its coordinator can't go on, see above"))
+            }
+            signal = asked.wait_for(Option::is_some) => {
+                let signal = signal.ok().and_then(|signal| *signal).unwrap_or("its end");
+                Err(Error::new(format!("interrupted by {signal}: the job was given up")))
+            }
+        };
+        for worker in &kept {
+            worker.ask_to_stop();
+        }
+        coordinator.stop().await;
+        for worker in kept {
+            worker.stop().await;
+        }
+        if let Some(fleet) = fleet {
+            fleet.stop().await;
+        }
+        result
     }
-    coordinator.stop().await;
-    for worker in kept {
-        worker.stop().await;
+
+    fn scheduled_workers(&self, coordinator: &str) -> Workers {
+        let mut arguments = self.program.prefix.clone();
+        arguments.extend([
+            "worker".to_owned(),
+            "--scheduled".to_owned(),
+            format!("--coordinator={coordinator}"),
+            format!("--slots={}", self.args.slots),
+            format!("--log-level={}", self.program.log_level),
+        ]);
+        arguments.extend(
+            self.args
+                .dir
+                .iter()
+                .map(|dir| format!("--dir={}", dir.display())),
+        );
+        Workers {
+            count: self.workers,
+            cpus: self.args.slots,
+            arguments,
+        }
     }
-    result
+}
+
+/// Runs the steps until one fails. Reports all but the last that ran, and returns that one.
+/// `started` becomes the time at which it began.
+async fn run_steps<'s>(
+    client: &mut Client,
+    steps: &'s [Step],
+    started: &mut Instant,
+    on_accepted: impl Fn(),
+) -> Result<(Status, &'s JobRequest), Error> {
+    let mut steps = steps.iter().peekable();
+    loop {
+        let Step { request, files } = steps.next().expect("there is a step");
+        let job = client.submit_with(request, files.clone()).await?;
+        on_accepted();
+        let status = follow(client, &job).await?;
+        if steps.peek().is_none() || status.summary.state != State::Ended(Outcome::Succeeded) {
+            return Ok((status, request));
+        }
+        show::conclusion(&status, &request.output, started.elapsed());
+        *started = Instant::now();
+    }
 }
 
 async fn follow(client: &mut Client, job: &str) -> Result<Status, Error> {

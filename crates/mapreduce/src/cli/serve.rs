@@ -63,6 +63,9 @@ pub(crate) struct WorkerArgs {
     /// Exit after this long without a coordinator
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     patience: u64,
+    /// Exit with a code that makes a scheduler start a replacement
+    #[arg(long, hide = true)]
+    scheduled: bool,
     /// Stop when standard input closes
     #[arg(long, hide = true)]
     as_child: bool,
@@ -120,7 +123,11 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
         // Nobody is left for whom output should be kept.
         () = parent_gone(args.as_child) => {}
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(ExitCode::from(if args.scheduled {
+        launch::PREEMPTED_EXIT_CODE
+    } else {
+        0
+    }))
 }
 
 /// How many processors this process may use.

@@ -1,4 +1,4 @@
-//! The coordinator's event loop: feeds inputs to the job state machine and performs its actions.
+//! The coordinator's event loop: feeds inputs to the jobs' state machines and performs their actions.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::convert::Infallible;
@@ -7,22 +7,22 @@ use std::sync::Arc;
 
 use kv::store::Store;
 use mapreduce_core::{
-    Action, Batch, Epoch, Event, FromWorker, Heard, Held, Job, JobError, Outcome, Receipt, Stage,
-    Taken, TaskId, ToWorker, WorkerId,
+    Action, Epoch, FromWorker, Heard, Held, Job, JobError, Outcome, Taken, ToWorker, WorkerId,
 };
 use mapreduce_data::Registry;
-use mapreduce_data::storage::{self, Storage};
+use mapreduce_data::storage;
 use stdx::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::coordinator::history::{History, What};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
+use crate::coordinator::running::Running;
 use crate::coordinator::state::{State as Kept, Written};
 use crate::coordinator::{plan, publish};
 use crate::error::{Context as _, Error};
 use crate::limits;
-use crate::spec::{Details, JobRequest, JobSpec, State, Status, Summary};
+use crate::spec::{JobRequest, JobSpec, State, Status, Summary};
 use crate::wire::encode;
 use crate::wire::v1::{Envelope, Hello, SideFile, coordinator_message};
 
@@ -91,16 +91,6 @@ impl From<Error> for End {
     }
 }
 
-/// The job that runs.
-#[derive(Debug)]
-struct Current {
-    spec: JobSpec,
-    job: Job,
-    history: History,
-    since: tokio::time::Instant,
-    storage: Arc<dyn Storage>,
-}
-
 /// The loop's state.
 #[derive(Debug)]
 pub(crate) struct Driver {
@@ -116,7 +106,7 @@ pub(crate) struct Driver {
     addresses: BTreeMap<WorkerId, String>,
     jobs: BTreeMap<String, watch::Sender<Status>>,
     queue: VecDeque<String>,
-    current: Option<Current>,
+    running: BTreeMap<String, Running>,
 }
 
 impl Driver {
@@ -140,7 +130,7 @@ impl Driver {
             addresses: BTreeMap::new(),
             jobs: BTreeMap::new(),
             queue: VecDeque::new(),
-            current: None,
+            running: BTreeMap::new(),
         };
         let mut summaries = kept.summaries().await?;
         summaries.sort_by_key(|summary| (summary.submitted_ms, summary.id.clone()));
@@ -180,9 +170,9 @@ impl Driver {
                 Some(input) = inputs.recv() => self.on_input(input).await?,
                 _ = tick.tick() => {
                     let now = self.now();
-                    if let Some(current) = &mut self.current {
-                        current.job.on_timeout(now);
-                        current.history.on_timeout();
+                    for running in self.running.values_mut() {
+                        running.job.on_timeout(now);
+                        running.history.on_timeout();
                     }
                     self.show();
                 }
@@ -204,9 +194,9 @@ impl Driver {
         Instant::from_nanos(nanos.saturating_add(1))
     }
 
-    /// Starts, or carries on with, the job whose turn it is.
+    /// Starts or resumes queued jobs while there is room.
     async fn begin_next(&mut self) -> Result<(), End> {
-        while self.current.is_none() {
+        while self.running.len() < limits::RUNNING_MAX {
             let Some(id) = self.queue.pop_front() else {
                 return Ok(());
             };
@@ -221,25 +211,44 @@ impl Driver {
         let journal = self.kept.journal(&spec.id).await?;
         let now = self.now();
         let config = spec.request.config.clone();
-        let mut job = Job::open(config, spec.plan, &journal, self.owner, now);
+        let job = Job::open(config, spec.plan, &journal, self.owner, now);
         let storage = storage::open(&spec.request.output)?;
         let (place, scratch) = (Arc::clone(&storage), self.scratch.join(&spec.id));
         let opened = tokio::task::spawn_blocking(move || History::open(place, scratch));
         let mut history = opened.await.context("the history can't be opened")?;
         history.add(What::Opened(job.epoch().0));
-        for (id, peer) in &self.peers {
-            history.add(What::Named(id.to_string(), peer.hello.name.clone()));
-            peer.register(&mut job, now, &spec.id, spec.format);
-        }
-        self.current = Some(Current {
+        let mut running = Running {
             spec,
             job,
             history,
             since: tokio::time::Instant::now(),
             storage,
-        });
+        };
+        for peer in self.peers.values() {
+            running.register(peer, now, self.running.len() + 1);
+        }
+        self.running.insert(running.spec.id.clone(), running);
+        self.share_slots();
         self.show();
         Ok(())
+    }
+
+    /// Divides every worker's slots among the running jobs.
+    fn share_slots(&mut self) {
+        let jobs = self.running.len();
+        for running in self.running.values_mut() {
+            for (id, peer) in &self.peers {
+                running.job.set_slots(*id, peer.share(jobs));
+            }
+        }
+    }
+
+    fn disconnect(&mut self, worker: WorkerId) {
+        let now = self.now();
+        self.peers.remove(&worker);
+        for running in self.running.values_mut() {
+            running.job.on_disconnected(now, worker);
+        }
     }
 
     async fn on_input(&mut self, input: Input) -> Result<(), End> {
@@ -261,10 +270,7 @@ impl Driver {
             Input::Disconnected { connection, worker } => {
                 let known = self.peers.get(&worker);
                 if known.is_some_and(|peer| peer.connection == connection) {
-                    self.peers.remove(&worker);
-                    if let Some(current) = &mut self.current {
-                        current.job.on_disconnected(now, worker);
-                    }
+                    self.disconnect(worker);
                 }
             }
             Input::Submit {
@@ -287,7 +293,7 @@ impl Driver {
             }
             Input::Journaled { job, seq, result } => self.on_journaled(&job, seq, result)?,
             Input::Published { job, result } => {
-                if let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) {
+                if let Some(current) = self.running.get_mut(&job) {
                     let result = result.map_err(|error| error.line());
                     current.job.on_published(now, result);
                 }
@@ -303,16 +309,15 @@ impl Driver {
         result: Result<Written, Error>,
     ) -> Result<(), End> {
         let now = self.now();
-        let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) else {
+        let Some(current) = self.running.get_mut(job) else {
             return Ok(());
         };
         match result? {
             Written::Durable => current.job.on_journaled(now, seq),
             Written::Taken => match current.job.on_journal_taken(now, seq) {
                 Taken::RecoverAgain => {
-                    if let Some(current) = self.current.take() {
-                        self.queue.push_front(current.spec.id);
-                    }
+                    self.running.remove(job);
+                    self.queue.push_front(job.to_owned());
                 }
                 Taken::Fenced => return Err(End::Replaced),
             },
@@ -340,10 +345,9 @@ impl Driver {
             return peer.reject(reason);
         }
         self.addresses.insert(id, peer.hello.address.clone());
-        if let Some(current) = &mut self.current {
-            let named = What::Named(id.to_string(), peer.hello.name.clone());
-            current.history.add(named);
-            peer.register(&mut current.job, now, &current.spec.id, current.spec.format);
+        let jobs = self.running.len();
+        for running in self.running.values_mut() {
+            running.register(&peer, now, jobs);
         }
         self.close_others(&peer);
         self.peers.insert(id, peer);
@@ -351,7 +355,6 @@ impl Driver {
 
     /// Tells a worker that came back which of its jobs are over.
     fn close_others(&self, peer: &Peer) {
-        let current = self.current.as_ref().map(|current| &current.spec.id);
         let jobs: Vec<String> = peer.held.keys().cloned().collect();
         for job in jobs {
             let over = self
@@ -359,7 +362,7 @@ impl Driver {
                 .get(&job)
                 .is_none_or(|job| matches!(job.borrow().summary.state, State::Ended(_)));
             if over
-                && current != Some(&job)
+                && !self.running.contains_key(&job)
                 && let Ok(body) = encode(&ToWorker::Close)
             {
                 let envelope = Envelope {
@@ -386,7 +389,7 @@ impl Driver {
         if known.is_none_or(|peer| peer.connection != connection) {
             return;
         }
-        let Some(current) = self.current.as_mut().filter(|c| c.spec.id == job) else {
+        let Some(current) = self.running.get_mut(job) else {
             return;
         };
         if matches!(message, FromWorker::Register { .. }) {
@@ -398,7 +401,7 @@ impl Driver {
             Heard::Unregistered => {
                 // It was silent and is lost. With its connection closed it comes back and says
                 // what it has.
-                self.peers.remove(&worker);
+                self.disconnect(worker);
             }
         }
     }
@@ -468,7 +471,7 @@ impl Driver {
 
     async fn kill(&mut self, id: &str, reason: String) -> Result<(), Error> {
         let now = self.now();
-        if let Some(current) = self.current.as_mut().filter(|c| c.spec.id == id) {
+        if let Some(current) = self.running.get_mut(id) {
             current.job.kill(now, reason);
             return Ok(());
         }
@@ -484,141 +487,45 @@ impl Driver {
         })
     }
 
-    /// Does what the state machine asks for.
+    /// Performs the actions of all state machines.
     async fn act(&mut self) -> Result<(), End> {
-        while let Some(current) = &mut self.current {
-            let Some(action) = current.job.poll_action() else {
-                if current.job.is_fenced() {
-                    return Err(End::Replaced);
+        let ids: Vec<String> = self.running.keys().cloned().collect();
+        for id in ids {
+            while let Some(running) = self.running.get_mut(&id) {
+                let Some(action) = running.job.poll_action() else {
+                    if running.job.is_fenced() {
+                        return Err(End::Replaced);
+                    }
+                    break;
+                };
+                match action {
+                    Action::Send { worker, message } => {
+                        if let Some(peer) = self.peers.get(&worker) {
+                            running.send(peer, &message, &self.addresses);
+                        }
+                    }
+                    Action::Journal { seq, batch } => {
+                        running.journal(self.kept.clone(), self.inputs.clone(), seq, batch);
+                    }
+                    Action::Publish(receipt) => running.publish(self.inputs.clone(), *receipt),
+                    Action::Remove { attempt, task } => running.remove(attempt, task),
+                    Action::Tell(event) => {
+                        tracing::debug!(?event, job = id, "job");
+                        running.history.add(What::Event(event));
+                    }
+                    Action::Ended(outcome) => self.on_job_ended(&id, outcome).await?,
                 }
-                return Ok(());
-            };
-            match action {
-                Action::Send { worker, message } => self.send_to(worker, &message),
-                Action::Journal { seq, batch } => self.journal(seq, batch),
-                Action::Publish(receipt) => self.publish(*receipt),
-                Action::Remove { attempt, task } => self.remove(attempt, task),
-                Action::Tell(event) => self.tell(event),
-                Action::Ended(outcome) => self.on_job_ended(outcome).await?,
             }
         }
         Ok(())
     }
 
-    fn tell(&mut self, event: Event) {
-        tracing::debug!(?event, "job");
-        if let Some(current) = &mut self.current {
-            current.history.add(What::Event(event));
-        }
-    }
-
-    fn send_to(&self, worker: WorkerId, message: &ToWorker) {
-        let Some(current) = &self.current else {
-            return;
-        };
-        let details = match message {
-            ToWorker::Assign(assignment) => {
-                let sources = assignment.sources.iter().map(|source| source.worker);
-                let details = self.details(current, Some(assignment.task), sources);
-                encode(&details)
-            }
-            ToWorker::Moved { source, .. } => {
-                let details = self.details(current, None, [source.worker].into_iter());
-                encode(&details)
-            }
-            _ => Ok(bytes::Bytes::new()),
-        };
-        let (Ok(body), Ok(details)) = (encode(message), details) else {
-            tracing::error!(?message, "cannot encode a message as JSON");
-            return;
-        };
-        let envelope = Envelope {
-            job: current.spec.id.clone(),
-            epoch: current.job.epoch().0,
-            body,
-            details,
-        };
-        if let Some(peer) = self.peers.get(&worker) {
-            peer.send(coordinator_message::Kind::Envelope(envelope));
-        }
-    }
-
-    fn details(
-        &self,
-        current: &Current,
-        task: Option<TaskId>,
-        sources: impl Iterator<Item = WorkerId>,
-    ) -> Details {
-        let spec = &current.spec;
-        let reads = task
-            .filter(|task| task.stage == Stage::Map)
-            .and_then(|task| spec.splits.get(task.index as usize));
-        let split = reads.and_then(|reads| reads.single().cloned());
-        let together = reads.filter(|_| split.is_none()).cloned();
-        let addresses = sources.filter_map(|worker| {
-            let address = self.addresses.get(&worker)?.clone();
-            Some((format!("{:x}", worker.0), address))
-        });
-        Details {
-            function: spec.request.function.clone(),
-            maps: spec.plan.maps,
-            reduces: spec.plan.reduces,
-            options: spec.request.options,
-            output: spec.request.output.clone(),
-            split,
-            together,
-            addresses: addresses.collect(),
-        }
-    }
-
-    fn journal(&self, seq: u64, batch: Batch) {
-        let Some(current) = &self.current else {
-            return;
-        };
-        let (kept, inputs) = (self.kept.clone(), self.inputs.clone());
-        let job = current.spec.id.clone();
-        tokio::spawn(async move {
-            let result = kept.append(&job, seq, &batch).await;
-            let _gone = inputs.send(Input::Journaled { job, seq, result }).await;
-        });
-    }
-
-    fn publish(&self, receipt: Receipt) {
-        let Some(current) = &self.current else {
-            return;
-        };
-        let inputs = self.inputs.clone();
-        let job = current.spec.id.clone();
-        let splits = current.spec.splits.clone();
-        let storage = Arc::clone(&current.storage);
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = mapreduce_core::check_receipt(&receipt) {
-                tracing::error!(error, "the receipt does not add up");
-            }
-            let result = publish::publish(&*storage, &job, splits, receipt);
-            let _gone = inputs.blocking_send(Input::Published { job, result });
-        });
-    }
-
-    /// The file of an attempt that will never be a result.
-    fn remove(&self, attempt: mapreduce_core::AttemptId, task: TaskId) {
-        let Some(current) = &self.current else {
-            return;
-        };
-        let file = publish::attempt_file(&current.spec.id, task, attempt);
-        let storage = Arc::clone(&current.storage);
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = storage.remove(&[&publish::attempt_path(&file)]) {
-                tracing::warn!(%error, "cannot remove the file of an attempt");
-            }
-        });
-    }
-
-    async fn on_job_ended(&mut self, outcome: Outcome) -> Result<(), Error> {
+    async fn on_job_ended(&mut self, id: &str, outcome: Outcome) -> Result<(), Error> {
         self.show();
-        let Some(current) = self.current.take() else {
+        let Some(current) = self.running.remove(id) else {
             return Ok(());
         };
+        self.share_slots();
         let words = match &outcome {
             Outcome::Succeeded => "succeeded".to_owned(),
             Outcome::Failed(error) => format!("failed: {error}"),
@@ -655,21 +562,13 @@ impl Driver {
         Ok(())
     }
 
-    /// Publishes how the running job stands, to those who watch.
+    /// Publishes the status of the running jobs to their watchers.
     fn show(&self) {
-        let Some(current) = &self.current else {
-            return;
-        };
-        let Some(sender) = self.jobs.get(&current.spec.id) else {
-            return;
-        };
-        let status = Status {
-            summary: current.spec.summary(State::Running),
-            view: Some(current.job.view()),
-            elapsed: current.since.elapsed(),
-            input_bytes: current.spec.input_bytes(),
-        };
-        sender.send_replace(status);
+        for (id, running) in &self.running {
+            if let Some(sender) = self.jobs.get(id) {
+                sender.send_replace(running.status());
+            }
+        }
     }
 }
 

@@ -23,8 +23,23 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// The slots that each of so many running jobs may use. It is rounded up, so that a new job
+    /// starts at once even if long tasks occupy the worker.
+    pub(crate) fn share(&self, jobs: usize) -> u32 {
+        self.hello
+            .slots
+            .div_ceil(u32::try_from(jobs.max(1)).unwrap_or(u32::MAX))
+    }
+
     /// Introduces the worker to a job, unless it is too old to run jobs of that format.
-    pub(crate) fn register(&self, job: &mut Job, now: Instant, job_id: &str, format: u32) {
+    pub(crate) fn register(
+        &self,
+        job: &mut Job,
+        now: Instant,
+        job_id: &str,
+        format: u32,
+        jobs: usize,
+    ) {
         if format > self.hello.job_format.max(limits::FORMAT_TOGETHER) {
             let worker = &self.hello.name;
             tracing::warn!(
@@ -35,7 +50,7 @@ impl Peer {
             return;
         }
         let held = self.held.get(job_id).cloned().unwrap_or_default();
-        let (id, slots) = (WorkerId(self.hello.worker), self.hello.slots);
+        let (id, slots) = (WorkerId(self.hello.worker), self.share(jobs));
         let epoch = job.epoch();
         job.on_message(now, id, epoch, FromWorker::Register { slots, held });
         if self.hello.draining {
@@ -111,7 +126,7 @@ mod tests {
                 held: HashMap::new(),
                 sender: mpsc::channel(1).0,
             };
-            peer.register(&mut job, now, "j", format);
+            peer.register(&mut job, now, "j", format, 1);
             assert_eq!(job.view().workers.len(), workers);
         }
     }

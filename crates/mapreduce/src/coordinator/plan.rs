@@ -56,10 +56,15 @@ pub(crate) fn plan(
     let splits: Result<Vec<MapInput>, _> = groups.map(MapInput::try_from).collect();
     let splits = splits.context("cannot assign the inputs to map tasks")?;
     let maps = u32::try_from(splits.len()).context("too many splits")?;
-    if request.reduces == 0 {
+    if request.reduces == 0 || function.is_convert() {
         function = function.with_setting(settings::MAP_ONLY, &maps.to_string());
         let slots = u32::try_from(request.input.splits_min).unwrap_or(u32::MAX);
-        request.reduces = maps.min(slots).clamp(1, data_limits::PARTITIONS_MAX);
+        let files = if request.reduces == 0 {
+            slots
+        } else {
+            request.reduces
+        };
+        request.reduces = maps.min(files).clamp(1, data_limits::PARTITIONS_MAX);
     }
     // The output is touched last, when nothing about the job itself can fail any more.
     publish::prepare(&*storage, &id, request.overwrite)?;

@@ -12,6 +12,7 @@ use std::thread::sleep;
 use std::time::Instant;
 
 use mapreduce_core::{AttemptId, MapDone, Receipt, ReduceDone, Tally, TaskId, TaskReceipt};
+use mapreduce_data::FunctionSpec;
 use mapreduce_data::storage::{Created, Move, Storage, StorageError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ const ATTEMPTS: &str = "_kontiki/attempts";
 /// Holds the name of the job that may write here, for as long as it may.
 const CLAIM: &str = "_kontiki/attempts/job";
 const OUTPUT_PREFIX: &str = "mr-out-";
+/// The extension of Parquet output files. Their digest is that of their bytes, not of lines.
+pub(crate) const PARQUET: &str = ".parquet";
 /// The kind of jobs that end with the command that started them, as their names say.
 pub(crate) const RUN: &str = "run";
 
@@ -81,8 +84,18 @@ pub(crate) struct Input {
 }
 
 /// What an attempt calls its file: no two write the same.
-pub(crate) fn attempt_file(job: &str, task: TaskId, attempt: AttemptId) -> String {
-    format!("{job}-{task}-{attempt}")
+pub(crate) fn attempt_file(
+    job: &str,
+    function: &FunctionSpec,
+    task: TaskId,
+    attempt: AttemptId,
+) -> String {
+    let extension = if function.writes_parquet() {
+        PARQUET
+    } else {
+        ""
+    };
+    format!("{job}-{task}-{attempt}{extension}")
 }
 
 /// Where that file is.
@@ -126,21 +139,27 @@ pub(crate) fn is_output(name: &str) -> bool {
     name.starts_with(OUTPUT_PREFIX)
 }
 
+/// Whether there is anything but the files of a running job and the history of a failed one.
+pub(crate) fn has_output(storage: &dyn Storage) -> Result<bool, StorageError> {
+    let entries = storage.entries("", |name| name != META)?;
+    Ok(entries.iter().any(|name| name != META) || has_manifest(storage)?)
+}
+
+/// The error for an output that is not empty.
+pub(crate) fn not_empty(location: &str) -> Error {
+    Error::new(format!("the output {location} is not empty"))
+        .hint("choose another --output, or add --overwrite to replace what is there")
+}
+
 /// Makes a place ready for a job's output.
 pub(crate) fn prepare(storage: &dyn Storage, job: &str, overwrite: bool) -> Result<(), Error> {
     let location = storage.location();
-    let refused = |what: String| {
-        Err(Error::new(what)
-            .hint("choose another --output, or add --overwrite to replace what is there"))
-    };
-    // What `run` keeps there while it runs isn't output, nor is a failed job's history.
-    let entries = storage.entries("", |name| name != META)?;
-    let has_output = entries.iter().any(|name| name != META) || has_manifest(storage)?;
+    let has_output = has_output(storage)?;
     // Its own claim is of an earlier try of this very request.
     let claimant = claimant(storage)?.filter(|other| other != job);
     if !overwrite {
         if has_output {
-            return refused(format!("the output {location} is not empty"));
+            return Err(not_empty(location));
         }
         if let Some(other) = &claimant {
             let what = format!("job {other} is writing to {location}, or was cut short");
@@ -422,7 +441,11 @@ fn write_inputs(inputs: &Inputs) -> serde_json::Result<Vec<u8>> {
 
 fn manifest_of(job: &str, receipt: &Receipt) -> Manifest {
     let file = |(at, reduce): (usize, &TaskReceipt<ReduceDone>)| OutputFile {
-        name: format!("{OUTPUT_PREFIX}{at}"),
+        name: if reduce.done.file.ends_with(PARQUET) {
+            format!("{OUTPUT_PREFIX}{at}{PARQUET}")
+        } else {
+            format!("{OUTPUT_PREFIX}{at}")
+        },
         attempt_file: reduce.done.file.clone(),
         bytes: reduce.done.output.bytes,
         records: reduce.done.output.records,

@@ -220,7 +220,12 @@ fn map_done(output: &MapOutput) -> MapDone {
 
 fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>), TaskError> {
     let storage = storage::open(&work.details.output)?;
-    let file = publish::attempt_file(&work.job_id, work.assignment.task, work.assignment.attempt);
+    let file = publish::attempt_file(
+        &work.job_id,
+        &work.details.function,
+        work.assignment.task,
+        work.assignment.attempt,
+    );
     let name = publish::attempt_path(&file);
     let draft = storage.draft(&name, &work.dir);
     let mut options = work.details.options.output;

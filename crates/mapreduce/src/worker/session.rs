@@ -103,6 +103,8 @@ pub(crate) struct Worker {
     /// The reign of each job's coordinator: what is lower comes from one that was replaced.
     epochs: HashMap<String, Epoch>,
     jobs: HashMap<String, Arc<dyn Job>>,
+    /// The jobs that no longer need this worker while it drains.
+    released: HashSet<String>,
     /// Attempts that were executed or dropped here: none is executed twice, because its first
     /// execution may have been taken as a result.
     done: HashSet<Key>,
@@ -132,6 +134,7 @@ impl Worker {
             tasks: HashMap::new(),
             epochs: HashMap::new(),
             jobs: HashMap::new(),
+            released: HashSet::new(),
             done: HashSet::new(),
             news: mpsc::channel(limits::RESULTS_MAX),
         }
@@ -275,11 +278,14 @@ impl Worker {
                 }
             }
             ToWorker::Released => {
-                if self.draining {
-                    return Ok(Next::Leave);
-                }
+                self.released.insert(job.to_owned());
             }
             ToWorker::Close => self.close_job(job),
+        }
+        let is_released =
+            !self.released.is_empty() && self.epochs.keys().all(|job| self.released.contains(job));
+        if self.draining && is_released {
+            return Ok(Next::Leave);
         }
         Ok(Next::GoOn)
     }
@@ -556,6 +562,7 @@ impl Worker {
         self.tasks.retain(|key, _| key.0 != job);
         self.outputs.remove_job(job);
         self.jobs.remove(job);
+        self.released.remove(job);
         self.done.retain(|key| key.0 != job);
         self.epochs.remove(job);
         remove_dir(&self.dir.join(job));

@@ -1,0 +1,285 @@
+//! Parquet output.
+//!
+//! All files of a job need one schema, and a sample cannot tell whether every number is an integer.
+//! So planning reads the whole table once to choose the column types.
+
+use std::num::NonZero;
+use std::sync::Arc;
+use std::thread;
+
+use parquet::basic::{Compression, ConvertedType, Repetition, Type as Physical};
+use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
+use parquet::errors::ParquetError;
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use parquet::schema::types::Type;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{TaskError, UserError};
+use crate::function::{Output, Reducer, Values};
+use crate::input::Reader;
+use crate::progress::Cancel;
+use crate::split::Split;
+use crate::table::number::Number;
+use crate::table::{Cell, Decoder, Kind, Row, Schema};
+
+/// The encoded rows of one row group. They are held in memory.
+const ROW_GROUP_BYTES: usize = 16 << 20;
+/// The length that marks a null in an encoded row.
+const NULL: u32 = u32::MAX;
+
+/// The type of a column. Each numeric type can hold the values of those before it.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum ColumnType {
+    Null,
+    Boolean,
+    Int64,
+    /// Integers beyond 64 bits, such as identifiers. Written as strings, to keep every digit.
+    BigInteger,
+    Double,
+    String,
+}
+
+impl ColumnType {
+    fn of(cell: &Cell<'_>, column: Kind) -> Self {
+        let text = cell.text().trim_ascii();
+        let is_digit = |byte: &u8| byte.is_ascii_digit() || *byte == b'-';
+        let is_special = || matches!(Number::parse(text), Some(Number::Special(_)));
+        match cell.kind() {
+            Kind::Null => Self::Null,
+            Kind::Boolean => Self::Boolean,
+            Kind::Number if parse::<i64>(text).is_ok() => Self::Int64,
+            Kind::Number if text.iter().all(is_digit) => Self::BigInteger,
+            Kind::Number if parse::<f64>(text).is_ok() => Self::Double,
+            Kind::Text if column == Kind::Number && is_special() => Self::Double,
+            _ => Self::String,
+        }
+    }
+
+    fn unify(self, other: Self) -> Self {
+        match (self.min(other), self.max(other)) {
+            (Self::Boolean, wider) if wider != Self::Boolean => Self::String,
+            (_, wider) => wider,
+        }
+    }
+
+    fn field(self, name: &str) -> Result<Arc<Type>, ParquetError> {
+        let (physical, converted) = match self {
+            Self::Boolean => (Physical::BOOLEAN, ConvertedType::NONE),
+            Self::Int64 => (Physical::INT64, ConvertedType::NONE),
+            Self::Double => (Physical::DOUBLE, ConvertedType::NONE),
+            Self::Null | Self::BigInteger | Self::String => {
+                (Physical::BYTE_ARRAY, ConvertedType::UTF8)
+            }
+        };
+        let builder = Type::primitive_type_builder(name, physical);
+        let builder = builder.with_repetition(Repetition::OPTIONAL);
+        builder.with_converted_type(converted).build().map(Arc::new)
+    }
+}
+
+/// Reads all rows and returns the column types as JSON.
+pub(super) fn infer_types(
+    schema: &Schema,
+    splits: &[Split],
+    cancel: &Cancel,
+) -> Result<String, TaskError> {
+    let schema = Arc::new(schema.clone());
+    let threads = thread::available_parallelism().map_or(1, NonZero::get);
+    let mut types = vec![ColumnType::Null; schema.columns().len()];
+    thread::scope(|scope| {
+        let shares = splits.chunks(splits.len().div_ceil(threads).max(1));
+        let scans = shares.map(|share| scope.spawn(|| scan(&schema, share, cancel)));
+        for scan in scans.collect::<Vec<_>>() {
+            let found = scan
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            for (known, found) in types.iter_mut().zip(found) {
+                *known = known.unify(found);
+            }
+        }
+        Ok::<_, TaskError>(())
+    })?;
+    Ok(serde_json::to_string(&types).expect("types are plain data"))
+}
+
+fn scan(
+    schema: &Arc<Schema>,
+    splits: &[Split],
+    cancel: &Cancel,
+) -> Result<Vec<ColumnType>, TaskError> {
+    let mut types = vec![ColumnType::Null; schema.columns().len()];
+    for split in splits {
+        let decoder = Decoder::open(Arc::clone(schema), split)?;
+        let mut reader = Reader::open(split)?;
+        while let Some(block) = reader.next_block()? {
+            cancel.check()?;
+            // The map task reports or skips a bad row, with its line number.
+            let rows = block
+                .records()
+                .filter_map(|(at, record)| decoder.decode(at, record).ok()?);
+            for row in rows {
+                for ((known, cell), column) in
+                    types.iter_mut().zip(&row.cells).zip(schema.columns())
+                {
+                    *known = known.unify(ColumnType::of(cell, column.kind));
+                }
+            }
+        }
+    }
+    Ok(types)
+}
+
+/// A row for the shuffle: the length and text of each value.
+pub(super) fn encode(row: &Row<'_>) -> Result<Vec<u8>, String> {
+    if let Some((name, _)) = row.extra.first() {
+        return Err(format!(
+            "the key `{name}` does not occur in the first rows of any file, so it has no column"
+        ));
+    }
+    let mut bytes = Vec::new();
+    for cell in &row.cells {
+        let text = String::from_utf8_lossy(cell.text());
+        let length = match cell.kind() {
+            Kind::Null => NULL,
+            _ => u32::try_from(text.len()).map_err(|_| "a value is too long")?,
+        };
+        bytes.extend(length.to_le_bytes());
+        bytes.extend(text.bytes());
+    }
+    Ok(bytes)
+}
+
+/// Writes encoded rows as one Parquet file.
+pub(super) struct Writer {
+    file: SerializedFileWriter<Vec<u8>>,
+    types: Vec<ColumnType>,
+    /// The rows of the next row group, back to back, and where each begins.
+    rows: Vec<u8>,
+    starts: Vec<usize>,
+}
+
+impl Writer {
+    pub(super) fn new(schema: &Schema, types: &str) -> Result<Self, UserError> {
+        let types: Vec<ColumnType> = serde_json::from_str(types).map_err(failed)?;
+        let fields = types
+            .iter()
+            .zip(schema.names())
+            .map(|(kind, name)| kind.field(name));
+        let fields = fields.collect::<Result<_, _>>().map_err(failed)?;
+        let root = Type::group_type_builder("schema")
+            .with_fields(fields)
+            .build();
+        let properties = WriterProperties::builder()
+            .set_compression(Compression::SNAPPY)
+            .build();
+        let file = SerializedFileWriter::new(
+            Vec::new(),
+            Arc::new(root.map_err(failed)?),
+            Arc::new(properties),
+        );
+        Ok(Self {
+            file: file.map_err(failed)?,
+            types,
+            rows: Vec::new(),
+            starts: Vec::new(),
+        })
+    }
+
+    fn write_row_group(&mut self) -> Result<(), ParquetError> {
+        let mut group = self.file.next_row_group()?;
+        for kind in &self.types {
+            let mut column = group
+                .next_column()?
+                .expect("there is a column for every type");
+            let cells = self.starts.iter_mut().map(|at| next_cell(&self.rows, at));
+            match kind {
+                ColumnType::Boolean => write::<BoolType>(&mut column, cells, parse),
+                ColumnType::Int64 => write::<Int64Type>(&mut column, cells, parse),
+                ColumnType::Double => write::<DoubleType>(&mut column, cells, parse),
+                ColumnType::Null | ColumnType::BigInteger | ColumnType::String => {
+                    write::<ByteArrayType>(&mut column, cells, |text| {
+                        Ok(ByteArray::from(text.to_vec()))
+                    })
+                }
+            }?;
+            column.close()?;
+        }
+        group.close().map(drop)
+    }
+
+    /// Writes the buffered rows, and passes on the bytes that the library has produced so far.
+    fn flush(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        if !self.starts.is_empty() {
+            self.write_row_group().map_err(failed)?;
+        }
+        out.write_binary(self.file.inner(), self.starts.len() as u64)?;
+        self.file.inner_mut().clear();
+        self.rows.clear();
+        self.starts.clear();
+        Ok(())
+    }
+}
+
+impl Reducer for Writer {
+    fn reduce(
+        &mut self,
+        _: &[u8],
+        values: &mut dyn Values,
+        out: &mut dyn Output,
+    ) -> Result<(), UserError> {
+        while let Some(row) = values.next()? {
+            self.starts.push(self.rows.len());
+            self.rows.extend_from_slice(row);
+            if self.rows.len() >= ROW_GROUP_BYTES {
+                self.flush(out)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
+        self.flush(out)?;
+        self.file.finish().map_err(failed)?;
+        self.flush(out)
+    }
+}
+
+/// The value at `at` of an encoded row; advances `at` to the next one.
+fn next_cell<'a>(rows: &'a [u8], at: &mut usize) -> Option<&'a [u8]> {
+    let (length, rest) = rows.get(*at..)?.split_first_chunk()?;
+    *at += length.len();
+    let length = Some(u32::from_le_bytes(*length)).filter(|length| *length != NULL)? as usize;
+    *at += length;
+    rest.get(..length)
+}
+
+fn write<'a, T: DataType>(
+    column: &mut SerializedColumnWriter<'_>,
+    cells: impl Iterator<Item = Option<&'a [u8]>>,
+    convert: impl Fn(&[u8]) -> Result<T::T, ParquetError>,
+) -> Result<(), ParquetError> {
+    let (mut values, mut levels) = (Vec::new(), Vec::new());
+    for cell in cells {
+        levels.push(i16::from(cell.is_some()));
+        values.extend(cell.map(&convert).transpose()?);
+    }
+    column
+        .typed::<T>()
+        .write_batch(&values, Some(&levels), None)
+        .map(drop)
+}
+
+fn parse<T: core::str::FromStr>(text: &[u8]) -> Result<T, ParquetError> {
+    let text = String::from_utf8_lossy(text.trim_ascii());
+    text.parse().map_err(|_| {
+        ParquetError::General(format!(
+            "`{text:.80}` does not fit its column: has the input changed?"
+        ))
+    })
+}
+
+fn failed(error: impl core::fmt::Display) -> UserError {
+    UserError::Failed(format!("cannot write Parquet: {error}"))
+}

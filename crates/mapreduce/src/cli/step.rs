@@ -1,0 +1,149 @@
+//! The arguments that say what one job of a chain does.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser};
+use mapreduce_data::{FunctionSpec, Registry, StreamingSpec, settings, split_command};
+
+use crate::error::{Context as _, Error};
+
+const PARQUET: &str = "output=parquet";
+
+/// A job's functions.
+#[derive(Args, Clone, Debug, Default)]
+pub(super) struct StepArgs {
+    /// A built-in job (wordcount, grep, inverted-index, sort, distinct, join, groupby, top, convert),
+    /// or one registered in this binary
+    #[arg(required_unless_present = "map", conflicts_with = "map")]
+    job: Option<String>,
+    /// Mapper command: reads lines and writes `key<TAB>value` lines. For a pipeline, use "sh -c 'a
+    /// | b'"
+    #[arg(long, value_name = "COMMAND")]
+    map: Option<String>,
+    /// Reducer command: reads `key<TAB>value` lines sorted by key
+    #[arg(long, value_name = "COMMAND", requires = "map")]
+    reduce: Option<String>,
+    /// Combiner command: reduces each map task's output before the shuffle
+    #[arg(long, value_name = "COMMAND", requires = "map")]
+    combine: Option<String>,
+    /// Set an environment variable for the programs; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "map")]
+    env: Vec<String>,
+    /// Copy this file into the programs' working directory on every worker; may be repeated
+    #[arg(long = "file", value_name = "PATH", requires = "map")]
+    pub(super) files: Vec<PathBuf>,
+    /// Read the inputs as one table and pass its rows to the mapper in this format
+    #[arg(long, value_name = "FORMAT", requires = "map", value_parser = ["csv", "tsv", "jsonl"])]
+    rows: Option<String>,
+    /// The first row of CSV inputs: `none` if it is data, `skip` if it is a header, `repeat` to
+    /// also pass the header to every mapper [default: auto, which detects a header for table jobs
+    /// and gives a file with a header to a single mapper]
+    #[arg(long, value_name = "MODE", value_parser = ["auto", "none", "skip", "repeat"])]
+    header: Option<String>,
+    /// An argument of the job, such as --arg pattern=error
+    #[arg(long = "arg", value_name = "NAME=VALUE", conflicts_with = "map")]
+    arguments: Vec<String>,
+    /// Number of reduce tasks and output files; 0 runs a map-only job [default: one per slot]
+    #[arg(long, short, value_name = "N")]
+    pub(super) reduces: Option<u32>,
+    /// Secondary sort: order each key's values by their first tab-separated field
+    #[arg(long, value_name = "ORDER", requires = "map", conflicts_with = "combine", value_parser = ["text", "number", "text-desc", "number-desc"])]
+    secondary_sort: Option<String>,
+    /// Feed all small files of a map task to one mapper process. It is not told their names
+    #[arg(long, requires = "map")]
+    reuse_mapper: bool,
+}
+
+/// The value of `--then`.
+#[derive(Debug, Parser)]
+#[command(name = "--then", no_binary_name = true, disable_help_flag = true)]
+struct Then {
+    #[command(flatten)]
+    step: StepArgs,
+}
+
+impl StepArgs {
+    pub(super) fn parse_step(text: &str) -> Result<Self, Error> {
+        let invalid = || format!("invalid --then `{text}`");
+        let parsed = Then::try_parse_from(split_command(text).context(invalid())?);
+        parsed.map(|then| then.step).map_err(|error| {
+            let message = error.to_string();
+            let message = message.split("\n\n").next().unwrap_or_default();
+            Error::new(invalid())
+                .because(Error::new(message.trim_start_matches("error: ")))
+                .hint("a step is a job with its --arg, or --map, --reduce and their options")
+        })
+    }
+
+    /// A built-in job that is asked for Parquet writes JSON Lines, and `convert` follows it: the
+    /// column types are known only when all rows are.
+    pub(super) fn expand(mut self, registry: &Registry) -> Vec<Self> {
+        let is_table_job = |name: &str| {
+            ["groupby", "join", "top"].contains(&name)
+                && registry.names().all(|native| native != name)
+        };
+        let output = self
+            .arguments
+            .iter_mut()
+            .rfind(|word| word.starts_with("output="));
+        match output {
+            Some(word) if word == PARQUET && self.job.as_deref().is_some_and(is_table_job) => {
+                "output=jsonl".clone_into(word);
+                let convert = Self {
+                    job: Some("convert".to_owned()),
+                    arguments: vec![PARQUET.to_owned()],
+                    reduces: self.reduces,
+                    ..Self::default()
+                };
+                vec![self, convert]
+            }
+            _ => vec![self],
+        }
+    }
+
+    pub(super) fn function(&self, registry: &Registry) -> Result<FunctionSpec, Error> {
+        let mut function = self.code(registry)?;
+        for (name, value) in [
+            (settings::HEADER, self.header.as_deref()),
+            (settings::ROWS, self.rows.as_deref()),
+            (settings::SECONDARY_SORT, self.secondary_sort.as_deref()),
+            (settings::REUSE_MAPPER, self.reuse_mapper.then_some("true")),
+        ] {
+            if let Some(value) = value {
+                function = function.with_setting(name, value);
+            }
+        }
+        Ok(function)
+    }
+
+    fn code(&self, registry: &Registry) -> Result<FunctionSpec, Error> {
+        if let Some(map) = &self.map {
+            return Ok(FunctionSpec::Streaming(StreamingSpec {
+                map: map.clone(),
+                reduce: self.reduce.clone(),
+                combine: self.combine.clone(),
+                env: pairs("--env", &self.env)?,
+            }));
+        }
+        let name = self.job.clone().unwrap_or_default();
+        let args = pairs("--arg", &self.arguments)?;
+        Ok(if registry.names().any(|native| native == name) {
+            FunctionSpec::Native { name, args }
+        } else {
+            FunctionSpec::Builtin { name, args }
+        })
+    }
+}
+
+fn pairs(
+    flag: &str,
+    words: &[String],
+) -> Result<std::collections::BTreeMap<String, String>, Error> {
+    let pair = |word: &String| {
+        let (name, value) = word
+            .split_once('=')
+            .ok_or_else(|| Error::new(format!("{flag} {word}: write NAME=VALUE")))?;
+        Ok((name.to_owned(), value.to_owned()))
+    };
+    words.iter().map(pair).collect()
+}

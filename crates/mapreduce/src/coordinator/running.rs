@@ -1,0 +1,138 @@
+//! A running job, and the actions of its state machine that concern no other job.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mapreduce_core::{AttemptId, Batch, Job, Receipt, Stage, TaskId, ToWorker, WorkerId};
+use mapreduce_data::storage::Storage;
+use stdx::Instant;
+use tokio::sync::mpsc;
+
+use crate::coordinator::driver::Input;
+use crate::coordinator::history::{History, What};
+use crate::coordinator::peer::Peer;
+use crate::coordinator::{publish, state};
+use crate::spec::{Details, JobSpec, State, Status};
+use crate::wire::encode;
+use crate::wire::v1::{Envelope, coordinator_message};
+
+#[derive(Debug)]
+pub(crate) struct Running {
+    pub(crate) spec: JobSpec,
+    pub(crate) job: Job,
+    pub(crate) history: History,
+    pub(crate) since: tokio::time::Instant,
+    pub(crate) storage: Arc<dyn Storage>,
+}
+
+impl Running {
+    /// Adds a worker that is shared by this many running jobs.
+    pub(crate) fn register(&mut self, peer: &Peer, now: Instant, jobs: usize) {
+        let id = WorkerId(peer.hello.worker).to_string();
+        self.history.add(What::Named(id, peer.hello.name.clone()));
+        peer.register(&mut self.job, now, &self.spec.id, self.spec.format, jobs);
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        Status {
+            summary: self.spec.summary(State::Running),
+            view: Some(self.job.view()),
+            elapsed: self.since.elapsed(),
+            input_bytes: self.spec.input_bytes(),
+        }
+    }
+
+    pub(crate) fn send(
+        &self,
+        peer: &Peer,
+        message: &ToWorker,
+        addresses: &BTreeMap<WorkerId, String>,
+    ) {
+        let details = match message {
+            ToWorker::Assign(assignment) => {
+                let sources = assignment.sources.iter().map(|source| source.worker);
+                encode(&self.details(Some(assignment.task), sources, addresses))
+            }
+            ToWorker::Moved { source, .. } => {
+                encode(&self.details(None, [source.worker].into_iter(), addresses))
+            }
+            _ => Ok(bytes::Bytes::new()),
+        };
+        let (Ok(body), Ok(details)) = (encode(message), details) else {
+            tracing::error!(?message, "cannot encode a message as JSON");
+            return;
+        };
+        peer.send(coordinator_message::Kind::Envelope(Envelope {
+            job: self.spec.id.clone(),
+            epoch: self.job.epoch().0,
+            body,
+            details,
+        }));
+    }
+
+    fn details(
+        &self,
+        task: Option<TaskId>,
+        sources: impl Iterator<Item = WorkerId>,
+        addresses: &BTreeMap<WorkerId, String>,
+    ) -> Details {
+        let spec = &self.spec;
+        let reads = task
+            .filter(|task| task.stage == Stage::Map)
+            .and_then(|task| spec.splits.get(task.index as usize));
+        let split = reads.and_then(|reads| reads.single().cloned());
+        let together = reads.filter(|_| split.is_none()).cloned();
+        let addresses = sources.filter_map(|worker| {
+            let address = addresses.get(&worker)?.clone();
+            Some((format!("{:x}", worker.0), address))
+        });
+        Details {
+            function: spec.request.function.clone(),
+            maps: spec.plan.maps,
+            reduces: spec.plan.reduces,
+            options: spec.request.options,
+            output: spec.request.output.clone(),
+            split,
+            together,
+            addresses: addresses.collect(),
+        }
+    }
+
+    pub(crate) fn journal(
+        &self,
+        state: state::State,
+        inputs: mpsc::Sender<Input>,
+        seq: u64,
+        batch: Batch,
+    ) {
+        let job = self.spec.id.clone();
+        tokio::spawn(async move {
+            let result = state.append(&job, seq, &batch).await;
+            let _gone = inputs.send(Input::Journaled { job, seq, result }).await;
+        });
+    }
+
+    pub(crate) fn publish(&self, inputs: mpsc::Sender<Input>, receipt: Receipt) {
+        let job = self.spec.id.clone();
+        let splits = self.spec.splits.clone();
+        let storage = Arc::clone(&self.storage);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = mapreduce_core::check_receipt(&receipt) {
+                tracing::error!(error, "the receipt does not add up");
+            }
+            let result = publish::publish(&*storage, &job, splits, receipt);
+            let _gone = inputs.blocking_send(Input::Published { job, result });
+        });
+    }
+
+    /// Removes the file of an attempt that will never be a result.
+    pub(crate) fn remove(&self, attempt: AttemptId, task: TaskId) {
+        let file = publish::attempt_file(&self.spec.id, &self.spec.request.function, task, attempt);
+        let storage = Arc::clone(&self.storage);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = storage.remove(&[&publish::attempt_path(&file)]) {
+                tracing::warn!(%error, "cannot remove the file of an attempt");
+            }
+        });
+    }
+}
