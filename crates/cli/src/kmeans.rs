@@ -11,17 +11,20 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use kmeans::output::{Results, Score};
-use kmeans::remote::{Setup, WorkerConfig};
-use kmeans::{Dataset, Event, Init, InputError, Model, Options, Outcome};
+use kmeans::output::{Destination, Results, Score};
+use kmeans::remote::{Context, Setup, WorkerConfig};
+use kmeans::{Checkpoint, Dataset, Event, Init, InputError, Model, Options, Outcome};
 use kv::service::ServiceArgs;
+use launch::{Fleet, LaunchArgs};
 use listen::{Demand, Tls};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::Hint;
 
 mod clusters;
+mod in_process;
 mod reading;
+mod scheduled;
 
 use reading::{ModelArgs, ReadingArgs};
 
@@ -35,21 +38,24 @@ pub(crate) struct KmeansArgs {
 enum Command {
     /// Find the clusters of points in files.
     ///
-    /// Starts mappers and reducers as processes on this machine, unless addresses of running
-    /// ones are given. Mappers read their ranges of the input themselves. The result is
+    /// Starts mappers and reducers as processes on this machine or on a scheduler, unless addresses
+    /// of running ones are given. Mappers read their ranges of the input themselves. The result is
     /// bit-identical for any number of mappers, reducers and threads, and after any worker
-    /// failure.
+    /// failure. If this command is killed, run it again to resume.
     Run(Box<RunArgs>),
     /// Assign points to saved centroids. Prints one cluster index per row.
     Predict(Box<PredictArgs>),
     /// Run a mapper or reducer for use with --mapper-at and --reducer-at.
     Worker(WorkerArgs),
+    /// Cluster a .npy file without workers or result files, for the Python package.
+    #[command(hide = true)]
+    InProcess(in_process::InProcessArgs),
 }
 
 #[derive(Args, Clone, Debug)]
 struct RunArgs {
-    /// Points as CSV (plain or compressed), .npy or Parquet: files, directories, patterns, URLs
-    /// (`s3://`, `gs://`, `az://`), pipes, or - for standard input.
+    /// Points as CSV or JSON Lines (plain or compressed), .npy or Parquet: files, directories,
+    /// patterns, URLs (`s3://`, `gs://`, `az://`), pipes, or - for standard input.
     #[arg(long, required = true, num_args = 1.., value_name = "PATH")]
     input: Vec<String>,
     #[command(flatten)]
@@ -85,8 +91,9 @@ struct RunArgs {
     /// Use a random sample of about this many points in each iteration.
     #[arg(long, value_name = "POINTS")]
     mini_batch: Option<u64>,
-    /// Directory for the results. Earlier results are replaced only if the job succeeds.
-    #[arg(long, default_value = "kmeans-out", value_name = "DIR")]
+    /// Directory or object store URL for the results. Earlier results are replaced only if the job
+    /// succeeds.
+    #[arg(long, default_value = "kmeans-out", value_name = "DIR|URL")]
     output: PathBuf,
     /// Also write `dump.txt` and Data/ with the files of every mapper and reducer here, and
     /// print every call and reply. Slow: for small data.
@@ -102,14 +109,19 @@ struct RunArgs {
     /// (tls.crt) and its private key (tls.key).
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Threads per mapper [default: CPUs divided by mappers].
+    /// Threads per mapper [default: CPUs divided by mappers; 1 with --on].
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// Replace a worker that does not respond for this many seconds.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     worker_timeout: u64,
+    /// With --on: fail after this many seconds without any worker.
+    #[arg(long, default_value_t = launch::QUEUE_SECONDS, value_name = "SECONDS")]
+    no_worker_timeout: u32,
     #[command(flatten)]
     hooks: Hooks,
+    #[command(flatten)]
+    launch: LaunchArgs,
 }
 
 /// For tests of what happens when workers fail.
@@ -174,6 +186,9 @@ struct WorkerArgs {
     /// Stop when the standard input ends.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
+    /// Register with the master at this address, and exit when it is gone.
+    #[arg(long, hide = true, requires = "tls_dir", value_name = "ADDRESS")]
+    master: Option<String>,
     #[command(flatten)]
     hooks: Hooks,
 }
@@ -183,6 +198,10 @@ pub(crate) async fn run(args: KmeansArgs) -> Result<ExitCode> {
         Command::Run(args) => job(*args).await,
         Command::Predict(args) => predict(&args),
         Command::Worker(args) => worker(args).await,
+        // It runs an event loop of its own.
+        Command::InProcess(args) => {
+            tokio::task::spawn_blocking(move || in_process::run(&args)).await?
+        }
     }
 }
 
@@ -204,7 +223,7 @@ fn isa_of(hooks: &Hooks) -> Result<kmeans::Isa> {
 fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
     let dataset = dataset.context(Hint::new(
         "the input can't be used",
-        "points are lines of numbers such as `0.4, 7.2`, all of one length, a .npy matrix, or Parquet; \
+        "points are lines of numbers such as `0.4, 7.2`, all of one length, JSON Lines, a .npy matrix, or Parquet; \
          --columns and --drop choose among columns",
     ))?;
     for note in dataset.notes() {
@@ -213,7 +232,8 @@ fn inspected(dataset: Result<Dataset, InputError>) -> Result<Dataset> {
     Ok(dataset)
 }
 
-async fn job(args: RunArgs) -> Result<ExitCode> {
+/// The options and processes that the arguments ask for.
+fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
     let by_hand = args.mapper_at.len();
     let mappers = args
         .mappers
@@ -255,6 +275,14 @@ async fn job(args: RunArgs) -> Result<ExitCode> {
         die_at_fetch: args.hooks.die_at_fetch,
         compat_directory: args.compat_dir.clone(),
     };
+    Ok((options, setup))
+}
+
+async fn job(mut args: RunArgs) -> Result<ExitCode> {
+    if args.launch.is_scheduled() {
+        scheduled::adapt(&mut args)?;
+    }
+    let (options, setup) = plan(&args)?;
     let (reading, preprocessing) = (
         args.reading.reading()?,
         args.model.preprocessing(&args.reading),
@@ -263,18 +291,29 @@ async fn job(args: RunArgs) -> Result<ExitCode> {
     if let Some(hint) = dataset.scale_hint() {
         eprintln!("hint: {hint}");
     }
-    let work = async {
+    let work = async |setup: &Setup, context: &Context| {
         if args.k.start() != args.k.end() {
-            return sweep(&dataset, args.k.clone(), &options, &setup, &args.output).await;
+            return sweep(
+                &dataset,
+                args.k.clone(),
+                &options,
+                (setup, context),
+                &args.output,
+            )
+            .await;
         }
-        let (outcome, files) = fit(&dataset, &options, &setup, &args.output).await?;
+        let (outcome, files) = fit(&dataset, &options, (setup, context), &args.output).await?;
         report(&outcome, &options, &args.output, &files)
     };
+    if let Some(fleet) = Fleet::prepare(&args.launch).await? {
+        return scheduled::run(fleet, &args, options.mappers, setup, work).await;
+    }
+    let context = Context::default();
     tokio::select! {
         biased;
         // Returning, unlike dying of the signal, removes the temporary copies of piped input.
         code = interrupted(), if dataset.has_copies() => code,
-        done = work => done.map(|()| ExitCode::SUCCESS),
+        done = work(&setup, &context) => done.map(|()| ExitCode::SUCCESS),
     }
 }
 
@@ -295,22 +334,35 @@ async fn interrupted() -> Result<ExitCode> {
 async fn fit(
     dataset: &Dataset,
     options: &Options,
-    setup: &Setup,
+    (setup, context): (&Setup, &Context),
     output: &Path,
 ) -> Result<(Outcome, Vec<PathBuf>)> {
-    let mut results =
-        Results::create(output, options.k, dataset.is_binary())?.with_dataset(dataset);
+    let mut context = context.clone();
+    let location = output.to_string_lossy();
+    let destination = Destination::open(&location)?;
+    // The coursework's dump.txt lists every iteration, so such a job always starts from the first.
+    if setup.compat_directory.is_none() {
+        context.checkpoint = Some(Checkpoint::of(&location)?);
+    }
+    let mut results = Results::create(destination.directory(), options.k, dataset.is_binary())?
+        .with_dataset(dataset);
     let progress = Progress::new(options, setup.compat_directory.is_some());
     let mut observer = |event: Event<'_>| progress.on(&event);
     let mut sink = |centers: &[u32]| results.assign(centers);
-    let outcome = kmeans::remote::run(dataset, options, setup, &mut observer, &mut sink).await;
+    let outcome =
+        kmeans::remote::run_in(&context, dataset, options, setup, &mut observer, &mut sink).await;
     progress.bar.finish_and_clear();
     let outcome = outcome?;
+    if let Some((run, iteration)) = outcome.resumed {
+        eprintln!("resumed from a checkpoint after iteration {iteration} of run {run}");
+    }
     report_skipped(results.skipped());
     if let Some(warning) = outcome.precision_warning() {
         eprintln!("warning: {warning}");
     }
     let files = results.finish(&outcome, options)?;
+    destination.publish(&files)?;
+    context.checkpoint.iter().try_for_each(Checkpoint::remove)?;
     Ok((outcome, files))
 }
 
@@ -319,7 +371,7 @@ async fn sweep(
     dataset: &Dataset,
     range: RangeInclusive<usize>,
     options: &Options,
-    setup: &Setup,
+    workers: (&Setup, &Context),
     output: &Path,
 ) -> Result<()> {
     let mut scores = Vec::new();
@@ -329,10 +381,12 @@ async fn sweep(
             k,
             ..options.clone()
         };
-        let (outcome, _) = fit(dataset, &options, setup, &output.join(format!("k-{k}"))).await?;
+        let (outcome, _) = fit(dataset, &options, workers, &output.join(format!("k-{k}"))).await?;
         scores.insert(0, Score::of(&outcome));
     }
-    let files = kmeans::output::write_sweep(output, &scores)?;
+    let destination = Destination::open(&output.to_string_lossy())?;
+    let files = kmeans::output::write_sweep(destination.directory(), &scores)?;
+    destination.publish(&files)?;
     let mut text = format!("{:>7} {:>14} {:>10}\n", "k", "inertia", "silhouette");
     for score in &scores {
         let silhouette = score.silhouette.map(|value| format!("{value:.3}"));
@@ -514,12 +568,25 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
             std::future::pending::<()>().await;
         }
     };
-    let ready = |address: SocketAddr| println!("listening on {address}");
+    let (bound, port) = tokio::sync::oneshot::channel();
+    let ready = |address: SocketAddr| {
+        println!("listening on {address}");
+        // Only a scheduled worker waits for it.
+        bound.send(address.port()).unwrap_or(());
+    };
+    let tls = config.tls.clone();
+    let registered = async {
+        match (&args.master, &tls, port.await) {
+            (Some(master), Some(tls), Ok(port)) => scheduled::register(master, tls, port).await,
+            _ => std::future::pending().await,
+        }
+    };
     tokio::select! {
         served = kmeans::remote::serve(config, ready, std::future::pending()) => {
             served.with_context(|| format!("cannot serve at {}", args.listen))?;
         }
         () = parent_gone => {}
+        code = registered => return code,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -19,6 +19,7 @@ pub(crate) mod npy;
 pub(crate) mod numbers;
 mod parquet;
 mod spool;
+pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod transform;
 
@@ -98,6 +99,8 @@ pub(crate) enum Format {
     Text(TextFormat),
     /// Numpy's format.
     Npy(npy::Matrix),
+    /// A split of a table that the shared table reader decodes.
+    Table(Box<table::Range>),
     /// One row group.
     Parquet {
         group: u64,
@@ -150,6 +153,7 @@ impl Segment {
                     .push(at);
             }
             Format::Npy(matrix) => matrix.take.push(at),
+            Format::Table(range) => range.columns.push((at, 0)),
             Format::Parquet {
                 columns, lengths, ..
             } => {
@@ -166,8 +170,8 @@ impl Segment {
         match &self.format {
             Format::Text(text) if text.lines == Lines::Apart => 1,
             Format::Npy(matrix) => matrix.row_bytes(),
-            // Neither can be read from its middle.
-            Format::Text(_) | Format::Parquet { .. } => self.length.max(1),
+            // These cannot be read from the middle.
+            Format::Text(_) | Format::Table(_) | Format::Parquet { .. } => self.length.max(1),
         }
     }
 }
@@ -227,6 +231,7 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
         }
         Format::Text(_) | Format::Parquet { .. } => segment.length / (4 * dimension as u64),
         Format::Npy(matrix) => segment.length / matrix.row_bytes(),
+        Format::Table(_) => 0,
     });
     let estimate = usize::try_from(estimate.sum::<u64>()).unwrap_or(0);
     let mut points = Points::new(dimension, estimate);
@@ -275,6 +280,7 @@ fn read_segment(
             visit(row)
         }),
         Format::Npy(matrix) => npy::read(segment, matrix, allow_missing, visit),
+        Format::Table(range) => range.read(allow_missing, visit),
         Format::Parquet {
             group,
             before,

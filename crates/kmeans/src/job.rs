@@ -17,8 +17,12 @@ use crate::input::{Dataset, InputError};
 use crate::options::{Init, Options};
 use crate::part::{Answer, Facts, Question, Sample, Sums};
 
+mod checkpoint;
 mod empty;
 mod seeding;
+
+pub use checkpoint::Checkpoint;
+use checkpoint::{Progress, Run, Saver};
 
 /// The largest relative error of rounding to `f32`.
 const F32_ROUNDING: f64 = 1.0 / 16_777_216.0;
@@ -86,6 +90,19 @@ pub enum JobError {
         #[source]
         source: std::io::Error,
     },
+}
+
+impl JobError {
+    /// Converts an error of the directory or object store at `location`.
+    pub(crate) fn output<E: std::error::Error + Send + Sync + 'static>(
+        location: &str,
+    ) -> impl FnOnce(E) -> Self + use<E> {
+        let path = PathBuf::from(location);
+        |error| Self::Write {
+            path,
+            source: std::io::Error::other(error),
+        }
+    }
 }
 
 /// Where the parts are.
@@ -184,6 +201,8 @@ pub struct Outcome {
     pub sample: Vec<f64>,
     /// The time of all iterations of all runs, and nothing else.
     pub iterating: Duration,
+    /// The run and the iteration of the checkpoint from which the job resumed, if it did.
+    pub resumed: Option<(u32, usize)>,
     pub(crate) scale: Scale,
     /// `centers` as the parts have them.
     pub(crate) centred: Vec<f64>,
@@ -230,16 +249,8 @@ pub(crate) struct Job<'a, C> {
     weighting: Weighting,
     /// The sum of the squared lengths of all (centred) points.
     squares: f64,
+    saver: Option<Saver>,
     observer: &'a mut dyn FnMut(Event<'_>),
-}
-
-/// The end of one run.
-struct Run {
-    centers: Vec<f64>,
-    inertia: f64,
-    converged: bool,
-    iterations: Vec<Iteration>,
-    iterating: Duration,
 }
 
 /// A value with as few decimals as its error leaves certain.
@@ -272,6 +283,7 @@ pub(crate) async fn run<C: Cluster>(
     cluster: &mut C,
     options: &Options,
     dataset: &Dataset,
+    checkpoint: Option<&Checkpoint>,
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
@@ -295,26 +307,24 @@ pub(crate) async fn run<C: Cluster>(
         dataset,
         facts,
         squares: 0.0,
+        saver: None,
         observer,
     };
     let origin = vec![0.0; dimension];
     job.squares = job.potential(&origin).await?;
-    let mut best: Option<(u32, Run)> = None;
-    let mut runs = Vec::new();
-    let mut iterating = Duration::ZERO;
-    for number in 1..=options.restarts {
-        let run = job.once(number).await?;
-        iterating += run.iterating;
-        runs.push(run.inertia);
-        if best
-            .as_ref()
-            .is_none_or(|(_, best)| run.inertia < best.inertia)
-        {
-            best = Some((number, run));
-        }
+    let mut progress = match checkpoint {
+        Some(checkpoint) => job.resume(checkpoint).await?,
+        None => Progress::default(),
+    };
+    let resumed = progress.position();
+    while progress.number() <= options.restarts {
+        job.once(&mut progress).await?;
     }
-    let (best_run, run) = best.expect("there is at least one run");
-    job.outcome(best_run, run, runs, iterating).await
+    let (best_run, run) = progress.best.expect("there is at least one run");
+    let outcome = job
+        .outcome(best_run, run, progress.inertias, progress.iterating)
+        .await?;
+    Ok(Outcome { resumed, ..outcome })
 }
 
 impl<C: Cluster> Job<'_, C> {
@@ -358,13 +368,40 @@ impl<C: Cluster> Job<'_, C> {
             sample: self.uncentred(&centred_sample),
             centred_sample,
             iterating,
+            resumed: None,
             scale: self.scale,
             centred: run.centers,
         })
     }
 
-    /// Seeds and iterates once.
-    async fn once(&mut self, number: u32) -> Result<Run, JobError> {
+    /// Completes the current run, or seeds and completes the next one.
+    async fn once(&mut self, progress: &mut Progress) -> Result<(), JobError> {
+        let number = progress.number();
+        let mut run = match progress.current.take() {
+            Some(run) => run,
+            None => self.start(number).await?,
+        };
+        while !run.converged && run.iterations.len() < self.options.max_iterations as usize {
+            let started = Instant::now();
+            self.advance(number, &mut run).await?;
+            progress.iterating += started.elapsed();
+            if let Some(saver) = &mut self.saver {
+                saver.offer(progress, &run);
+            }
+        }
+        run.inertia = self.inertia(&run.centers).await?;
+        progress.inertias.push(run.inertia);
+        if progress
+            .best
+            .as_ref()
+            .is_none_or(|(_, best)| run.inertia < best.inertia)
+        {
+            progress.best = Some((number, run));
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, number: u32) -> Result<Run, JobError> {
         let mut centers = self.seed(number).await?;
         self.dataset.transform().project(&mut centers);
         let uncentred = self.uncentred(&centers);
@@ -372,49 +409,42 @@ impl<C: Cluster> Job<'_, C> {
             run: number,
             centers: &uncentred,
         });
-        let begun = Instant::now();
-        let mut iterations = Vec::new();
-        let mut seen = vec![0; self.options.k];
-        let mut threshold = 0.0;
-        let mut converged = false;
-        for iteration in 1..=self.options.max_iterations {
-            let started = Instant::now();
-            let (mut next, sums, mut report) = match self.options.mini_batch {
-                None => self.iterate(&centers).await?,
-                Some(rows) => {
-                    self.batch(&centers, &mut seen, rows, (number, iteration))
-                        .await?
-                }
-            };
-            self.dataset.transform().project(&mut next);
-            if iteration == 1 {
-                threshold = self.options.tolerance * self.variance(&sums);
-            }
-            report.iteration = iteration;
-            report.shift = squared_distance(&centers, &next);
-            report.milliseconds = started.elapsed().as_secs_f64() * 1e3;
-            // A mini-batch always moves them a little.
-            converged = report.shift <= threshold && self.options.mini_batch.is_none();
-            centers = next;
-            let uncentred = self.uncentred(&centers);
-            (self.observer)(Event::Iterated {
-                run: number,
-                report: &report,
-                centers: &uncentred,
-            });
-            iterations.push(report);
-            if converged {
-                break;
-            }
-        }
-        let iterating = begun.elapsed();
         Ok(Run {
-            inertia: self.inertia(&centers).await?,
             centers,
-            converged,
-            iterations,
-            iterating,
+            seen: vec![0; self.options.k],
+            ..Run::default()
         })
+    }
+
+    /// One iteration of a run.
+    async fn advance(&mut self, number: u32, run: &mut Run) -> Result<(), JobError> {
+        let started = Instant::now();
+        let iteration = run.iterations.last().map_or(1, |last| last.iteration + 1);
+        let (mut next, sums, mut report) = match self.options.mini_batch {
+            None => self.iterate(&run.centers).await?,
+            Some(rows) => {
+                self.batch(&run.centers, &mut run.seen, rows, (number, iteration))
+                    .await?
+            }
+        };
+        self.dataset.transform().project(&mut next);
+        if iteration == 1 {
+            run.threshold = self.options.tolerance * self.variance(&sums);
+        }
+        report.iteration = iteration;
+        report.shift = squared_distance(&run.centers, &next);
+        report.milliseconds = started.elapsed().as_secs_f64() * 1e3;
+        // A mini-batch always moves the centroids a little.
+        run.converged = report.shift <= run.threshold && self.options.mini_batch.is_none();
+        run.centers = next;
+        let uncentred = self.uncentred(&run.centers);
+        (self.observer)(Event::Iterated {
+            run: number,
+            report: &report,
+            centers: &uncentred,
+        });
+        run.iterations.push(report);
+        Ok(())
     }
 
     /// One exact iteration: the new centroids, the sums, and a report without its number.

@@ -28,7 +28,7 @@ pub use input::{
     Dataset, Decimal, Distance, Header, InputError, Missing, Preprocessing, Reading, Scaling,
     read_named, read_small,
 };
-pub use job::{Event, Iteration, JobError, Outcome};
+pub use job::{Checkpoint, Event, Iteration, JobError, Outcome};
 pub use model::Model;
 pub use options::{Init, Options};
 pub use predict::{Prediction, predict};

@@ -12,6 +12,7 @@ struct Local<'a> {
     dataset: &'a Dataset,
     parts: Vec<Part>,
     count: usize,
+    threads: usize,
     isa: Isa,
 }
 
@@ -26,15 +27,31 @@ pub fn fit(
     isa: Isa,
     observer: &mut dyn FnMut(Event<'_>),
 ) -> Result<(Outcome, Vec<u32>), JobError> {
+    fit_with_threads(dataset, options, 1, isa, observer)
+}
+
+/// As [`fit`], with this many threads for each part.
+///
+/// # Errors
+///
+/// As [`fit`].
+pub fn fit_with_threads(
+    dataset: &Dataset,
+    options: &Options,
+    threads: usize,
+    isa: Isa,
+    observer: &mut dyn FnMut(Event<'_>),
+) -> Result<(Outcome, Vec<u32>), JobError> {
     let mut local = Local {
         dataset,
         parts: Vec::new(),
         count: options.mappers,
+        threads,
         isa,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.map_err(JobError::Spawn)?.block_on(async {
-        let outcome = job::run(&mut local, options, dataset, observer).await?;
+        let outcome = job::run(&mut local, options, dataset, None, observer).await?;
         let mut assigned = Vec::new();
         let mut sink = |centers: &[u32]| {
             assigned.extend_from_slice(centers);
@@ -51,7 +68,7 @@ impl Cluster for Local<'_> {
     async fn load(&mut self) -> Result<Facts, JobError> {
         let mut all = Facts::default();
         for segments in self.dataset.split(self.count) {
-            let mut part = Part::read(&segments, self.dataset.transform(), 1, self.isa)?;
+            let mut part = Part::read(&segments, self.dataset.transform(), self.threads, self.isa)?;
             part.first_row = all.rows;
             let facts = part.facts();
             all.rows += facts.rows;

@@ -16,12 +16,14 @@ use crate::model::Saved;
 use crate::options::Options;
 
 mod colours;
+mod destination;
 mod ids;
 mod picture;
 mod plane;
 mod staging;
 mod sweep;
 
+pub use destination::Destination;
 pub use ids::write_by_id;
 use staging::Staging;
 pub use sweep::{Score, write_sweep};
@@ -226,7 +228,7 @@ impl Results {
     }
 }
 
-/// Inputs may be URLs, results may not: a directory called `s3:` would hide that.
+/// Refuses a URL, which would create a directory called `s3:`; see [`Destination`].
 pub(crate) fn check_directory(directory: &Path) -> Result<(), JobError> {
     let shown = directory.display().to_string();
     if shown.contains("://") {

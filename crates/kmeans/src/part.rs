@@ -373,16 +373,19 @@ impl Part {
                     round,
                     factor,
                 } => near.oversample(view, draw(seed, round), factor),
-                Question::Potential { largest } => view.inertia(near.nearest(), centers, largest),
+                Question::Potential { largest } => view.inertia(near.squares(), largest),
                 Question::Weights => {
                     near.totals(centers.len() / dimension, |row| weights.mass(row))
                 }
                 Question::Counts => near.totals(centers.len() / dimension, |_| 1),
-                Question::Farthest { count } => near.farthest(view, centers, count),
+                Question::Farthest { count } => near.farthest(view, count),
                 Question::Inertia { largest, scale } => {
                     let centroids = Centroids::new(dimension, centers).with_distances();
                     state.step(isa, points, &centroids, Scale::from_exponent(scale));
-                    view.inertia(state.assigned(), centers, largest)
+                    let assigned = state.assigned().iter().enumerate();
+                    let squares =
+                        assigned.map(|(row, &center)| distance(points, row, centers, center));
+                    view.inertia(squares, largest)
                 }
                 Question::Spread { stride } => view.chosen(|row| row.is_multiple_of(stride)),
                 Question::First { count } => view.chosen(|row| row < count),
@@ -469,10 +472,10 @@ impl View<'_> {
     }
 
     /// The weighted sum of squared distances, none of which exceeds `largest`.
-    fn inertia(self, assigned: &[u32], centers: &[f64], largest: f64) -> Answer {
+    fn inertia(self, squares: impl Iterator<Item = f64>, largest: f64) -> Answer {
         let mut total = Exact::new(largest);
-        for (row, &center) in assigned.iter().enumerate() {
-            total.add(self.weights.share(row) * distance(self.points, row, centers, center));
+        for (row, square) in squares.enumerate() {
+            total.add(self.weights.share(row) * square);
         }
         Answer {
             total: total.raw(),

@@ -13,6 +13,7 @@ mod fuzz;
 mod journal;
 mod master;
 mod pool;
+mod roster;
 mod segment;
 mod worker;
 
@@ -20,7 +21,8 @@ pub(crate) use fuzz::run as fuzz_message;
 #[doc(hidden)]
 pub use fuzz::samples as fuzz_message_samples;
 pub use journal::Journal;
-pub use master::{Setup, run};
+pub use master::{Context, Setup, run, run_in};
+pub use roster::{Roster, join};
 pub use worker::{WorkerConfig, serve};
 
 #[expect(
@@ -58,7 +60,10 @@ async fn connect(address: &str, tls: Option<&Tls>) -> Result<Client, tonic::Stat
     let connected = match tls {
         None => endpoint.connect().await,
         Some(tls) => {
-            let connector = Connector::new(tls.clone(), address);
+            let connector = Connector {
+                name: launch::server_name(tls, address).into(),
+                ..Connector::new(tls.clone(), address)
+            };
             endpoint.connect_with_connector(connector).await
         }
     };

@@ -8,7 +8,7 @@ use crate::input::columns::Columns;
 use crate::input::transform::{Statistics, Transform, Weighting};
 use crate::input::{
     Distance, Facts, Format, Header, InputError, Missing, Preprocessing, Reading, Scaling, Segment,
-    VisitIds, cells, inspect, parquet, read_segment, share, spool, text,
+    VisitIds, cells, inspect, parquet, read_segment, share, spool, table, text,
 };
 use crate::limits::{DIMENSION_MAX, SHIFT_ROWS, SHIFT_VALUES_MAX};
 use crate::model::Model;
@@ -168,7 +168,7 @@ impl Dataset {
     /// Whether no file is text.
     #[must_use]
     pub fn is_binary(&self) -> bool {
-        let text = |file: &Segment| matches!(file.format, Format::Text(_));
+        let text = |file: &Segment| matches!(file.format, Format::Text(_) | Format::Table(_));
         !self.files.iter().any(text)
     }
 
@@ -206,6 +206,7 @@ impl Dataset {
                     })?;
                 }
                 Format::Parquet { group, .. } => parquet::read_ids(file, *group, places, visit)?,
+                Format::Table(range) => range.read_ids(places, visit)?,
                 Format::Npy(_) => unreachable!("a dataset with a .npy file has no ids"),
             }
         }
@@ -237,7 +238,12 @@ impl Dataset {
             scale_hint: None,
             copies: copies.into(),
         };
-        for found in mapreduce_data::find_inputs(&locations)? {
+        let mut files = mapreduce_data::find_inputs(&locations)?;
+        if let Some((segments, facts)) = table::inspect(&locations, &files, &reading)? {
+            dataset.add(&inputs.join(", "), segments, facts, (ids, weight))?;
+            files.clear();
+        }
+        for found in files {
             let Some((mut segments, mut facts)) = inspect(&found, &reading)? else {
                 continue;
             };

@@ -130,7 +130,7 @@ fn find_lists(found: &Found, table: &mut Table) -> Vec<usize> {
 }
 
 /// `x` for a plain column; `x[0]`, `x[1]` and so on for a list.
-fn coordinate_names(name: &str, length: usize) -> Vec<String> {
+pub(super) fn coordinate_names(name: &str, length: usize) -> Vec<String> {
     match length {
         0 => vec![name.to_owned()],
         _ => (0..length).map(|at| format!("{name}[{at}]")).collect(),
@@ -138,7 +138,7 @@ fn coordinate_names(name: &str, length: usize) -> Vec<String> {
 }
 
 /// Replaces the names of all elements of a list by the name of its column.
-fn whole_lists(wanted: &[String], names: &[String], lengths: &[usize]) -> Vec<String> {
+pub(super) fn whole_lists(wanted: &[String], names: &[String], lengths: &[usize]) -> Vec<String> {
     let mut wanted = wanted.to_vec();
     for (name, &length) in names.iter().zip(lengths).filter(|(_, length)| **length > 0) {
         let elements = coordinate_names(name, length);

@@ -50,10 +50,11 @@ fn copy(input: &str) -> io::Result<(String, TempDir)> {
     };
     let mut start = Vec::new();
     source.by_ref().take(6).read_to_end(&mut start)?;
-    // Binary formats are recognized by file name.
+    // Formats other than delimited text are recognized by file name.
     let extension = match &start[..] {
         [b'P', b'A', b'R', b'1', 0x15, ..] => "parquet",
         b"\x93NUMPY" => "npy",
+        [b'{', ..] | [0xef, 0xbb, 0xbf, b'{', ..] => "jsonl",
         _ => "",
     };
     let directory = tempfile::Builder::new().prefix("kontiki-").tempdir()?;

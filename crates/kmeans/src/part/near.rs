@@ -11,7 +11,7 @@ use super::{Answer, View, distance};
 #[derive(Debug, Default)]
 pub(super) struct Near {
     centers: Vec<f64>,
-    squares: Vec<f32>,
+    squares: Vec<f64>,
     nearest: Vec<u32>,
 }
 
@@ -21,7 +21,7 @@ impl Near {
         if self.nearest.len() != points.rows() || !centers.starts_with(&self.centers) {
             *self = Self {
                 centers: Vec::new(),
-                squares: vec![f32::INFINITY; points.rows()],
+                squares: vec![f64::INFINITY; points.rows()],
                 nearest: vec![0; points.rows()],
             };
         }
@@ -30,22 +30,24 @@ impl Near {
             return;
         }
         let known = u32::try_from(self.centers.len() / dimension).expect("centres are bounded");
-        let centroids = Centroids::new(dimension, fresh);
-        for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
-            for (&row, &center) in rows.iter().zip(block.indexes()) {
-                let at = row as usize;
-                let exact = distance(points, at, fresh, center);
-                let (square, old) = (narrow(exact), self.squares[at]);
-                // Ties of the rounded squares are decided exactly, as one scan of all centres
-                // would.
-                if square < old
-                    || square == old && exact < distance(points, at, centers, self.nearest[at])
-                {
-                    self.squares[at] = square;
-                    self.nearest[at] = known + center;
-                }
+        let mut offer = |row: u32, center: u32| {
+            let at = row as usize;
+            let square = distance(points, at, fresh, center);
+            if square < self.squares[at] {
+                self.squares[at] = square;
+                self.nearest[at] = known + center;
             }
-        });
+        };
+        if fresh.len() == dimension {
+            points.ids().for_each(|row| offer(row, 0));
+        } else {
+            let centroids = Centroids::new(dimension, fresh);
+            for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
+                for (&row, &center) in rows.iter().zip(block.indexes()) {
+                    offer(row, center);
+                }
+            });
+        }
         self.centers = centers.to_vec();
     }
 
@@ -84,9 +86,9 @@ impl Near {
         Answer::of(taken.map(|row| view.row(row, 0.0, self.nearest[row])))
     }
 
-    /// The nearest centre of each row.
-    pub(super) fn nearest(&self) -> &[u32] {
-        &self.nearest
+    /// The squared distance of each row from its nearest centre.
+    pub(super) fn squares(&self) -> impl Iterator<Item = f64> {
+        self.squares.iter().copied()
     }
 
     /// For each centre, the sum of `value` over the rows nearest to it.
@@ -102,11 +104,11 @@ impl Near {
     }
 
     /// The rows with the largest distances, and those distances. Rows of weight 0 are left out.
-    pub(super) fn farthest(&self, view: View<'_>, centers: &[f64], count: usize) -> Answer {
-        let pairs = self.nearest.iter().enumerate();
+    pub(super) fn farthest(&self, view: View<'_>, count: usize) -> Answer {
+        let pairs = self.squares().enumerate();
         let mut ranked: Vec<(f64, usize)> = pairs
             .filter(|&(row, _)| view.weights.mass(row) > 0)
-            .map(|(row, &center)| (distance(view.points, row, centers, center), row))
+            .map(|(row, square)| (square, row))
             .collect();
         if count < ranked.len() {
             let order =
@@ -122,6 +124,6 @@ impl Near {
     }
 
     fn weighted_square(&self, view: View<'_>, row: usize) -> f64 {
-        f64::from(self.squares[row]) * view.weights.share(row)
+        f64::from(narrow(self.squares[row])) * view.weights.share(row)
     }
 }

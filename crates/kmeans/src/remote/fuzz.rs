@@ -86,6 +86,7 @@ fn question(text: &str) {
 /// A part with a segment of every kind.
 fn sample_part() -> Option<proto::Part> {
     let segment = |format, kind: &str| proto::Segment {
+        table: String::new(),
         location: "points".to_owned(),
         format,
         start: 10,

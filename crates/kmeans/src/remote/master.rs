@@ -9,14 +9,14 @@ use listen::Tls;
 use tonic::Status;
 
 use crate::input::Dataset;
-use crate::job::{self, Cluster, Event, JobError, Outcome, join_all};
+use crate::job::{self, Checkpoint, Cluster, Event, JobError, Outcome, join_all};
 use crate::limits::ATTEMPTS_MAX;
 use crate::options::Options;
 use crate::output;
 use crate::part::{Answer, Facts, Question, Row, Sample, Sums};
 use crate::remote::journal::coordinates;
 use crate::remote::pool::{Launch, Pool, Reply};
-use crate::remote::{Journal, codec, compat, proto, segment};
+use crate::remote::{Journal, Roster, codec, compat, proto, segment};
 
 /// The processes of a job.
 #[derive(Clone, Debug)]
@@ -45,6 +45,16 @@ pub struct Setup {
     pub compat_directory: Option<PathBuf>,
 }
 
+/// What a job can be given besides its [`Setup`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Context {
+    /// The job saves its progress here, and resumes from it.
+    pub checkpoint: Option<Checkpoint>,
+    /// Workers on a scheduler, used instead of those of the setup. Each maps and reduces.
+    pub roster: Option<Roster>,
+}
+
 /// Runs a job with processes. `sink` gets the centroid of every row, in order.
 ///
 /// # Errors
@@ -57,8 +67,24 @@ pub async fn run(
     observer: &mut dyn FnMut(Event<'_>),
     sink: &mut dyn FnMut(&[u32]) -> Result<(), JobError>,
 ) -> Result<Outcome, JobError> {
+    run_in(&Context::default(), dataset, options, setup, observer, sink).await
+}
+
+/// As [`run`], with checkpoints or workers on a scheduler.
+///
+/// # Errors
+///
+/// As [`run`].
+pub async fn run_in(
+    context: &Context,
+    dataset: &Dataset,
+    options: &Options,
+    setup: &Setup,
+    observer: &mut dyn FnMut(Event<'_>),
+    sink: &mut dyn FnMut(&[u32]) -> Result<(), JobError>,
+) -> Result<Outcome, JobError> {
     options.validate().map_err(JobError::Options)?;
-    let mut remote = Remote::new(dataset, options, setup)?;
+    let mut remote = Remote::new(dataset, options, setup, context.roster.as_ref())?;
     let journal = Arc::clone(&remote.journal);
     let dimension = dataset.dimension();
     let mut observe = |event: Event<'_>| {
@@ -77,7 +103,14 @@ pub async fn run(
         }
         observer(event);
     };
-    let outcome = job::run(&mut remote, options, dataset, &mut observe).await?;
+    let outcome = job::run(
+        &mut remote,
+        options,
+        dataset,
+        context.checkpoint.as_ref(),
+        &mut observe,
+    )
+    .await?;
     remote.assign(&outcome.centred, outcome.scale, sink).await?;
     remote.write_centroids(&outcome)?;
     journal.close()?;
@@ -99,7 +132,12 @@ struct Remote<'a> {
 }
 
 impl<'a> Remote<'a> {
-    fn new(dataset: &Dataset, options: &Options, setup: &'a Setup) -> Result<Self, JobError> {
+    fn new(
+        dataset: &Dataset,
+        options: &Options,
+        setup: &'a Setup,
+        roster: Option<&Roster>,
+    ) -> Result<Self, JobError> {
         let journal = match &setup.compat_directory {
             None => Journal::default(),
             Some(directory) => {
@@ -126,7 +164,7 @@ impl<'a> Remote<'a> {
         };
         let parts = dataset.split(options.mappers).into_iter().enumerate();
         let pool = |role, count, addresses: &[String]| {
-            Pool::new(role, count, addresses, setup, Arc::clone(&journal))
+            Pool::new(role, count, addresses, setup, roster, Arc::clone(&journal))
         };
         Ok(Self {
             mappers: pool("mapper", options.mappers, &setup.mapper_addresses),

@@ -14,13 +14,16 @@ use tonic::{Code, Status};
 
 use crate::job::JobError;
 use crate::limits::{ATTEMPTS_MAX, REPLACEMENTS_MAX};
-use crate::remote::{Client, Journal, Setup, connect, proto};
+use crate::remote::{Client, Journal, Roster, Setup, connect, proto};
 
 /// How often a worker with a task is asked for a sign of life.
 const PING_PERIOD: Duration = Duration::from_secs(1);
 
 /// A worker that does not say by then where it listens is ended, and another one started.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Failed connections to registered workers, beyond one for each, that fail the job.
+const UNREACHABLE_MAX: usize = 10;
 
 /// How workers are started: a program, and what it needs to become a worker.
 #[derive(Clone, Debug)]
@@ -37,6 +40,8 @@ pub(crate) struct Pool {
     launch: Option<Launch>,
     /// For those: encryption, if they want it.
     tls: Option<Tls>,
+    /// If set, slot `i` holds the worker in seat `i`, and the scheduler replaces workers.
+    roster: Option<Roster>,
     replacements: AtomicU32,
     lease: Duration,
     journal: Arc<Journal>,
@@ -72,9 +77,11 @@ impl Pool {
         count: usize,
         addresses: &[String],
         setup: &Setup,
+        roster: Option<&Roster>,
         journal: Arc<Journal>,
     ) -> Self {
-        let by_hand = !addresses.is_empty();
+        let by_hand = !addresses.is_empty() && roster.is_none();
+        let count = roster.map_or(count, Roster::seats);
         let slot = |address: Option<String>| {
             Mutex::new(Slot {
                 worker: None,
@@ -92,6 +99,7 @@ impl Pool {
             },
             launch: (!by_hand).then(|| setup.launch()),
             tls: setup.tls.clone(),
+            roster: roster.cloned(),
             replacements: AtomicU32::new(0),
             lease: setup.lease,
             journal,
@@ -178,6 +186,9 @@ impl Pool {
 
     /// The worker of a slot, or of the next one that has any.
     async fn worker(&self, preferred: usize) -> Result<(usize, u32, Client, String), JobError> {
+        if let Some(roster) = &self.roster {
+            return self.scheduled(roster, preferred).await;
+        }
         for offset in 0..self.slots.len() {
             let at = (preferred + offset) % self.slots.len();
             let mut slot = self.slots[at].lock().await;
@@ -197,6 +208,41 @@ impl Pool {
             }
         }
         Err(JobError::NobodyLeft(self.role))
+    }
+
+    /// The worker in a seat of the roster, or in the next occupied one.
+    async fn scheduled(
+        &self,
+        roster: &Roster,
+        preferred: usize,
+    ) -> Result<(usize, u32, Client, String), JobError> {
+        let mut last = String::new();
+        for _ in 0..UNREACHABLE_MAX + self.slots.len() {
+            let (at, address) = roster.pick(preferred).await?;
+            let mut slot = self.slots[at].lock().await;
+            if let Some(worker) = slot.worker.as_ref().filter(|it| it.address == address) {
+                return Ok((at, slot.generation, worker.client.clone(), address));
+            }
+            match connect(&address, self.tls.as_ref()).await {
+                Ok(client) => {
+                    slot.generation += 1;
+                    slot.worker = Some(Worker {
+                        client: client.clone(),
+                        address: address.clone(),
+                        child: None,
+                    });
+                    return Ok((at, slot.generation, client, address));
+                }
+                Err(status) => {
+                    roster.evict(&address);
+                    last = format!("{address}: {}", status.message());
+                }
+            }
+        }
+        Err(JobError::Refused(format!(
+            "the workers register, but this machine cannot connect to them ({last}): run this \
+             command inside the cluster's network"
+        )))
     }
 
     /// Starts a worker, and another one if it is lost before it is ready.
@@ -277,6 +323,9 @@ impl Pool {
         let mut slot = self.slots[at].lock().await;
         if slot.generation != generation {
             return;
+        }
+        if let (Some(roster), Some(worker)) = (&self.roster, &slot.worker) {
+            roster.evict(&worker.address);
         }
         if let Some(Worker {
             child: Some(mut child),

@@ -6,12 +6,13 @@ use crate::input::cells::Cells;
 use crate::input::npy::{Kind, Matrix, Order};
 use crate::input::text::{Lines, TextFormat};
 use crate::input::transform::{Transform, Weighting};
-use crate::input::{Decimal, Distance, Format, Missing, Segment};
+use crate::input::{Decimal, Distance, Format, Missing, Segment, table};
 use crate::remote::proto;
 
 const TEXT: u32 = 1;
 const NPY: u32 = 2;
 const PARQUET: u32 = 3;
+const TABLE: u32 = 4;
 /// What is added to them where a worker must know more about the file than their first version said.
 const MORE: u32 = 10;
 const PARQUET_LISTS: u32 = 23;
@@ -100,6 +101,11 @@ pub(super) fn to_proto(segment: &Segment) -> proto::Segment {
     };
     match &segment.format {
         Format::Text(text) => text_to_proto(text, bare),
+        Format::Table(range) => proto::Segment {
+            format: TABLE,
+            table: serde_json::to_string(range).expect("a range is plain data"),
+            ..bare
+        },
         Format::Npy(matrix) => {
             let all = matrix.take.iter().copied().eq(0..matrix.width);
             let plain = proto::Segment {
@@ -232,6 +238,10 @@ pub(super) fn from_proto(segment: &proto::Segment, dimension: usize) -> Option<S
     let unmarked = segment.format.checked_sub(PREPROCESSED);
     let format = match unmarked.unwrap_or(segment.format) {
         TEXT | MORE_TEXT => Format::Text(text_from_proto(segment)?),
+        TABLE => {
+            let range: table::Range = serde_json::from_str(&segment.table).ok()?;
+            Format::Table(Box::new(range.has_dimension(dimension).then_some(range)?))
+        }
         NPY => Format::Npy(Matrix {
             kind: Kind::from_name(&segment.kind)?,
             order: Order::Rows,

@@ -15,9 +15,11 @@ use std::time::Duration;
 
 use kmeans_kernels::{Isa, Scale};
 use kv::service::ServiceDoor;
+use launch::RequireCertificate;
 use listen::Tls;
 use stdx::Prng;
 use tokio_stream::Stream;
+use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status};
 
 use crate::input::Segment;
@@ -62,6 +64,7 @@ pub async fn serve(
     shutdown: impl Future<Output = ()>,
 ) -> std::io::Result<()> {
     let door = config.door.clone();
+    let guard = RequireCertificate::new(door.tls.as_ref());
     let arrivals = door.open(&config.listen.to_string());
     let arrivals = arrivals.map_err(std::io::Error::other)?;
     let local = arrivals.local_addr();
@@ -84,7 +87,7 @@ pub async fn serve(
         .layer(door)
         .initial_stream_window_size(super::WINDOW_BYTES)
         .initial_connection_window_size(super::WINDOW_BYTES)
-        .add_service(server)
+        .add_service(InterceptedService::new(server, guard))
         .serve_with_incoming_shutdown(arrivals, shutdown)
         .await
         .map_err(std::io::Error::other)

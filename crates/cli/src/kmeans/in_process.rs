@@ -1,0 +1,88 @@
+//! `kmeans in-process`: the engine behind the Python package's `KMeans.fit`.
+//!
+//! It is private to the package, which ships with this binary. Standard output is a line of JSON,
+//! the centroids as little-endian `f64`, and the assignments as little-endian `u32`.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::Args;
+use kmeans::{Dataset, Distance, Init, Isa, Options, Preprocessing, Reading};
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct InProcessArgs {
+    /// The points.
+    input: String,
+    /// Number of clusters.
+    #[arg(long)]
+    k: usize,
+    /// Initial centroids.
+    #[arg(long)]
+    init: Init,
+    /// Number of runs.
+    #[arg(long)]
+    n_init: u32,
+    /// Maximum number of iterations.
+    #[arg(long)]
+    max_iterations: u32,
+    /// Convergence threshold.
+    #[arg(long)]
+    tolerance: f64,
+    /// Random seed.
+    #[arg(long)]
+    seed: u64,
+    /// Number of threads.
+    #[arg(long)]
+    threads: usize,
+    /// Use cosine distance.
+    #[arg(long)]
+    cosine: bool,
+    /// The column of sample weights, from 1.
+    #[arg(long)]
+    weight_column: Option<String>,
+}
+
+pub(super) fn run(args: &InProcessArgs) -> Result<ExitCode> {
+    let preprocessing = Preprocessing {
+        distance: if args.cosine {
+            Distance::Cosine
+        } else {
+            Distance::Euclidean
+        },
+        weight_column: args.weight_column.clone(),
+        ..Preprocessing::default()
+    };
+    let inputs = std::slice::from_ref(&args.input);
+    let dataset = Dataset::inspect_with(inputs, &Reading::default(), &preprocessing)?;
+    let options = Options {
+        k: args.k,
+        mappers: 1,
+        max_iterations: args.max_iterations,
+        tolerance: args.tolerance,
+        seed: args.seed,
+        init: args.init.clone(),
+        restarts: args.n_init,
+        ..Options::default()
+    };
+    let (outcome, assigned) = kmeans::local::fit_with_threads(
+        &dataset,
+        &options,
+        args.threads,
+        Isa::detect(),
+        &mut |_| {},
+    )?;
+    let summary = serde_json::json!({
+        "inertia": outcome.inertia,
+        "iterations": outcome.iterations.len(),
+        "empty": outcome.counts.iter().filter(|count| **count == 0).count(),
+        "warning": outcome.precision_warning(),
+    });
+    let mut bytes = format!("{summary}\n").into_bytes();
+    bytes.extend(outcome.centers.iter().flat_map(|value| value.to_le_bytes()));
+    bytes.extend(assigned.iter().flat_map(|center| center.to_le_bytes()));
+    let mut stdout = io::stdout().lock();
+    stdout.write_all(&bytes)?;
+    stdout.flush()?;
+    Ok(ExitCode::SUCCESS)
+}

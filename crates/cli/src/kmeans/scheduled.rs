@@ -1,0 +1,79 @@
+//! `kmeans run --on`: the job with its workers on a scheduler.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use kmeans::remote::{Context, Roster, Setup};
+use launch::{Fleet, Workers};
+use listen::Tls;
+
+use super::{RunArgs, interrupted};
+
+/// Checks the arguments, and makes them mean the same on other machines.
+pub(super) fn adapt(args: &mut RunArgs) -> Result<()> {
+    ensure!(
+        args.mapper_at.is_empty() && args.reducer_at.is_empty(),
+        "--on cannot be combined with --mapper-at or --reducer-at"
+    );
+    args.threads.get_or_insert(1);
+    for input in args
+        .input
+        .iter_mut()
+        .filter(|it| *it != "-" && !it.contains("://"))
+    {
+        *input = std::path::absolute(&*input)?.display().to_string();
+    }
+    Ok(())
+}
+
+/// Starts one worker for each mapper, does `work` with them, and removes them.
+pub(super) async fn run(
+    mut fleet: Fleet,
+    args: &RunArgs,
+    mappers: usize,
+    mut setup: Setup,
+    work: impl AsyncFnOnce(&Setup, &Context) -> Result<()>,
+) -> Result<ExitCode> {
+    let timeout = Duration::from_secs(args.no_worker_timeout.into());
+    let roster = Roster::listen(fleet.listen(), fleet.tls(), mappers, timeout)?;
+    let workers = Workers {
+        count: u32::try_from(mappers)?,
+        cpus: u32::try_from(setup.threads.max(1))?,
+        arguments: vec![
+            "kmeans".to_owned(),
+            "worker".to_owned(),
+            format!("--master={}", fleet.advertised(roster.port())),
+            format!("--threads={}", setup.threads),
+            format!("--delay-ms={}", setup.delay.as_millis()),
+        ],
+    };
+    setup.tls = Some(fleet.tls().clone());
+    let job = async {
+        roster.assemble().await?;
+        let mut context = Context::default();
+        context.roster = Some(roster);
+        work(&setup, &context).await
+    };
+    let code = tokio::select! {
+        biased;
+        code = interrupted() => code,
+        done = job => done.map(|()| ExitCode::SUCCESS),
+        Err(error) = fleet.run(&workers, |line| eprintln!("{line}")) => {
+            Err(error).context("cannot run the workers")
+        }
+    };
+    fleet.stop().await;
+    code
+}
+
+/// Keeps a worker registered until it is preempted or its master is gone.
+pub(super) async fn register(master: &str, tls: &Tls, port: u16) -> Result<ExitCode> {
+    tokio::select! {
+        // The first process of a container ignores signals that it does not handle.
+        signalled = interrupted() => signalled.map(|_| launch::PREEMPTED_EXIT_CODE.into()),
+        error = kmeans::remote::join(master, tls, port) => {
+            Err(error).with_context(|| format!("cannot reach the master at {master}"))
+        }
+    }
+}

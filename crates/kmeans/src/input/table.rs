@@ -1,0 +1,337 @@
+//! Points from the table reader that MapReduce jobs use.
+//!
+//! It takes all inputs as one table whenever they need what only it has: JSON Lines, Hive partition
+//! columns, or a job's output, whose header is in its first file alone. Other CSV and Parquet files
+//! go through the readers beside this one, which parse numbers without building rows.
+
+use std::borrow::Cow;
+use std::io::Read as _;
+use std::sync::Arc;
+
+use mapreduce_data::table::{self, Cell, Decoder, Kind, Row, Scan, ScanOptions, Schema};
+use mapreduce_data::{
+    Cancel, Found, InputOptions, Reader, Split, TaskError, find_record, open_range, plan_splits,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::input::columns::{Columns, Header, Reading};
+use crate::input::parquet::{coordinate_names, whole_lists};
+use crate::input::{Facts, Format, InputError, Segment, VisitIds, cells, row_objection};
+
+/// A table is cut into at least this many splits, which mappers share.
+const SPLITS_MIN: usize = 64;
+/// Rows that are searched for the first value of each column.
+const SAMPLE_ROWS: usize = 1_000;
+
+/// One split, and which of its columns are coordinates.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Range {
+    split: Split,
+    schema: Schema,
+    /// The index of each column and the length of its lists: 0 for plain numbers.
+    pub(crate) columns: Vec<(usize, usize)>,
+}
+
+/// The splits and columns of all inputs; `None` if they do not need this reader or have no rows.
+pub(crate) fn inspect(
+    inputs: &[String],
+    files: &[Found],
+    reading: &Reading,
+) -> Result<Option<(Vec<Segment>, Facts)>, InputError> {
+    let is_partition = |name: &String| {
+        files
+            .iter()
+            .any(|file| format!("/{}", file.location).contains(&format!("/{name}=")))
+    };
+    let mut named = reading
+        .columns
+        .iter()
+        .chain(&reading.drop)
+        .chain(&reading.like);
+    let is_needed = named.any(is_partition) || files.iter().any(is_json);
+    let is_job_output = |file: &Found| {
+        file.location
+            .rsplit('/')
+            .next()
+            .is_some_and(|name| name == "mr-out-0")
+    };
+    if !is_needed && !files.iter().any(is_job_output) {
+        return Ok(None);
+    }
+    let all = inputs.join(", ");
+    if files.iter().any(|file| file.location.ends_with(".npy")) {
+        return Err(InputError::file(
+            &all,
+            "a .npy file cannot be part of a table with named columns",
+        ));
+    }
+    let options = InputOptions {
+        splits_min: SPLITS_MIN,
+        encoding: reading.encoding,
+        ..InputOptions::default()
+    };
+    let (schema, splits) =
+        scan(&plan_splits(inputs, &options)?, reading).map_err(|error| match error {
+            TaskError::Input(error) => error.into(),
+            other => InputError::file(&all, other.to_string()),
+        })?;
+    if splits.is_empty() || schema.columns().is_empty() || !is_needed && !schema.is_named() {
+        return Ok(None);
+    }
+    let names: Vec<String> = schema.names().map(str::to_owned).collect();
+    let partitions: Vec<usize> = (0..names.len())
+        .filter(|&at| is_partition(&names[at]))
+        .collect();
+    let shapes = shapes(&schema, &splits)?;
+    let columns = choose(&names, &shapes, reading, &partitions)
+        .map_err(|what| InputError::file(&all, what))?;
+    let coordinates = columns
+        .iter()
+        .flat_map(|&(at, length)| coordinate_names(&names[at], length));
+    let coordinates: Vec<String> = coordinates.collect();
+    let segment = |split| {
+        Range {
+            split,
+            schema: schema.clone(),
+            columns: columns.clone(),
+        }
+        .into_segment()
+    };
+    let segments = splits.into_iter().map(segment).collect();
+    let facts = Facts {
+        dimension: coordinates.len(),
+        names: coordinates,
+        width: names.len(),
+        header: names,
+        notes: Vec::new(),
+    };
+    Ok(Some((segments, facts)))
+}
+
+/// Whether a file is JSON Lines by its name, or is named `.json` and starts with an object.
+fn is_json(file: &Found) -> bool {
+    let starts_with_object = || {
+        let mut start = Vec::new();
+        // The reader that is then chosen reports a file that cannot be read.
+        let read =
+            open_range(&file.location, 0..file.len.min(4)).map(|mut it| it.read_to_end(&mut start));
+        read.is_ok() && start.contains(&b'{')
+    };
+    file.guess().0 == mapreduce_data::Format::JsonLines
+        || file.location.ends_with(".json") && starts_with_object()
+}
+
+fn scan(splits: &[Split], reading: &Reading) -> Result<(Schema, Vec<Split>), TaskError> {
+    let mut options = ScanOptions::default();
+    options.delimiter = reading.delimiter;
+    options.header = match reading.header {
+        Header::Auto | Header::Text => table::Header::Auto,
+        Header::Yes => table::Header::Skip,
+        Header::No => table::Header::None,
+    };
+    Scan::read(splits, options, &Cancel::new())?.finish()
+}
+
+/// For each column, by its first value: the length of its lists (0 for numbers), or why it cannot
+/// be a coordinate.
+fn shapes(schema: &Schema, splits: &[Split]) -> Result<Vec<Result<usize, String>>, InputError> {
+    let mut shapes = vec![None; schema.columns().len()];
+    let (mut rows, mut values) = (0, Vec::new());
+    for split in splits {
+        for_each_row(split, schema, |row| {
+            for (shape, cell) in shapes.iter_mut().zip(&row.cells) {
+                if shape.is_none() {
+                    values.clear();
+                    *shape = match push_values(cell, &mut values) {
+                        Ok(()) if values.is_empty() => None,
+                        Ok(()) => Some(Ok(if cell.kind() == Kind::Nested {
+                            values.len()
+                        } else {
+                            0
+                        })),
+                        Err(what) => Some(Err(what)),
+                    };
+                }
+            }
+            rows += 1;
+            Ok(rows < SAMPLE_ROWS && shapes.contains(&None))
+        })?;
+        if rows >= SAMPLE_ROWS || !shapes.contains(&None) {
+            break;
+        }
+    }
+    Ok(shapes
+        .into_iter()
+        .map(|shape| shape.unwrap_or(Ok(0)))
+        .collect())
+}
+
+/// The coordinate columns. Partition columns are left out unless they are asked for.
+fn choose(
+    names: &[String],
+    shapes: &[Result<usize, String>],
+    reading: &Reading,
+    partitions: &[usize],
+) -> Result<Vec<(usize, usize)>, String> {
+    let lengths: Vec<usize> = shapes
+        .iter()
+        .map(|shape| *shape.as_ref().unwrap_or(&0))
+        .collect();
+    let reading = Reading {
+        columns: whole_lists(&reading.columns, names, &lengths),
+        like: whole_lists(&reading.like, names, &lengths),
+        ..reading.clone()
+    };
+    let columns = Columns {
+        names,
+        count: names.len(),
+    };
+    let column = |at: usize| match &shapes[at] {
+        Ok(length) => Ok((at, *length)),
+        Err(what) => Err(format!(
+            "in {}, {what}; leave it out with --drop {}, or choose with --columns",
+            columns.label(at),
+            columns.handle(at)
+        )),
+    };
+    columns
+        .choose(&reading, partitions)?
+        .into_iter()
+        .map(column)
+        .collect()
+}
+
+impl Range {
+    fn into_segment(self) -> Segment {
+        let split = &self.split;
+        // A segment's length only balances the mappers, and a Parquet split counts row groups.
+        let length = match split.format {
+            mapreduce_data::Format::Parquet => {
+                split.file_len.min(InputOptions::default().split_bytes)
+            }
+            _ => split.len,
+        };
+        Segment {
+            location: split.location.clone(),
+            size: split.file_len,
+            start: 0,
+            length: length.max(1),
+            format: Format::Table(Box::new(self)),
+        }
+    }
+
+    /// Whether the columns exist and have this many coordinates: a range may come from a peer.
+    pub(crate) fn has_dimension(&self, dimension: usize) -> bool {
+        let total = self
+            .columns
+            .iter()
+            .try_fold(0_usize, |total, &(at, length)| {
+                self.schema.columns().get(at)?;
+                total.checked_add(length.max(1))
+            });
+        total == Some(dimension)
+    }
+
+    /// Calls `visit` with every point until it returns false.
+    pub(crate) fn read(
+        &self,
+        allow_missing: bool,
+        mut visit: impl FnMut(&[f64]) -> bool,
+    ) -> Result<(), InputError> {
+        let mut point = Vec::new();
+        for_each_row(&self.split, &self.schema, |row| {
+            point.clear();
+            for &(at, length) in &self.columns {
+                let (start, name) = (point.len(), &self.schema.columns()[at].name);
+                let expected = length.max(1);
+                push_values(&row.cells[at], &mut point)
+                    .map_err(|what| format!("`{name}`: {what}"))?;
+                match point.len() - start {
+                    0 => point.resize(start + expected, f64::NAN),
+                    found if found == expected => {}
+                    found => {
+                        return Err(format!(
+                            "`{name}` has {found} numbers; the first row has {expected}"
+                        ));
+                    }
+                }
+            }
+            row_objection(&point, allow_missing).map_or_else(|| Ok(visit(&point)), Err)
+        })
+    }
+
+    /// Calls `visit` with these columns of every row until it returns false.
+    pub(crate) fn read_ids(
+        &self,
+        columns: &[usize],
+        visit: &mut VisitIds<'_>,
+    ) -> Result<(), InputError> {
+        for_each_row(&self.split, &self.schema, |row| {
+            let ids = columns
+                .iter()
+                .map(|&at| Cow::Borrowed(row.cells[at].text()));
+            Ok(visit(&ids.collect::<Vec<_>>()))
+        })
+    }
+}
+
+/// Calls `visit` with every row until it returns false. Its error gets the row's file and line.
+fn for_each_row(
+    split: &Split,
+    schema: &Schema,
+    mut visit: impl FnMut(&Row<'_>) -> Result<bool, String>,
+) -> Result<(), InputError> {
+    let decoder = Decoder::open(Arc::new(schema.clone()), split)?;
+    let mut reader = Reader::open(split)?;
+    while let Some(block) = reader.next_block()? {
+        for (position, record) in block.records() {
+            let row = decoder.decode(position, record);
+            match row.and_then(|row| row.as_ref().map_or(Ok(true), &mut visit)) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(what) => {
+                    let place = find_record(std::slice::from_ref(split), position)?;
+                    let (path, line) =
+                        (split.location.clone(), place.map_or(0, |place| place.line));
+                    return Err(InputError::Line { path, line, what });
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Appends a cell's number, or those of its list. A missing value or an empty list adds nothing.
+fn push_values(cell: &Cell<'_>, values: &mut Vec<f64>) -> Result<(), String> {
+    let text = cell.text().trim_ascii();
+    let list = text
+        .strip_prefix(b"[")
+        .and_then(|rest| rest.strip_suffix(b"]"));
+    match list
+        .filter(|_| cell.kind() == Kind::Nested)
+        .map(<[u8]>::trim_ascii)
+    {
+        Some([]) => {}
+        Some(list) => {
+            for item in list.split(|byte| *byte == b',') {
+                values.push(number(item.trim_ascii())?.unwrap_or(f64::NAN));
+            }
+        }
+        None => values.extend(number(text)?),
+    }
+    Ok(())
+}
+
+fn number(text: &[u8]) -> Result<Option<f64>, String> {
+    match text {
+        b"true" => Ok(Some(1.0)),
+        b"false" => Ok(Some(0.0)),
+        _ if cells::is_missing(text) => Ok(None),
+        _ => {
+            let text = String::from_utf8_lossy(text);
+            text.parse()
+                .map(Some)
+                .map_err(|_| format!("`{text:.40}` is not a number"))
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Where results go: a directory, or a prefix in an object store.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use mapreduce_data::storage;
+use tempfile::TempDir;
+
+use super::{BY_ID, CENTROIDS};
+use crate::job::JobError;
+use crate::model::Saved;
+
+/// The place for one set of result files. For a store, they are first written to a temporary
+/// directory.
+#[derive(Debug)]
+pub struct Destination {
+    location: String,
+    scratch: Option<TempDir>,
+}
+
+impl Destination {
+    /// Opens a directory, or a URL (`s3://`, `gs://`, `az://`).
+    ///
+    /// # Errors
+    ///
+    /// If the URL is of no known store, or there is no temporary directory.
+    pub fn open(location: &str) -> Result<Self, JobError> {
+        storage::open(location).map_err(JobError::output(location))?;
+        let scratch = storage::is_remote(location).then(|| TempDir::with_prefix("kontiki-"));
+        Ok(Self {
+            location: location.to_owned(),
+            scratch: scratch.transpose().map_err(JobError::output(location))?,
+        })
+    }
+
+    /// The directory to write the files to.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        self.scratch
+            .as_ref()
+            .map_or_else(|| Path::new(&self.location), TempDir::path)
+    }
+
+    /// Uploads these files of [`Self::directory`], if the destination is a store.
+    ///
+    /// # Errors
+    ///
+    /// If an upload fails. Each object is then either the old or the new one.
+    pub fn publish(&self, files: &[PathBuf]) -> Result<(), JobError> {
+        if self.scratch.is_none() {
+            return Ok(());
+        }
+        self.upload(files).map_err(|source| JobError::Write {
+            path: PathBuf::from(&self.location),
+            source,
+        })
+    }
+
+    fn upload(&self, files: &[PathBuf]) -> io::Result<()> {
+        let name_of = |path: &PathBuf| {
+            path.file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned()
+        };
+        let names: Vec<String> = files.iter().map(name_of).collect();
+        for (path, name) in files.iter().zip(&names) {
+            let mut file = File::open(path)?;
+            let upload = storage::upload(&self.location, name, file.metadata()?.len());
+            let mut upload = upload.map_err(io::Error::other)?;
+            io::copy(&mut file, &mut upload)?;
+            upload.finish().map_err(io::Error::other)?;
+        }
+        // An earlier job's optional files would contradict the new centroids.
+        let model = name_of(&Saved::path(Path::new(CENTROIDS)));
+        let has = |name: &str| names.iter().any(|known| known == name);
+        let stale: Vec<&str> = [model.as_str(), BY_ID]
+            .into_iter()
+            .filter(|name| has(CENTROIDS) && !has(name))
+            .collect();
+        let removed = storage::open(&self.location).and_then(|store| store.remove(&stale));
+        removed.map_err(io::Error::other)
+    }
+}
