@@ -2,6 +2,7 @@
 
 mod block;
 mod progress;
+mod stratum;
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
@@ -40,7 +41,7 @@ pub(crate) struct MinerArgs {
 #[derive(Debug, Subcommand)]
 enum MinerCommand {
     /// Run a pool's server.
-    Server(ServerArgs),
+    Server(Box<ServerArgs>),
     /// Work for a pool.
     Worker(WorkerArgs),
     /// Find the nonce that gives the smallest hash; prints `Result HASH NONCE`, or
@@ -96,6 +97,8 @@ struct ServerArgs {
     insecure_listen: bool,
     #[command(flatten)]
     lsp: LspArgs,
+    #[command(flatten)]
+    stratum: stratum::StratumArgs,
 }
 
 #[derive(Args, Debug)]
@@ -147,7 +150,7 @@ struct SpeedArgs {
 
 pub(crate) async fn run(args: MinerArgs) -> Result<ExitCode> {
     match args.command {
-        MinerCommand::Server(args) => server(args).await,
+        MinerCommand::Server(args) => server(*args).await,
         MinerCommand::Worker(args) => worker(args).await,
         MinerCommand::Client(args) => client(args).await,
         MinerCommand::Block(args) => block::run(args).await,
@@ -189,6 +192,7 @@ fn threads() -> NonZeroUsize {
 async fn server(args: ServerArgs) -> Result<ExitCode> {
     let listen = resolve(&args.listen)?[0];
     listen::allowed(&listen.to_string(), Reach::of_flag(args.insecure_listen))?;
+    let stratum = stratum::Pool::open(args.stratum, Reach::of_flag(args.insecure_listen)).await?;
     let mut signals = Signals::new()?;
     let store = match &args.data_dir {
         None => None,
@@ -215,7 +219,13 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     };
     let server = miner::Server::bind(config).await.context("cannot start")?;
     println!("Server listening on {}", server.local_addr());
-    server.run(signals.asked()).await?;
+    let stop = async {
+        match stratum {
+            None => signals.asked().await,
+            Some(stratum) => stratum.run_until(signals.asked()).await,
+        }
+    };
+    server.run(stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -164,6 +164,11 @@ pub const TARGETS: [Target; 28] = [
         samples: miner_core::fuzz::pool_samples,
     },
     Target {
+        name: "miner_stratum",
+        run: miner_core::fuzz::stratum,
+        samples: miner_core::fuzz::stratum_samples,
+    },
+    Target {
         name: "backup",
         run: backup::fuzz::backup,
         samples: backup::fuzz::samples,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use miner_kernels::{Best, Header, Kernel, Problem, Puzzle, Target};
 use stdx::Instant;
 
+use crate::stratum::{self, Session, Work};
 use crate::{
     Action, CheckId, Claim, ClientId, Config, JobRecord, Message, Nonces, Pool, Progress, RangeId,
     RequestExtension, Submission, Takes, WorkerId,
@@ -147,6 +148,83 @@ pub fn header_samples() -> Vec<Vec<u8>> {
         header.as_bytes().to_vec(),
         easy.to_vec(),
     ]
+}
+
+/// Good input of [`stratum()`]: a handshake and shares, around a timeout and a new block.
+#[must_use]
+pub fn stratum_samples() -> Vec<Vec<u8>> {
+    let mut text = r#"{"id":0,"method":"mining.configure","params":[["version-rolling"],{}]}
+{"id":1,"method":"mining.subscribe","params":[]}
+{"id":2,"method":"mining.authorize","params":["w","x"]}
+"#
+    .to_owned();
+    for (job, after) in [(1, ""), (1, "t"), (2, "b"), (3, "")] {
+        for nonce in 0..4 {
+            let params =
+                format!(r#""w","{job}","00000000","00000200","0000000{nonce}","00002000""#);
+            text += &format!("{{\"id\":4,\"method\":\"mining.submit\",\"params\":[{params}]}}\n");
+        }
+        text += &format!("{after}\n");
+    }
+    vec![text.into_bytes()]
+}
+
+/// A Stratum session takes any lines; `t` is a timeout and `b` a new block. It sends only JSON
+/// lines, and reports a block only once and only if the header meets the target.
+///
+/// # Panics
+///
+/// When that does not hold.
+pub fn stratum(bytes: &[u8]) {
+    let work = |id: u64| {
+        let previous = miner_kernels::double_sha256(&id.to_le_bytes());
+        let (coinbase, branch) = ([vec![1], vec![2]], vec![[3; 32]]);
+        Arc::new(Work {
+            id,
+            version: 4,
+            previous,
+            time: 256,
+            bits: 0x207f_ffff,
+            coinbase,
+            branch,
+        })
+    };
+    let (mut now, mut latest, mut blocks) = (Instant::EPOCH, 0, Vec::new());
+    let mut session = Session::new(now, [7; 4], 0.0, work(latest));
+    for line in bytes.split(|byte| *byte == b'\n') {
+        match line {
+            b"t" => {
+                now = session.poll_timeout();
+                session.on_timeout(now);
+            }
+            b"b" => {
+                latest += 1;
+                session.on_work(now, work(latest));
+            }
+            _ => session.on_line(now, line),
+        }
+        while let Some(action) = session.poll_action() {
+            match action {
+                stratum::Action::Send(line) => {
+                    assert!(!line.contains('\n') && line.starts_with('{'), "{line}");
+                }
+                stratum::Action::Block { work, header, .. } => {
+                    assert!(
+                        header
+                            .target()
+                            .is_ok_and(|target| target.is_met_by(header.hash()))
+                    );
+                    assert!(work == latest && !blocks.contains(&header));
+                    blocks.push(header);
+                }
+                stratum::Action::Share { difficulty, .. } => {
+                    assert!(difficulty >= stratum::DIFFICULTY_MIN);
+                }
+                stratum::Action::Close(_) => return,
+            }
+        }
+        assert!(session.poll_timeout() > now);
+    }
 }
 
 /// Good input of [`pool`]: a worker, a client, a job and answers.

@@ -88,6 +88,7 @@ mod nonces;
 mod planted;
 mod pool;
 mod record;
+pub mod stratum;
 mod submission;
 
 pub use config::{Config, ConfigError};

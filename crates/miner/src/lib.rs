@@ -7,6 +7,7 @@
 //! * [`client::ask_until`] has one job done.
 //! * [`block::search`] looks for the nonce of a Bitcoin header, on several threads, without
 //!   a pool.
+//! * [`stratum::serve`] hands block templates to stock miners over Stratum v1.
 //! * [`address::script`] says whom a Bitcoin address pays.
 //! * [`template::Template`] makes such headers, and whole blocks, of what a Bitcoin node
 //!   answers to `getblocktemplate`.
@@ -26,6 +27,7 @@ pub mod client;
 mod retry;
 mod saver;
 mod server;
+pub mod stratum;
 pub mod template;
 pub mod worker;
 

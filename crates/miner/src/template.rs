@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use miner_core::stratum::Work;
 use miner_kernels::{BadTarget, Header, Target, double_sha256};
 use serde::Deserialize;
 use serde_json::Value;
@@ -234,6 +235,24 @@ impl Template {
         bytes[68..72].copy_from_slice(&self.time.to_le_bytes());
         bytes[72..76].copy_from_slice(&self.bits.to_le_bytes());
         Header::new(bytes)
+    }
+
+    /// The template for Stratum miners, who fill in the extra nonce.
+    pub(crate) fn work(&self, id: u64) -> Work {
+        let [zeros, ones] = [0, u64::MAX].map(|extra| self.coinbase(extra, Form::Bare));
+        let at = zeros.iter().zip(&ones).take_while(|(a, b)| a == b).count();
+        Work {
+            id,
+            version: u32::from_le_bytes(self.version),
+            previous: self.previous,
+            time: self.time,
+            bits: self.bits,
+            coinbase: [
+                zeros[..at].to_vec(),
+                zeros[at + size_of::<u64>()..].to_vec(),
+            ],
+            branch: self.branch.clone(),
+        }
     }
 
     /// The block of a solved header, as `submitblock` takes it in hexadecimal digits.

@@ -73,9 +73,9 @@ struct TemplateArgs {
 
 /// An output script.
 #[derive(Clone, Debug)]
-struct Script(Vec<u8>);
+pub(super) struct Script(pub(super) Vec<u8>);
 
-fn script(text: &str) -> Result<Script, AddressError> {
+pub(super) fn script(text: &str) -> Result<Script, AddressError> {
     // No address consists of hexadecimal digits only.
     let script = template::unhex(text).map_or_else(|| address::script(text), Ok);
     script.map(Script)
@@ -142,7 +142,7 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
 }
 
 /// Warns of a script that no wallet would recognize.
-fn warn_of(script: &[u8]) {
+pub(super) fn warn_of(script: &[u8]) {
     let what = match ScriptKind::of(script) {
         ScriptKind::Standard => return,
         ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",

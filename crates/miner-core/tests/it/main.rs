@@ -13,5 +13,6 @@ mod planted;
 mod random;
 mod response;
 mod scheduling;
+mod stratum;
 mod unchanged;
 mod world;
