@@ -17,9 +17,11 @@ use clap::{Parser, Subcommand};
 mod bench;
 mod chaos;
 mod ci;
+mod dist;
 mod mutants;
 mod reference;
 mod runner;
+mod schedulers;
 mod sh;
 mod suite;
 mod tidy;
@@ -54,6 +56,10 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Show the main job on real input, at full size.
     Demo(suite::DemoArgs),
+    /// Build packages of the program into target/dist.
+    Dist(dist::DistArgs),
+    /// Run jobs on a real Slurm or Kubernetes control plane, in a private network namespace.
+    Schedulers(schedulers::SchedulersArgs),
     /// Rewrite expected test output; commit the difference only if you can explain it.
     Bless {
         /// Arguments for the test runner, e.g. `-p raft`.
@@ -78,6 +84,8 @@ fn main() -> ExitCode {
         Command::Sim(args) => suite::sim(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Demo(args) => suite::demo(&args),
+        Command::Dist(args) => dist::run(&args),
+        Command::Schedulers(args) => schedulers::run(&args),
         Command::Bless { args } => suite::bless(&args),
         Command::Docs { check } => suite::docs(check),
     };

@@ -165,3 +165,38 @@ fn a_cluster_is_backed_up_to_a_store_and_restored_from_it() {
     assert!(store.get("data/large").unwrap().len() > 24 << 20);
     assert!(kontiki(&["restore", "s3://data/none"], 2).contains("does not exist"));
 }
+
+#[test]
+fn kmeans_writes_to_a_store_with_the_credentials_of_a_profile() {
+    let store = stores::Store::start(|_| true);
+    let work = crate::workdir::Workdir::new();
+    work.write("points.csv", "x\n0\n10\n2\n");
+    let mut keys = String::from("[lab]\n");
+    for (name, value) in store.environment() {
+        keys += &format!("{} = {value}\n", name.to_lowercase());
+    }
+    work.write(".aws/credentials", &keys);
+    work.write(
+        ".aws/config",
+        &format!("[profile lab]\nendpoint_url = {}\n", store.url()),
+    );
+    let run = |line: &str| {
+        let mut command = work.command(line);
+        command
+            .env_clear()
+            .env("HOME", work.path(""))
+            .env("AWS_PROFILE", "lab");
+        // If the profile were not read, the client would still ask no other server.
+        command.env("AWS_METADATA_ENDPOINT", store.url());
+        crate::workdir::expect_code(&mut command, 0)
+    };
+    let fit = "kmeans run --input points.csv -k 2 --init first --mappers 1 --output s3://data/fit";
+    run(&format!("{fit} --scale minmax"));
+    assert!(store.get("data/fit/centroids.model.json").is_some());
+    run(fit);
+    assert_eq!(store.get("data/fit/centroids.model.json"), None);
+    assert_eq!(store.get("data/fit/centroids.csv").unwrap(), b"x\n1\n10\n");
+    let predicted =
+        run("kmeans predict --input points.csv --centroids s3://data/fit/centroids.csv");
+    assert!(predicted.starts_with("0\n1\n0\n"), "{predicted}");
+}

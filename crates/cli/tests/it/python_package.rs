@@ -1,0 +1,134 @@
+//! The Python package: its wheel in a new virtual environment, its tests, its linter and types.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::workdir::{Workdir, expect_code};
+
+fn source() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../python")
+}
+
+/// Installs the wheel. Its dependencies, and pip, are borrowed from `peer`, so no index is needed.
+fn install(peer: &Path, work: &Workdir) -> PathBuf {
+    let run = |python: &Path, args: &[&str]| {
+        let text = expect_code(
+            Command::new(python).args(args).current_dir(work.path("")),
+            0,
+        );
+        text.trim().to_owned()
+    };
+    let script = source().join("build_wheel.py").display().to_string();
+    let wheel = run(
+        peer,
+        &[
+            &script,
+            env!("CARGO_BIN_EXE_kontiki"),
+            "dist",
+            "--no-compress",
+        ],
+    );
+    run(peer, &["-m", "venv", "--without-pip", "venv"]);
+    let python = work.path("venv/bin/python");
+    let site = [
+        "-c",
+        "import sysconfig; print(sysconfig.get_path('purelib'))",
+    ];
+    let borrowed = run(
+        peer,
+        &[
+            "-c",
+            "import sys; print(*filter(None, sys.path), sep='\\n')",
+        ],
+    );
+    fs::write(Path::new(&run(&python, &site)).join("peer.pth"), borrowed).unwrap();
+    run(
+        &python,
+        &[
+            "-m",
+            "pip",
+            "install",
+            "--no-index",
+            "--disable-pip-version-check",
+            &wheel,
+        ],
+    );
+    fs::remove_file(work.path(&wheel)).unwrap();
+    python
+}
+
+fn passes_its_tests(module: &str, more: impl FnOnce(&Workdir, &dyn Fn() -> Command)) {
+    let Some(peer) = testkit::peers::python(&["cloudpickle", "pandas", "pip", "sklearn"]) else {
+        return;
+    };
+    let work = Workdir::new();
+    let interpreter = install(&peer, &work);
+    let python = || {
+        let mut command = Command::new(&interpreter);
+        command
+            .arg("-B")
+            .current_dir(work.path(""))
+            .env_remove("KONTIKI_PROGRAM")
+            .env("OMP_NUM_THREADS", "1");
+        command
+    };
+    let tests = source().join("tests");
+    let text = expect_code(
+        python()
+            .args(["-m", "unittest", module])
+            .env("PYTHONPATH", tests),
+        0,
+    );
+    assert!(text.trim_end().ends_with("\nOK"), "{text}");
+    more(&work, &python);
+}
+
+#[test]
+fn the_wheel_has_the_command_and_runs_mapreduce_jobs() {
+    passes_its_tests("test_mapreduce", |work, python| {
+        let version = expect_code(
+            Command::new(work.path("venv/bin/kontiki")).arg("--version"),
+            0,
+        );
+        assert!(version.starts_with("kontiki "), "{version}");
+        let guide = fs::read_to_string(source().join("../docs/guide/mapreduce.md")).unwrap();
+        let example = guide
+            .split("```")
+            .nth(1)
+            .unwrap()
+            .strip_prefix("python")
+            .unwrap();
+        work.write("texts/a.txt", "to be or not to be\nBe brief\n");
+        let printed = expect_code(python().args(["-c", example]), 0);
+        assert!(printed.starts_with("[('be', 3), ('to', 2)"), "{printed}");
+    });
+}
+
+#[test]
+fn the_wheel_has_a_scikit_learn_estimator() {
+    passes_its_tests("test_kmeans", |_, _| {});
+}
+
+#[test]
+fn the_sources_pass_ruff_and_mypy() {
+    let Some(peer) = testkit::peers::python(&["mypy", "numpy", "ruff"]) else {
+        return;
+    };
+    let cache = tempfile::tempdir().unwrap();
+    for check in ["ruff check", "ruff format --check", "mypy"] {
+        let mut command = Command::new(&peer);
+        command
+            .arg("-m")
+            .args(check.split(' '))
+            .current_dir(source());
+        if check != "mypy" {
+            command.arg("--config=pyproject.toml");
+        }
+        command.args([".", "../xtask/src/schedulers"]);
+        command
+            .env("RUFF_NO_CACHE", "true")
+            .env("MYPY_CACHE_DIR", cache.path());
+        expect_code(&mut command, 0);
+    }
+}

@@ -1,0 +1,153 @@
+//! `--on slurm` against stand-ins for Slurm's commands, which run the batch script on this machine.
+//!
+//! `cargo xtask schedulers` does the same with the real Slurm and Kubernetes.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::cluster::wait_until;
+use crate::workdir::{Workdir, expect_code};
+
+const SBATCH: &str = r#"#!/bin/sh
+for arg; do
+  case $arg in
+    --array=*) count=${arg#--array=1-} ;;
+    --output=*) logs=${arg#--output=}; logs=${logs%/*} ;;
+    --partition=*) echo "sbatch: error: invalid partition" >&2; exit 1 ;;
+  esac
+done
+cat >script
+for task in $(seq -f "$$_%g" "$count"); do
+  echo "$task RUNNING None" >"tasks/$task"
+  (
+    TMPDIR=$PWD setsid sh script >"$logs/$task.log" 2>&1 &
+    echo $! >>pids
+    wait $!
+    case $? in 137 | 143) state=PREEMPTED ;; *) state=FAILED ;; esac
+    echo "$task $state None" >"$task" && mv "$task" tasks
+  ) >/dev/null 2>&1 &
+done
+"#;
+const SQUEUE: &str = "#!/bin/sh\ncat tasks/*\n";
+const SCANCEL: &str =
+    "#!/bin/sh\nfor pid in $(cat pids); do kill -TERM -$pid; done 2>/dev/null; true\n";
+const ON: &str = "--on slurm --advertise 127.0.0.1";
+
+fn cluster() -> Workdir {
+    let work = Workdir::new();
+    fs::create_dir(work.path("tasks")).unwrap();
+    for (name, text) in [("sbatch", SBATCH), ("squeue", SQUEUE), ("scancel", SCANCEL)] {
+        let name = format!("bin/{name}");
+        work.write(&name, text);
+        fs::set_permissions(work.path(&name), fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    work
+}
+
+fn preempt_first_worker(work: &Workdir, signal: Signal) {
+    let pid = work.read("pids").lines().next().unwrap().parse().unwrap();
+    kill_process_group(Pid::from_raw(pid).unwrap(), signal).unwrap();
+}
+
+fn assert_cleaned_up(work: &Workdir, workers: usize) {
+    let tasks = work.list("tasks");
+    assert_eq!(tasks.len(), workers, "{}", work.read("log"));
+    wait_until("the workers end", || {
+        tasks
+            .iter()
+            .all(|task| !work.read(&format!("tasks/{task}")).contains("RUNNING"))
+    });
+    assert!(
+        !work
+            .list("")
+            .iter()
+            .any(|name| name.starts_with(".kontiki"))
+    );
+}
+
+#[test]
+fn mapreduce_survives_a_preempted_worker_and_admits_only_its_own() {
+    let Some(curl) = testkit::peers::program("curl") else {
+        return;
+    };
+    let work = cluster();
+    work.write("in.txt", "b\na\n");
+    work.write(
+        "wait.sh",
+        "touch started; until [ -e go ] || [ ! -e wait.sh ]; do sleep 0.05; done; cat",
+    );
+    let mut job = work.start(
+        &format!("mr run {ON} --map 'sh wait.sh' -i in.txt -o out -w 1"),
+        "log",
+    );
+    wait_until("a task runs", || work.path("started").exists());
+
+    let script = work.read("script");
+    let address = script
+        .split("--coordinator=")
+        .nth(1)
+        .unwrap()
+        .split('\'')
+        .next()
+        .unwrap();
+    let mut call = Command::new(curl);
+    call.args([
+        "-skI",
+        "--noproxy",
+        "*",
+        "-XPOST",
+        "-Hcontent-type: application/grpc",
+    ]);
+    let reply = expect_code(
+        call.arg(format!(
+            "https://{address}/kontiki.mapreduce.v1.Coordinator/List"
+        )),
+        0,
+    );
+    assert!(reply.contains("grpc-status: 16"), "{reply}");
+
+    preempt_first_worker(&work, Signal::KILL);
+    work.write("go", "");
+    assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
+    assert_eq!(work.read("out/mr-out-0"), "a\nb\n");
+    assert_cleaned_up(&work, 2);
+}
+
+#[test]
+fn kmeans_survives_a_preempted_worker() {
+    let work = cluster();
+    work.write("points.csv", &crate::kmeans_resume::points());
+    let run = "kmeans run --input points.csv -k 9 --mappers 1 --mini-batch 50 --max-iterations 40";
+    work.succeeds(&format!("{run} --output local"));
+    let mut job = work.start(&format!("{run} {ON} --delay-ms 25 --output out"), "log");
+    wait_until("it iterates", || work.path("out/.checkpoint.json").exists());
+    preempt_first_worker(&work, Signal::TERM);
+    assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
+    assert_eq!(
+        work.read("out/centroids.csv"),
+        work.read("local/centroids.csv")
+    );
+    assert_cleaned_up(&work, 2);
+}
+
+#[test]
+fn the_reason_why_workers_cannot_run_is_reported() {
+    let work = cluster();
+    work.write("in.txt", "1\n");
+    let run = format!("mr run wordcount -i in.txt -o out -w 1 {ON}");
+    work.fails(&run.replace("in.txt", "typo"), "matches no file");
+    work.fails(
+        &format!("{run} --scheduler-arg --partition=x"),
+        "invalid partition",
+    );
+    assert_cleaned_up(&work, 0);
+    work.fails(
+        &format!("{run} --worker-program /no/kontiki"),
+        "/no/kontiki",
+    );
+    assert_cleaned_up(&work, 3);
+    assert!(!work.path("out").exists());
+}

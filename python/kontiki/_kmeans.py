@@ -1,0 +1,265 @@
+"""k-means as a scikit-learn estimator.
+
+The points are written once, in their own type and order, to an anonymous in-memory file that the
+`kontiki` program reads on all its threads.
+"""
+
+import json
+import os
+import subprocess
+import tempfile
+import warnings
+from collections.abc import Iterator
+from numbers import Integral, Real
+from pathlib import Path
+from typing import Any, BinaryIO, ClassVar, Literal
+
+import joblib
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+from scipy.spatial.distance import cdist
+from sklearn.base import (
+    BaseEstimator,
+    ClassNamePrefixFeaturesOutMixin,
+    ClusterMixin,
+    TransformerMixin,
+)
+from sklearn.exceptions import ConvergenceWarning
+from sklearn.preprocessing import normalize
+from sklearn.utils import Tags, assert_all_finite, check_array, check_random_state
+from sklearn.utils._param_validation import Interval, StrOptions
+from sklearn.utils.validation import check_is_fitted, validate_data
+
+from ._program import KontikiError, program
+
+# Values that are converted or compared at a time, to bound temporary arrays.
+_CHUNK_VALUES = 1 << 20
+
+Floats = NDArray[np.floating[Any]]
+
+
+class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, BaseEstimator):
+    """Exact k-means (Lloyd's algorithm). The result does not depend on `n_jobs` or the CPU.
+
+    Parameters
+    ----------
+    n_clusters : int, default=8
+        The number of clusters.
+    init : {"k-means||", "k-means++", "random"} or array of shape (n_clusters, n_features)
+        The initial centroids. The default, "k-means||", needs the fewest passes over the data.
+    n_init : "auto" or int, default="auto"
+        Runs with different seeds, of which the best is kept. "auto" is 10 for "random", else 1.
+    max_iter : int, default=300
+        The most iterations of one run.
+    tol : float, default=1e-4
+        A run has converged when the squared movement of its centroids is at most `tol` times the
+        mean variance of the features.
+    metric : {"euclidean", "cosine"}, default="euclidean"
+        With "cosine", samples and centroids are normalized to length 1 (spherical k-means).
+    random_state : int, RandomState instance or None, default=None
+        Determines the seeding.
+    n_jobs : int or None, default=None
+        Threads for `fit`. None and -1 mean one for each CPU.
+
+    Attributes
+    ----------
+    cluster_centers_ : ndarray of shape (n_clusters, n_features)
+    labels_ : ndarray of shape (n_samples,)
+    inertia_ : float
+        The weighted sum of squared distances of the samples from their centroids.
+    n_iter_ : int
+    n_features_in_ : int
+    feature_names_in_ : ndarray of shape (n_features_in_,)
+        Only if `X` has string column names.
+    """
+
+    _parameter_constraints: ClassVar[dict[str, list[Any]]] = {
+        "n_clusters": [Interval(Integral, 1, None, closed="left")],
+        "init": [StrOptions({"k-means||", "k-means++", "random"}), "array-like"],
+        "n_init": [StrOptions({"auto"}), Interval(Integral, 1, None, closed="left")],
+        "max_iter": [Interval(Integral, 1, None, closed="left")],
+        "tol": [Interval(Real, 0, None, closed="left")],
+        "metric": [StrOptions({"euclidean", "cosine"})],
+        "random_state": ["random_state"],
+        "n_jobs": [None, Integral],
+    }
+
+    def __init__(
+        self,
+        n_clusters: int = 8,
+        *,
+        init: Literal["k-means||", "k-means++", "random"] | ArrayLike = "k-means||",
+        n_init: Literal["auto"] | int = "auto",
+        max_iter: int = 300,
+        tol: float = 1e-4,
+        metric: Literal["euclidean", "cosine"] = "euclidean",
+        random_state: int | np.random.RandomState | None = None,
+        n_jobs: int | None = None,
+    ) -> None:
+        self.n_clusters = n_clusters
+        self.init = init
+        self.n_init = n_init
+        self.max_iter = max_iter
+        self.tol = tol
+        self.metric = metric
+        self.random_state = random_state
+        self.n_jobs = n_jobs
+
+    def fit(
+        self, X: ArrayLike, y: object = None, sample_weight: ArrayLike | None = None
+    ) -> "KMeans":
+        """Clusters the rows of `X`, a dense array or a data frame. `y` is ignored."""
+        self._validate_params()
+        # The program checks every value as it reads it, which saves a pass here.
+        points = validate_data(self, X, dtype=[np.float64, np.float32], ensure_all_finite=False)
+        rows, columns = points.shape
+        if rows < self.n_clusters:
+            raise ValueError(f"n_samples={rows} should be >= n_clusters={self.n_clusters}.")
+        output = self._run(points, _weights(sample_weight, rows))
+
+        end = output.index(b"\n") + 1
+        summary = json.loads(output[:end])
+        centers = np.frombuffer(output, "<f8", self.n_clusters * columns, end)
+        self.cluster_centers_: Floats = centers.reshape(-1, columns).astype(points.dtype)
+        self.labels_ = np.frombuffer(output, "<i4", rows, end + centers.nbytes).astype(np.int32)
+        self.inertia_: float = summary["inertia"]
+        self.n_iter_: int = summary["iterations"]
+        self._n_features_out = self.n_clusters
+        if summary["empty"]:
+            message = f"{summary['empty']} clusters are empty: X may have duplicate points."
+            warnings.warn(message, ConvergenceWarning, stacklevel=2)
+        if summary["warning"]:
+            warnings.warn(summary["warning"], RuntimeWarning, stacklevel=2)
+        return self
+
+    def predict(self, X: ArrayLike) -> NDArray[np.int32]:
+        """Returns the index of the nearest centroid of each row."""
+        return np.concatenate([labels for _, labels in self._nearest(self._validate(X))])
+
+    def transform(self, X: ArrayLike) -> Floats:
+        """Returns the Euclidean distance of each row from each centroid."""
+        points = self._validate(X)
+        distances: Floats = cdist(points, self.cluster_centers_).astype(points.dtype, copy=False)
+        return distances
+
+    def score(
+        self, X: ArrayLike, y: object = None, sample_weight: ArrayLike | None = None
+    ) -> float:
+        """Returns the negated inertia of `X`, so that higher is better. `y` is ignored."""
+        points = self._validate(X)
+        squares = [
+            np.square(chunk - self.cluster_centers_[labels]).sum(axis=1)
+            for chunk, labels in self._nearest(points)
+        ]
+        weights = _weights(sample_weight, len(points))
+        return -float(np.sum(np.concatenate(squares) * (1 if weights is None else weights)))
+
+    def __sklearn_tags__(self) -> Tags:
+        tags = super().__sklearn_tags__()
+        tags.transformer_tags.preserves_dtype = ["float64", "float32"]
+        return tags
+
+    def _validate(self, X: ArrayLike) -> Floats:
+        check_is_fitted(self, "cluster_centers_")
+        points: Floats = validate_data(self, X, dtype=[np.float64, np.float32], reset=False)
+        return normalize(points) if self.metric == "cosine" else points
+
+    def _nearest(self, points: Floats) -> Iterator[tuple[Floats, NDArray[np.int32]]]:
+        # Centering keeps the digits of data that is far from the origin.
+        origin = np.median(self.cluster_centers_.astype(np.float64), axis=0)
+        centers = self.cluster_centers_ - origin
+        halves = np.square(centers).sum(axis=1) / 2
+        step = max(1, _CHUNK_VALUES // max(centers.shape))
+        for start in range(0, len(points), step):
+            chunk = points[start : start + step].astype(np.float64, copy=False)
+            yield chunk, (halves - (chunk - origin) @ centers.T).argmin(axis=1).astype(np.int32)
+
+    def _run(self, points: Floats, weights: Floats | None) -> bytes:
+        with (
+            tempfile.TemporaryDirectory(prefix="kontiki-") as directory,
+            open(os.memfd_create("kontiki-points"), "wb") as memory,
+        ):
+            _write_npy(memory, points, weights)
+            memory.flush()
+            # The program recognizes the format by the file name.
+            path = Path(directory, "X.npy")
+            path.symlink_to(f"/proc/self/fd/{memory.fileno()}")
+            options = self._options(Path(directory), points.shape[1])
+            if weights is not None:
+                options.append(f"--weight-column={points.shape[1] + 1}")
+            done = subprocess.run(
+                [program().absolute(), "kmeans", "in-process", path.name, *options],
+                cwd=directory,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                pass_fds=[memory.fileno()],
+                check=False,
+            )
+        message = done.stderr.decode(errors="replace").strip().removeprefix("error: ")
+        if done.returncode == 2:
+            assert_all_finite(points, estimator_name="KMeans", input_name="X")
+            raise ValueError(message)
+        if done.returncode != 0:
+            raise KontikiError(f"kontiki ended with status {done.returncode}: {message}")
+        return done.stdout
+
+    def _options(self, directory: Path, columns: int) -> list[str]:
+        if isinstance(self.init, str):
+            init: str = self.init
+            automatic = 10 if init == "random" else 1
+            n_init = automatic if self.n_init == "auto" else self.n_init
+        else:
+            centers = check_array(self.init, dtype=np.float64, input_name="init")
+            if centers.shape != (self.n_clusters, columns):
+                expected = (self.n_clusters, columns)
+                raise ValueError(f"init has the shape {centers.shape}; expected {expected}.")
+            init, n_init = "init.npy", 1
+            np.save(directory / init, centers)
+        return [
+            f"--k={self.n_clusters}",
+            f"--init={init}",
+            f"--n-init={n_init}",
+            f"--max-iterations={self.max_iter}",
+            f"--tolerance={float(self.tol)!r}",
+            f"--seed={check_random_state(self.random_state).randint(2**31 - 1)}",
+            f"--threads={joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs)}",
+            *(["--cosine"] if self.metric == "cosine" else []),
+        ]
+
+
+def _weights(sample_weight: ArrayLike | None, rows: int) -> Floats | None:
+    if sample_weight is None:
+        return None
+    if isinstance(sample_weight, Real):
+        sample_weight = np.full(rows, sample_weight)
+    weights: Floats = check_array(
+        sample_weight, ensure_2d=False, dtype=np.float64, input_name="sample_weight"
+    )
+    if weights.shape != (rows,):
+        raise ValueError(f"sample_weight has the shape {weights.shape}; expected {(rows,)}.")
+    if weights.min() < 0:
+        raise ValueError("sample_weight must not be negative.")
+    if not weights.any():
+        raise ValueError("sample_weight must contain at least one non-zero number.")
+    return weights
+
+
+def _write_npy(file: BinaryIO, points: Floats, weights: Floats | None) -> None:
+    """Writes the points, with the weights as one more column, without a full temporary copy."""
+    rows, columns = points.shape
+    by_columns = weights is None and points.flags.f_contiguous and not points.flags.c_contiguous
+    header = {
+        "descr": points.dtype.str if weights is None else weights.dtype.str,
+        "fortran_order": by_columns,
+        "shape": (rows, columns + (weights is not None)),
+    }
+    np.lib.format.write_array_header_1_0(file, header)
+    if by_columns:
+        file.write(points.T.data)
+        return
+    step = max(1, _CHUNK_VALUES // columns)
+    for start in range(0, rows, step):
+        chunk = points[start : start + step]
+        if weights is not None:
+            chunk = np.column_stack([chunk, weights[start : start + step]])
+        file.write(np.ascontiguousarray(chunk).data)

@@ -1,0 +1,186 @@
+"""MapReduce jobs as plain functions: the client's side. `_task.py` runs them on the workers."""
+
+import json
+import os
+import pickle
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Literal
+
+import cloudpickle
+
+from ._program import KontikiError, program
+
+Location = str | os.PathLike[str]
+Mapper = Callable[..., Iterable[Any] | None]
+Reducer = Callable[[Any, Iterator[Any]], Iterable[Any] | None]
+
+_TASK = "kontiki_task.py"
+_JOB = "kontiki_job.pickle"
+_CLEANUP_SECONDS = 3
+
+
+class Result:
+    """A finished job's output: JSON Lines files in a directory or an object store."""
+
+    def __init__(self, location: Location) -> None:
+        self.location = os.fspath(location)
+        if "://" not in self.location:
+            self.location = os.path.abspath(self.location)
+        self._temporary: tempfile.TemporaryDirectory[str] | None = None
+
+    def __repr__(self) -> str:
+        return f"Result({self.location!r})"
+
+    def rows(self) -> Iterator[dict[str, Any]]:
+        """Yields each row. A pair is `{"key": key, "value": value}`."""
+        for file in self._metadata("manifest.json")["files"]:
+            with Path(self.location, file["name"]).open("rb") as lines:
+                yield from map(json.loads, lines)
+
+    def items(self) -> Iterator[tuple[Any, Any]]:
+        """Yields each pair. JSON has no tuples, so lists in keys become tuples again."""
+        for row in self.rows():
+            yield _hashable(row["key"]), row["value"]
+
+    def _metadata(self, name: str) -> Any:
+        if "://" in self.location:
+            raise KontikiError(f"{self.location} is in an object store: read it with its client")
+        return json.loads(Path(self.location, "_kontiki", name).read_bytes())
+
+
+def mapreduce(
+    mapper: Mapper,
+    reducer: Reducer | None = None,
+    *,
+    input: Location | Result | Sequence[Location | Result],
+    output: Location | None = None,
+    combiner: Reducer | None = None,
+    sort_by: Callable[[Any], Any] | None = None,
+    rows: bool | None = None,
+    with_path: bool = False,
+    files: Sequence[Location] = (),
+    workers: int | None = None,
+    reduces: int | None = None,
+    overwrite: bool = False,
+    on: Literal["slurm", "kubernetes"] | None = None,
+    python: str = sys.executable,
+    options: Sequence[str] = (),
+    verbose: bool = False,
+) -> Result:
+    """Runs a job and waits for it. The functions must be deterministic.
+
+    Args:
+        mapper: `mapper(record)` yields `(key, value)` pairs. A key is None, a number, a string,
+            bytes, a date or a tuple of these. A value is anything that can be pickled.
+        reducer: `reducer(key, values)` yields pairs or dicts, which are written as JSON Lines.
+            `values` is an iterator, in input order. Without a reducer the mapper's pairs or dicts
+            are the output, in input order.
+        input: Files, directories, glob patterns, object store URLs or earlier results.
+        output: A directory or URL. By default a temporary directory that lasts as long as the
+            result.
+        combiner: Like a reducer, but run any number of times on the mapper's pairs.
+        sort_by: Secondary sort: each key's values are ordered by `sort_by(value)`.
+        rows: Whether a record is a table row as a dict (CSV, JSON Lines, Parquet) instead of a
+            line. By default, only if an input is a `Result`.
+        with_path: Call `mapper(path, record)`. This starts one process for each file.
+        files: Modules and data files to copy into the functions' working directory.
+        workers: Worker processes; by default one for each CPU.
+        reduces: Reduce tasks; by default one for each worker.
+        overwrite: Replace an earlier output once this job has succeeded.
+        on: Run the workers on a scheduler.
+        python: The interpreter on the workers. It must be of the same minor version, with
+            cloudpickle.
+        options: More arguments for `kontiki mr run`.
+        verbose: Print the job's progress and summary.
+
+    Raises:
+        KontikiError: The job failed. The message has the traceback of a function that raised.
+    """
+    if reducer is None and (combiner or sort_by or reduces):
+        raise ValueError("combiner, sort_by and reduces need a reducer")
+    if combiner and sort_by:
+        raise ValueError("sort_by cannot be used with a combiner")
+    if on and output is None:
+        raise ValueError("on= needs an output that the workers can reach")
+    inputs = [input] if isinstance(input, str | os.PathLike | Result) else list(input)
+    if rows is None:
+        rows = any(isinstance(one, Result) for one in inputs)
+    if output is None:
+        temporary = tempfile.TemporaryDirectory(prefix="kontiki-")
+        result = Result(Path(temporary.name, "output"))
+        result._temporary = temporary
+    else:
+        result = Result(output)
+
+    job = {
+        "functions": cloudpickle.dumps((mapper, reducer, combiner, sort_by)),
+        "version": sys.version_info[:2],
+        "path": [os.path.abspath(entry) for entry in sys.path],
+        "rows": rows,
+        "with_path": with_path,
+    }
+    task = shlex.join([python, _TASK, _JOB])
+    arguments = [f"--map={task} map", f"--reduce={task} reduce" if reducer else "--reduces=0"]
+    arguments += [
+        f"--input={one.location if isinstance(one, Result) else os.fspath(one)}" for one in inputs
+    ]
+    for flag, value in [
+        ("--output", result.location),
+        ("--name", getattr(mapper, "__name__", "python")),
+        # Sets would otherwise be ordered differently in every attempt.
+        ("--env", "PYTHONHASHSEED=0"),
+        ("--rows", "jsonl" if rows else None),
+        ("--secondary-sort", "text" if sort_by else None),
+        ("--workers", workers),
+        ("--reduces", reduces),
+        ("--on", on),
+        *(("--file", os.fspath(file)) for file in files),
+    ]:
+        if value is not None:
+            arguments.append(f"{flag}={value}")
+    arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
+    with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
+        shutil.copyfile(Path(__file__).with_name("_task.py"), Path(directory, _TASK))
+        Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
+        arguments += [f"--file={Path(directory, name)}" for name in (_TASK, _JOB)]
+        _run([*arguments, *options], verbose)
+    return result
+
+
+def _run(arguments: list[str], verbose: bool) -> None:
+    with subprocess.Popen(
+        [program(), "mr", "run", *arguments],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="utf-8",
+        errors="replace",
+    ) as process:
+        assert process.stdout is not None
+        lines = []
+        try:
+            for line in process.stdout:
+                lines.append(line)
+                if verbose:
+                    sys.stderr.write(line)
+        except BaseException:
+            # Ctrl-C in a terminal has reached it too, and a second signal would skip its cleanup.
+            try:
+                process.wait(_CLEANUP_SECONDS)
+            except subprocess.TimeoutExpired:
+                process.terminate()
+            process.stdout.read()
+            raise
+    if process.returncode != 0:
+        message = "".join(lines).strip().removeprefix("error: ")
+        raise KontikiError(message or f"kontiki ended with status {process.returncode}")
+
+
+def _hashable(key: Any) -> Any:
+    return tuple(map(_hashable, key)) if isinstance(key, list) else key

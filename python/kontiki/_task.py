@@ -1,0 +1,209 @@
+"""A streaming mapper or reducer that calls a job's functions. It is shipped with every job.
+
+Input is read and decoded in batches. The mapper groups its pairs in memory and writes one line for
+each key and batch: the key's sort order, a tab, and the pickled key and values in Base64.
+"""
+
+import datetime
+import itertools
+import json
+import numbers
+import os
+import pickle
+import re
+import struct
+import sys
+from binascii import a2b_base64, b2a_base64
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from functools import partial
+from operator import itemgetter
+from typing import Any, BinaryIO
+
+# The input that is decoded at once, and the batches between two runs of the combiner.
+BATCH_BYTES = 256 << 10
+BATCHES_PER_COMBINE = 16
+# If the combiner leaves more values than this, they are written out.
+BUFFERED_VALUES_MAX = 500_000
+
+_CONTROL = re.compile(rb"[\x00-\x0b]")
+_END = b"\x01"
+
+
+def order(key: Any) -> bytes:
+    """Bytes without tabs or line feeds that are equal for equal keys, and sort as the keys do."""
+    if isinstance(key, str):
+        if key.isprintable():
+            return b"s" + key.encode() + _END
+        return b"s" + _escape(key.encode(errors="surrogatepass"))
+    if isinstance(key, tuple):
+        return b"t" + b"".join(map(order, key)) + _END
+    if key is None:
+        return b"0"
+    if isinstance(key, numbers.Integral):
+        return b"1" + _number(int(key))
+    if isinstance(key, float):
+        return b"1" + _number(key)
+    if isinstance(key, bytes):
+        return b"b" + _escape(key)
+    if isinstance(key, datetime.datetime) and key.utcoffset() is not None:
+        return b"z" + key.astimezone(datetime.timezone.utc).isoformat().encode() + _END
+    if isinstance(key, datetime.date):
+        return b"d" + key.isoformat().encode() + _END
+    if type(key).__module__ == "numpy" and not isinstance(key.item(), type(key)):
+        return order(key.item())
+    raise TypeError(
+        f"a key must be None, a number, a string, bytes, a date or a tuple of these, not {key!r}"
+    )
+
+
+def _escape(data: bytes) -> bytes:
+    return _CONTROL.sub(lambda match: bytes([0x0B, 0x20 + match[0][0]]), data) + _END
+
+
+def _number(number: float) -> bytes:
+    """The nearest float's bits in sort order, then whatever a large integer differs from it by."""
+    if number != number:
+        return b"nan"
+    nearest = float(number) + 0.0
+    (bits,) = struct.unpack(">Q", struct.pack(">d", nearest))
+    head = b"%016x" % (bits ^ (2**64 - 1 if nearest < 0 else 2**63))
+    if nearest == number:
+        return head + b"="
+    return head + (b"<" if number < nearest else b">") + _number(number - int(nearest))
+
+
+def _to_json(value: Any) -> Any:
+    if hasattr(value, "tolist"):
+        return value.tolist()
+    if isinstance(value, datetime.date | datetime.time):
+        return value.isoformat()
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=order)
+    if isinstance(value, Decimal):
+        return str(value)
+    raise TypeError(f"the output is JSON, which cannot hold {value!r}")
+
+
+_encode = json.JSONEncoder(
+    ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_to_json
+).encode
+
+
+def _yielded(result: Any, function: str) -> Iterable[Any]:
+    """Catches `return key, value`, which would otherwise be read as two results."""
+    if result is None:
+        return ()
+    if isinstance(result, tuple | str | dict) or not isinstance(result, Iterable):
+        raise TypeError(f"the {function} must yield its results or return a list, not {result!r}")
+    return result
+
+
+def _write_rows(results: Iterable[Any], out: BinaryIO) -> None:
+    for row in results:
+        if isinstance(row, tuple) and len(row) == 2:
+            row = {"key": row[0], "value": row[1]}
+        elif not isinstance(row, dict):
+            raise TypeError(f"a result must be a (key, value) pair or a dict, not {row!r}")
+        out.write(_encode(row).encode(errors="backslashreplace") + b"\n")
+
+
+def _pack(key: Any, values: list[Any]) -> bytes:
+    try:
+        return b2a_base64(pickle.dumps((key, values)))
+    except (pickle.PicklingError, AttributeError):
+        # Classes of the client's main module have no importable name here.
+        import cloudpickle
+
+        return b2a_base64(cloudpickle.dumps((key, values)))
+
+
+class Task:
+    """A job's functions, and the pairs that a mapper has not written yet."""
+
+    def __init__(self, job: dict[str, Any], out: BinaryIO) -> None:
+        self.mapper, self.reducer, self.combiner, self.sort_by = pickle.loads(job["functions"])
+        if job["with_path"]:
+            self.mapper = partial(self.mapper, os.environ.get("mapreduce_map_input_file"))  # noqa: SIM112
+        self.has_rows: bool = job["rows"]
+        self.out = out
+        self.groups: defaultdict[Any, list[Any]] = defaultdict(list)
+
+    def map(self, source: BinaryIO) -> None:
+        for number, lines in enumerate(iter(lambda: source.readlines(BATCH_BYTES), []), 1):
+            if self.has_rows:
+                records = json.loads(b"[" + b",".join(lines) + b"]")
+            else:
+                records = b"".join(lines).decode(errors="replace").split("\n")[:-1]
+            if self.reducer is None:
+                for record in records:
+                    _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
+                continue
+            self.collect(records)
+            if number % BATCHES_PER_COMBINE == 0:
+                self.combine()
+                if not self.combiner or sum(map(len, self.groups.values())) > BUFFERED_VALUES_MAX:
+                    self.flush()
+        self.combine()
+        self.flush()
+
+    def collect(self, records: list[Any]) -> None:
+        groups, checked = self.groups, None
+        for result in map(self.mapper, records):
+            # Every result is usually a generator, so one check does for all.
+            if type(result) is not checked:
+                if result is None:
+                    continue
+                checked = type(_yielded(result, "mapper"))
+            for key, value in result:
+                groups[key].append(value)
+
+    def combine(self) -> None:
+        if self.combiner is None:
+            return
+        for key, values in self.groups.items():
+            if len(values) > 1:
+                pairs = list(_yielded(self.combiner(key, iter(values)), "combiner"))
+                if any(other is not key and other != key for other, _ in pairs):
+                    raise ValueError(f"the combiner changed the key {key!r}")
+                values[:] = [value for _, value in pairs]
+
+    def flush(self) -> None:
+        write = self.out.write
+        for key, values in self.groups.items():
+            if self.sort_by is None:
+                if values:
+                    write(b"%b\t%b" % (order(key), _pack(key, values)))
+                continue
+            prefix = order(key)
+            for value in values:
+                write(b"%b\t%b\t%b" % (prefix, order(self.sort_by(value)), _pack(key, [value])))
+        self.groups.clear()
+
+    def reduce(self, source: BinaryIO) -> None:
+        fields = (line.split(b"\t") for line in source)
+        for _, lines in itertools.groupby(fields, itemgetter(0)):
+            batches: Iterator[Any] = (pickle.loads(a2b_base64(line[-1])) for line in lines)
+            key, first = next(batches)
+            rest = itertools.chain.from_iterable(map(itemgetter(1), batches))
+            results = self.reducer(key, itertools.chain(first, rest))
+            _write_rows(_yielded(results, "reducer"), self.out)
+
+
+def main() -> None:
+    path, stage = sys.argv[1:]
+    with open(path, "rb") as file:
+        job = pickle.load(file)
+    if job["version"] != sys.version_info[:2]:
+        sys.exit(f"the job needs Python {job['version']}; this worker has {sys.version_info[:2]}")
+    sys.path += [entry for entry in job["path"] if entry not in sys.path]
+    with open(os.dup(1), "wb", BATCH_BYTES) as out, open(0, "rb", BATCH_BYTES) as source:
+        # Whatever the functions print goes to the job's logs, not into its data.
+        os.dup2(2, 1)
+        task = Task(job, out)
+        (task.map if stage == "map" else task.reduce)(source)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,89 @@
+"""`kontiki.mapreduce` against plain Python."""
+
+import itertools
+import random
+import tempfile
+import unittest
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import kontiki
+from kontiki._task import order
+
+
+def words(line: str) -> Iterator[tuple[str, int]]:
+    print("this is not data")
+    for word in line.split(" "):
+        yield word, 1
+
+
+def total(key: Any, counts: Iterator[int]) -> Iterator[tuple[Any, int]]:
+    yield key, sum(counts)
+
+
+class Jobs(unittest.TestCase):
+    def setUp(self) -> None:
+        directory = tempfile.TemporaryDirectory(prefix="it's a dir")
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
+
+    def write(self, name: str, text: str) -> Path:
+        path = self.directory / name
+        path.write_text(text, encoding="utf-8")
+        return path
+
+    def test_words_are_counted_and_the_counts_feed_a_second_job(self) -> None:
+        vocabulary = ["a", "b\tc", '"', "\\n", "caf\u00e9", "\u2028", "1", "\x01"]
+        generator = random.Random(1)
+        lines = [generator.choices(vocabulary, k=5) for _ in range(200)]
+        path = self.write("words.txt", "".join(" ".join(line) + "\n" for line in lines))
+        counts = Counter(itertools.chain(*lines))
+        first = kontiki.mapreduce(words, total, combiner=total, input=path, workers=2)
+        self.assertEqual(dict(first.items()), counts)
+        second = kontiki.mapreduce(
+            lambda row: [{"twice": 2 * row["value"]}], input=first, workers=1
+        )
+        self.assertEqual(sum(row["twice"] for row in second.rows()), 2 * counts.total())
+
+    def test_rows_reach_the_reducer_in_secondary_order(self) -> None:
+        path = self.write("events.csv", "user,at,what\n1,10,c\n2,1,x\n1,9,b\n1,-2.5,a\n")
+        result = kontiki.mapreduce(
+            lambda row: [((row["user"], None), row)],
+            lambda key, rows: [(key, "".join(row["what"] for row in rows))],
+            sort_by=lambda row: row["at"],
+            rows=True,
+            input=path,
+            workers=1,
+        )
+        self.assertEqual(list(result.items()), [((1, None), "abc"), ((2, None), "x")])
+
+    def test_a_failure_has_the_traceback_and_keeps_the_old_output(self) -> None:
+        path, output = self.write("in.txt", "ab\n"), self.directory / "out"
+        job: dict[str, Any] = {"input": path, "output": output, "workers": 1, "overwrite": True}
+        result = kontiki.mapreduce(lambda path, line: [(line, path)], with_path=True, **job)
+        with self.assertRaisesRegex(kontiki.KontikiError, "the mapper must yield its results"):
+            kontiki.mapreduce(lambda line: (line, 1), total, options=["--max-failures=1"], **job)
+        self.assertEqual(list(result.items()), [("ab", str(path))])
+
+    def test_keys_keep_their_order_and_equality(self) -> None:
+        numbers = [
+            float("-inf"),
+            -(2**64) - 1,
+            -(2**64),
+            -0.5,
+            -0.0,
+            0,
+            True,
+            1.0,
+            2**53,
+            2**53 + 1,
+        ]
+        texts = ["", "\0", "\t", "\x0b", "a", "a\n", "a b", "\u00e9", "\U0001f600"]
+        pairs = list(itertools.product(texts[:5], numbers[:6]))
+        groups: list[list[Any]] = [numbers, texts, pairs]
+        for keys in groups:
+            for a, b in itertools.product(keys, repeat=2):
+                self.assertEqual((order(a) < order(b), order(a) == order(b)), (a < b, a == b))
+                self.assertFalse(set(order(a)) & set(b"\t\n"))
