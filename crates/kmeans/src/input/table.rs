@@ -314,7 +314,8 @@ fn push_values(cell: &Cell<'_>, values: &mut Vec<f64>) -> Result<(), String> {
         Some([]) => {}
         Some(list) => {
             for item in list.split(|byte| *byte == b',') {
-                values.push(number(item.trim_ascii())?.unwrap_or(f64::NAN));
+                // Decimals and NaN in lists are JSON strings.
+                values.push(number(&cells::text(item.trim_ascii()))?.unwrap_or(f64::NAN));
             }
         }
         None => values.extend(number(text)?),
