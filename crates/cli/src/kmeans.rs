@@ -205,7 +205,7 @@ pub(crate) async fn run(args: KmeansArgs) -> Result<ExitCode> {
     }
 }
 
-fn processors() -> usize {
+fn cpus() -> usize {
     thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
@@ -237,7 +237,7 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
     let by_hand = args.mapper_at.len();
     let mappers = args
         .mappers
-        .unwrap_or_else(|| if by_hand > 0 { by_hand } else { processors() });
+        .unwrap_or_else(|| if by_hand > 0 { by_hand } else { cpus() });
     let options = Options {
         k: *args.k.end(),
         mappers,
@@ -265,9 +265,7 @@ fn plan(args: &RunArgs) -> Result<(Options, Setup)> {
             .then(|| certificates(args.tls_dir.as_ref()))
             .transpose()?
             .flatten(),
-        threads: args
-            .threads
-            .unwrap_or_else(|| (processors() / mappers).max(1)),
+        threads: args.threads.unwrap_or_else(|| (cpus() / mappers).max(1)),
         lease: Duration::from_secs(args.worker_timeout.max(1)),
         isa: isa_of(&args.hooks)?,
         fail_probability: args.hooks.fail_probability,
@@ -523,7 +521,7 @@ fn predict(args: &PredictArgs) -> Result<ExitCode> {
         &model,
     ))?;
     let isa = kmeans::Isa::detect();
-    let found = kmeans::predict(&dataset, model.centroids(), processors(), isa)?;
+    let found = kmeans::predict(&dataset, model.centroids(), cpus(), isa)?;
     if let Some(path) = &args.by_id {
         kmeans::output::write_by_id(&dataset, &found.assigned, path)?;
     }
@@ -597,7 +595,7 @@ async fn closed_input() {
     thread::spawn(move || {
         let mut byte = [0];
         while matches!(io::stdin().read(&mut byte), Ok(1)) {}
-        // Nobody waits any longer if the server has ended by itself.
+        // The receiver is gone if the server has ended by itself.
         closed.send(()).unwrap_or(());
     });
     end.await.unwrap_or(());

@@ -341,7 +341,7 @@ async fn ask(job: &Job, server: &str) -> Result<Asked> {
     }
 }
 
-/// What a client says that somebody stopped.
+/// Reports that the client was interrupted.
 fn interrupted() -> ExitCode {
     eprintln!("interrupted: there is no answer");
     ExitCode::from(1)

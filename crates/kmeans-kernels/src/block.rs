@@ -24,7 +24,7 @@ impl Block {
     ///
     /// # Panics
     ///
-    /// If this processor lacks the instructions.
+    /// If this CPU lacks the instructions.
     #[must_use]
     pub fn new(isa: Isa, dimension: usize) -> Self {
         assert!(isa.is_here(), "the processor has these instructions");

@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// A way to run the kernels. All of them give the same bits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Isa {
-    /// Plain Rust. On a processor without fused multiply-add each one is a call, and slow.
+    /// Plain Rust. On a CPU without fused multiply-add each one is a call, and slow.
     Portable,
     /// Eight lanes: x86-64 with AVX2 and FMA.
     Avx2,
@@ -15,7 +15,7 @@ pub enum Isa {
 }
 
 impl Isa {
-    /// The widest that this processor has.
+    /// The widest that this CPU has.
     #[must_use]
     pub fn detect() -> Self {
         [Self::Avx512, Self::Avx2]
@@ -24,7 +24,7 @@ impl Isa {
             .unwrap_or(Self::Portable)
     }
 
-    /// Whether this processor can run it.
+    /// Whether this CPU can run it.
     #[must_use]
     pub fn is_here(self) -> bool {
         #[cfg(target_arch = "x86_64")]
@@ -45,7 +45,7 @@ impl Isa {
         }
     }
 
-    /// Every way that this processor can run.
+    /// Every way that this CPU can run.
     #[must_use]
     pub fn all_here() -> Vec<Self> {
         let all = [Self::Portable, Self::Avx2, Self::Avx512];

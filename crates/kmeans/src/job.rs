@@ -239,7 +239,7 @@ impl Outcome {
     }
 }
 
-/// A job under way.
+/// A running job.
 pub(crate) struct Job<'a, C> {
     pub(crate) cluster: &'a mut C,
     pub(crate) options: &'a Options,

@@ -1,6 +1,6 @@
 //! How much may be sent to an address that hasn't proved that it receives.
 //!
-//! Anybody can write a Connect with somebody else's return address. Without a limit, one
+//! An attacker can send a Connect with a forged source address. Without a limit, one
 //! small datagram would buy a victim epochs of our retransmissions. So until the address
 //! answers with something that it can only know from what we sent there, it gets at most
 //! a multiple of the bytes that came from it (RFC 9000, section 8.1).

@@ -3,7 +3,7 @@
 //! Loss is a bad measure of congestion on a radio link: at 10 % random loss, a sender
 //! that halves its rate at every loss stands still. This one does as BBR does (Cardwell
 //! and others, 2016): it measures the rate at which messages are *acknowledged* and the
-//! shortest round trip, and keeps about their product under way. It begins by doubling
+//! shortest round trip, and keeps about their product in flight. It begins by doubling
 //! until the rate stops growing (`Startup`), lets the queue that this made run dry
 //! (`Drain`), then cruises, trying a little more and a little less in turns
 //! (`Cruise`), and now and then sends almost nothing for a moment to see the shortest
@@ -22,10 +22,10 @@ use crate::send_window::{Sent, Stamp};
 
 /// A datagram for the purposes of the least window.
 const DATAGRAM_BYTES: u64 = 1_500;
-/// What may be under way before anything is known: RFC 9002 would say 10 datagrams; a
+/// What may be in flight before anything is known: RFC 9002 would say 10 datagrams; a
 /// batch of small messages fits.
 const INITIAL_BYTES: u64 = 32 * DATAGRAM_BYTES;
-/// The least that may always be under way.
+/// The least that may always be in flight.
 const LEAST_BYTES: u64 = 4 * DATAGRAM_BYTES;
 /// Gains in percent: 2/ln 2 doubles the rate every round trip.
 const STARTUP_GAIN: u64 = 289;
@@ -116,7 +116,7 @@ impl BandwidthModel {
         self.loss = permille.min(LOSS_MAX);
     }
 
-    /// Rounds so far: times that what was under way came to be answered.
+    /// Rounds so far: times that what was in flight came to be answered.
     pub(crate) const fn round(&self) -> u64 {
         self.round
     }
@@ -255,7 +255,7 @@ impl BandwidthModel {
 
     /// How fast to send, bytes a second; `None` before anything is known.
     ///
-    /// Never slower than the least window each round trip: what may be under way must be
+    /// Never slower than the least window each round trip: what may be in flight must be
     /// possible to send, and without sending no better rate would ever be seen.
     // spec: LSP-9.5
     pub(crate) fn pacing_rate(&self, round_trip: Duration) -> Option<u64> {
@@ -274,7 +274,7 @@ impl BandwidthModel {
         Some((sent.saturating_mul(gain) / 100).max(least))
     }
 
-    /// How many bytes may be under way.
+    /// How many bytes may be in flight.
     // spec: LSP-9.5
     pub(crate) fn window_bytes(&self) -> u64 {
         match self.mode {
@@ -397,7 +397,7 @@ mod tests {
             model.update_min_rtt(at, 2 * RTT);
             let expected = if believed { RTT } else { 2 * RTT };
             assert_eq!(model.min_rtt, Some(expected));
-            // It is looked for with almost nothing under way.
+            // It is looked for with almost nothing in flight.
             assert_eq!(model.window_bytes() == LEAST_BYTES, !believed);
         }
     }

@@ -45,7 +45,7 @@ pub enum Protocol {
     #[default]
     V1,
     /// Version 2 only. A client takes no version 1 answer, a server answers no version 1
-    /// Connect. Nobody in between can make the ends talk in the clear.
+    /// Connect. A man in the middle cannot make the ends talk in the clear.
     V2,
     /// Version 2 with those who know it, version 1 with the others. Whoever can forge an
     /// answer of the server can force version 1.
@@ -69,8 +69,8 @@ pub struct Keys {
     /// A server's identity. Without one, each endpoint draws its own, and nobody can know
     /// it again.
     pub secret: Option<SecretKey>,
-    /// The server that a client talks to, and no other. Without it, whoever answers is
-    /// believed: nobody can listen, but anybody in between can pretend.
+    /// The server that a client talks to, and no other. Without it, any server is
+    /// believed: that stops eavesdroppers, but not a man in the middle.
     pub server: Option<PublicKey>,
     /// A secret that both ends must have.
     pub shared: Option<SharedKey>,
@@ -103,7 +103,7 @@ pub struct Config {
     pub initial_rtt: Duration,
     /// How many times the bytes received from a client a server sends to it before the
     /// client proved that it receives. Default 3 (RFC 9000). Zero is no limit: only for
-    /// networks where nobody forges a sender's address.
+    /// networks without address spoofing.
     pub amplification_factor: u32,
 
     /// The longest payload that may be written. Default 1,000: with it, a datagram fits

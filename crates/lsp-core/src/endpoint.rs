@@ -100,7 +100,7 @@ pub enum EndReason {
     Silent,
     /// The peer closed the connection. Version 2 only: in version 1 this is silence.
     PeerClosed,
-    /// The peer doesn't know the connection any more: it was started anew.
+    /// The peer doesn't know the connection any more: it has restarted.
     Reset,
     /// The peer broke the protocol under its own keys: a bug on one of the sides.
     Violation,

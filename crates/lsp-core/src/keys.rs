@@ -15,7 +15,7 @@ pub const KEY_BYTES: usize = 32;
 /// A server's identity: an X25519 private key.
 ///
 /// Any 32 random bytes are one. Keep it in a file that only the server's user can read;
-/// clients that pin its [`public`](Self::public) half talk to nobody else.
+/// clients that pin its [`public`](Self::public) half talk to no other server.
 #[derive(Clone, Eq, PartialEq)]
 pub struct SecretKey([u8; KEY_BYTES]);
 
@@ -23,15 +23,15 @@ pub struct SecretKey([u8; KEY_BYTES]);
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub struct PublicKey([u8; KEY_BYTES]);
 
-/// A secret of both ends, mixed into the handshake: without it nobody connects.
+/// A secret of both ends, mixed into the handshake: without it no client connects.
 ///
 /// It must be random, not a password: a recorded handshake lets an attacker try guesses.
 #[derive(Clone, Eq, PartialEq)]
 pub struct SharedKey([u8; KEY_BYTES]);
 
-/// Where an endpoint's randomness starts: 32 bytes that nobody else knows.
+/// Where an endpoint's randomness starts: 32 bytes that are secret.
 ///
-/// In production they come from the operating system, anew for each endpoint; two endpoints
+/// In production they come from the operating system, fresh for each endpoint; two endpoints
 /// with the same seed have the same keys, and whoever knows it can read what they say. In a
 /// simulation they come from the run's seed.
 #[derive(Clone)]

@@ -74,13 +74,13 @@
 //! (`recovery`), sending is paced by a model of the path (`bandwidth`), and one
 //! cumulative acknowledgement stands for many. In every configuration, what an
 //! application doesn't read slows the sender instead of growing our memory
-//! (`receive_window`), strangers can't use us to flood others (`allowance`), and every
+//! (`receive_window`), attackers can't use us to flood others (`allowance`), and every
 //! queue has a bound. The default timing is the specification's.
 //!
 //! # Trade-offs
 //!
 //! * Per-connection windows are sparse maps and deques that allocate when used: an idle
-//!   connection is under 1 KB, a busy one pays for what is under way.
+//!   connection is under 1 KB, a busy one pays for what is in flight.
 //! * One connection per remote address and port: version 1 can't tell two apart, since
 //!   a Connect carries no more than an initial number.
 //! * A Connect with a new initial number from a known address is ignored until the old

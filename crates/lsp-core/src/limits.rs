@@ -1,6 +1,6 @@
 //! Every bound of the protocol that isn't a matter of configuration.
 //!
-//! Whatever a stranger can make us hold is bounded by a product of these and of the
+//! Whatever a peer can make us hold is bounded by a product of these and of the
 //! fields of [`Config`](crate::Config): datagrams by [`DATAGRAM_BYTES_MAX`], messages of
 //! one connection by its queues, connections by the endpoint's limits.
 
@@ -16,7 +16,7 @@ pub const PAYLOAD_BYTES_MAX: usize = 1_400;
 /// The longest datagram without its payload: six field names and five numbers.
 pub const ENVELOPE_BYTES_MAX: usize = 112;
 
-/// The largest window: how many messages one connection may have under way.
+/// The largest window: how many messages one connection may have in flight.
 pub const WINDOW_MESSAGES_MAX: usize = 65_536;
 
 /// Acknowledgements that wait to be sent on one connection.

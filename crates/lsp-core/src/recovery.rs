@@ -385,7 +385,7 @@ pub struct Path {
     pub rtt_min: Option<Duration>,
     /// The rate that the path was seen to carry, bytes a second; zero if unknown.
     pub rate: u64,
-    /// How many bytes may be under way.
+    /// How many bytes may be in flight.
     pub window_bytes: u64,
     /// How many are.
     pub in_flight: u64,

@@ -22,7 +22,7 @@ use core::fmt;
 /// Where a connection is in its life.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Phase {
-    /// A client's Connect is on its way. A server's connection never is here.
+    /// A client's Connect is in flight. A server's connection never is here.
     Connecting,
     /// Data flows in both directions.
     Open,

@@ -46,14 +46,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`ConnectError::NoAnswer`] when nobody answered; others when there is no socket to
+    /// [`ConnectError::NoAnswer`] when no server answered; others when there is no socket to
     /// ask from.
     pub async fn connect(remote: SocketAddr, config: Config) -> Result<Self, ConnectError> {
         if config.alternatives.is_empty() {
             return Self::connect_to(remote, config).await;
         }
         let mut waiting = config.alternatives.clone().into_iter();
-        // What is still under way when this is left is closed by being dropped.
+        // What is still in flight when this is left is closed by being dropped.
         let mut asked = JoinSet::new();
         asked.spawn(Self::connect_to(remote, config.clone()));
         let mut first_error = None;
@@ -176,7 +176,7 @@ impl Client {
     /// repeated by it. Returns when the new socket is there; the server follows within
     /// about a round trip.
     ///
-    /// A server follows a client of version 2 also when nobody calls this: when the system
+    /// A server follows a client of version 2 also without this call: when the system
     /// sends from another address, or a router on the way gives the client another one.
     ///
     /// # Errors

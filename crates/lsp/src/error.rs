@@ -35,7 +35,7 @@ pub enum ConnectError {
     /// There is no socket to connect from.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// Nobody answered within the epoch limit.
+    /// No server answered within the epoch limit.
     #[error("{remote} did not answer")]
     NoAnswer {
         /// The server's address.

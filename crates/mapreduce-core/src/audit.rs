@@ -44,7 +44,7 @@ impl Job {
         wanted && task.winner.is_some() && task.running.is_empty() && readable
     }
 
-    /// Who executed the winner, if anybody else could do the audit.
+    /// The worker that executed the winner, if another one could do the audit.
     fn unfit_for_audit(&self, id: TaskId) -> Vec<WorkerId> {
         let Some(winner) = self.task(id).winner.as_ref().map(|w| w.worker) else {
             return Vec::new();

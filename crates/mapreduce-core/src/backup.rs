@@ -72,7 +72,7 @@ impl Job {
                 let late = left > typical.mul_f64(GAIN) && left > self.config.backup_min;
                 late.then_some(left)
             }
-            // Nobody of the stage is done: only a worker known to be slow is suspected, or an
+            // No task of the stage is done: only a worker known to be slow is suspected, or an
             // attempt that is far from its end after a long time.
             (Some(left), None) => {
                 let factor = self

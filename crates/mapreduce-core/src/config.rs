@@ -24,7 +24,7 @@ pub struct Config {
     /// A worker whose connection broke may come back within this.
     pub reconnect_grace: Duration,
     /// A coordinator that takes over gives workers so long to say what they execute, before it
-    /// gives out what nobody claims.
+    /// gives out what no worker claims.
     pub takeover_grace: Duration,
     /// An attempt that makes no progress for so long has failed.
     pub stall: Duration,

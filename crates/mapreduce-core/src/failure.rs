@@ -128,7 +128,7 @@ pub enum JobError {
         /// How long.
         seconds: u64,
     },
-    /// Somebody asked for it.
+    /// A client asked for it.
     #[error("killed: {reason}")]
     Killed {
         /// What they said.

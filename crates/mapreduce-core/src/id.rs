@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// The reign of one coordinator over a job. Each one that takes over has a higher epoch.
+/// One coordinator's term over a job. Every takeover has a higher epoch.
 #[derive(
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize, Deserialize,
 )]

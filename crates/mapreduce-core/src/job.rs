@@ -27,7 +27,7 @@ pub(crate) enum Phase {
     Running,
     /// The output is being published.
     Publishing,
-    /// The end is on its way to the journal.
+    /// The end is being journaled.
     Ending,
     /// It is over.
     Ended(Outcome),
@@ -41,9 +41,9 @@ pub enum Heard {
     /// It was taken in.
     Yes,
     /// The coordinator's epoch is not durable yet: a registration is kept, and answered when
-    /// it is. Until then nothing may be said to anybody.
+    /// it is. Until then no message may be sent.
     Early,
-    /// It belongs to another coordinator's reign: nothing was done.
+    /// It belongs to another coordinator's epoch: nothing was done.
     Stale,
     /// The worker is lost or unknown: it has to register first.
     Unregistered,
@@ -52,7 +52,7 @@ pub enum Heard {
 /// The place of a batch in the journal was taken.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Taken {
-    /// Before this coordinator had opened the journal: read it again, and recover anew.
+    /// Before this coordinator had opened the journal: read it again, and recover again.
     RecoverAgain,
     /// Another coordinator took over.
     Fenced,
@@ -77,7 +77,7 @@ pub struct Job {
     pub(crate) next_attempt: u64,
     /// Records that wait for their batch.
     pub(crate) queue: Vec<Record>,
-    /// The batch that is on its way, and its place.
+    /// The batch that is in flight, and its place.
     pub(crate) writing: Option<(u64, Vec<Record>)>,
     pub(crate) next_seq: u64,
     pub(crate) actions: VecDeque<Action>,
@@ -101,7 +101,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// A worker said something in the reign of `epoch`.
+    /// A worker's message, sent in `epoch`.
     pub fn on_message(
         &mut self,
         now: Instant,
@@ -127,7 +127,7 @@ impl Job {
                 self.send(worker, crate::message::ToWorker::Close);
                 return Heard::Yes;
             }
-            // Not yet in office: nothing may be said to anybody.
+            // Not yet in office: no message may be sent.
             Phase::Opening => {
                 if crate::planted::planted!(self.config, SpeaksEarly) {
                     self.send(worker, crate::message::ToWorker::Welcome);
@@ -184,7 +184,7 @@ impl Job {
         self.step();
     }
 
-    /// The place of the batch at `seq` holds somebody else's.
+    /// The place of the batch at `seq` holds another coordinator's batch.
     pub fn on_journal_taken(&mut self, now: Instant, seq: u64) -> Taken {
         self.now = now;
         if crate::planted::planted!(self.config, ConflictIgnored) {
@@ -213,7 +213,7 @@ impl Job {
         self.step();
     }
 
-    /// Somebody wants the job to end.
+    /// Ends the job at a client's request.
     pub fn kill(&mut self, now: Instant, reason: impl Into<String>) {
         self.now = now;
         if matches!(self.phase, Phase::Opening | Phase::Running) {
@@ -278,7 +278,7 @@ impl Job {
         self.write_journal();
     }
 
-    /// Writes what waits, unless a batch is on its way: two at once could become durable in
+    /// Writes what waits, unless a batch is in flight: two at once could become durable in
     /// the wrong order, or one without the other.
     fn write_journal(&mut self) {
         if self.writing.is_some() || self.queue.is_empty() || self.is_fenced() {

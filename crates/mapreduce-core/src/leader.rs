@@ -89,14 +89,14 @@ pub enum Answer {
     Written(u64),
     /// The condition didn't hold.
     Conflict,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Failed,
 }
 
 /// Where one that would lead stands.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Standing {
-    /// Somebody else leads, or nobody yet.
+    /// Another coordinator leads, or none does yet.
     Waiting,
     /// This one leads.
     Leads,
@@ -120,7 +120,7 @@ enum State {
         renewed: u64,
         /// The last write that succeeded was asked for then.
         confirmed: Instant,
-        /// Somebody wrote: was it an earlier try of this one?
+        /// The key was written, possibly by an earlier try of this coordinator.
         doubt: bool,
     },
     Deposed,
@@ -133,7 +133,7 @@ pub struct Leadership {
     address: String,
     times: LeaderTimes,
     state: State,
-    /// When the question that is on its way was asked.
+    /// When the question that is in flight was asked.
     asked: Option<Instant>,
     ask_at: Instant,
 }
@@ -155,7 +155,7 @@ impl Leadership {
         }
     }
 
-    /// What to ask now; nothing while a question is on its way.
+    /// What to ask now; nothing while a question is in flight.
     pub fn poll_ask(&mut self, now: Instant) -> Option<Ask> {
         if let State::Leading { confirmed, .. } = self.state
             && now >= confirmed.after(self.times.patience)
@@ -187,7 +187,7 @@ impl Leadership {
         Some(ask)
     }
 
-    /// The answer to the question that was on its way; one to an earlier question must not be
+    /// The answer to the question that was in flight; one to an earlier question must not be
     /// given.
     pub fn on_answer(&mut self, now: Instant, answer: Answer) {
         let Some(asked) = self.asked.take() else {

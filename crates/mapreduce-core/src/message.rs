@@ -134,7 +134,7 @@ pub struct Assignment {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ToWorker {
-    /// The worker is registered, in the reign that the message is from.
+    /// The worker is registered, in the message's epoch.
     Welcome,
     /// Execute this. May be repeated.
     Assign(Assignment),

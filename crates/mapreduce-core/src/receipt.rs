@@ -165,7 +165,7 @@ impl Job {
             failures: self.failures,
         };
         for task in self.maps.iter().chain(&self.reduces) {
-            // A map whose output was lost when nobody needed it any more still counts.
+            // A map whose output was lost after its last use still counts.
             let Some(winner) = task.winner.as_ref().or(task.lost.as_ref()) else {
                 continue;
             };

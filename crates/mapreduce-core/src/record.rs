@@ -77,7 +77,8 @@ impl Tally {
 pub struct MapDone {
     /// What it read.
     pub input: Tally,
-    /// Of a map that reads several files: a number for each, by which one that changed later is found.
+    /// Of a map that reads several files: a number for each, by which one that changed later is
+    /// found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marks: Vec<u32>,
     /// What it has for each reduce.
@@ -208,7 +209,7 @@ impl Record {
 pub struct Batch {
     /// Who wrote it.
     pub epoch: Epoch,
-    /// Drawn by whoever wrote it.
+    /// Drawn at random by the coordinator that wrote it.
     pub owner: u64,
     /// In order.
     pub records: Vec<Record>,

@@ -21,7 +21,7 @@ pub(crate) enum Audit {
     No,
     /// It was chosen, and failed so often.
     Wanted { failures: u32 },
-    /// The result is on its way to the journal.
+    /// The result is being journaled.
     Recording,
     /// It is done, or was given up.
     Settled,
@@ -66,7 +66,7 @@ pub(crate) struct Task {
     pub(crate) in_journal: u32,
     /// Workers on which it failed.
     pub(crate) failed_on: BTreeSet<WorkerId>,
-    /// An execution whose commit is on its way to the journal.
+    /// An execution whose commit is being journaled.
     pub(crate) committing: Option<(AttemptId, Print)>,
     /// What the first commit had, and whose it was. It stays when the output is lost.
     pub(crate) print: Option<(AttemptId, Print)>,
@@ -117,7 +117,7 @@ impl Task {
         self.winner.is_some() && !matches!(self.audit, Audit::Wanted { .. } | Audit::Recording)
     }
 
-    /// Whether somebody should execute it.
+    /// Whether a worker should execute it.
     pub(crate) fn is_idle(&self) -> bool {
         !self.has_result() && self.running.is_empty() && self.in_journal == 0
     }

@@ -61,7 +61,7 @@ pub struct WorkerView {
 /// How a job stands.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct View {
-    /// The coordinator's reign.
+    /// The coordinator's epoch.
     pub epoch: Epoch,
     /// `opening`, `running`, `publishing`, `ending`, `ended` or `fenced`.
     pub phase: String,

@@ -146,7 +146,7 @@ impl Job {
             if !has.contains(&winner.attempt) {
                 self.lose_output(map);
             } else if is_new {
-                // Reduces may have been told of it while nobody knew where it is.
+                // Reduces may have been told of it while its address was unknown.
                 self.tell_readers(map);
             }
         }
@@ -340,7 +340,7 @@ impl Job {
             {
                 found.observe(progress, now);
             } else if self.is_winner(*attempt) {
-                // It was committed while this was on its way: what it wrote must stay.
+                // It was committed while this was in flight: what it wrote must stay.
                 self.send(id, ToWorker::Accepted { attempt: *attempt });
             } else if !self.is_committing(*attempt) {
                 // It was given to others since, or the task is done.

@@ -68,8 +68,8 @@ pub(crate) fn connect(
     Ok(store.into())
 }
 
-/// Lets a store be used without TLS whose address says so. Who writes `http://` into a variable means
-/// it: the stores' own tools ask no second time, and the library does.
+/// Lets a store be used without TLS whose address says so. Who writes `http://` into a variable
+/// means it: the stores' own tools ask no second time, and the library does.
 fn plain_http(environment: &[(String, String)]) -> Option<(&'static str, &'static str)> {
     let is_plain = |(name, value): &(String, String)| {
         let scheme = value.get(..7).unwrap_or_default();
@@ -89,7 +89,7 @@ const ENDPOINTS: [&str; 5] = [
 ];
 
 /// Whether a variable of the environment is meant for a store. The library also takes short names,
-/// and a `TOKEN` or `ENDPOINT` may be anybody's.
+/// and a `TOKEN` or `ENDPOINT` may be another program's.
 fn is_option(name: &str) -> bool {
     let prefixes = ["AWS_", "GOOGLE_", "AZURE_"];
     // The last is how Azure's own machines name theirs.
@@ -111,7 +111,7 @@ pub(crate) fn runtime() -> io::Result<&'static Runtime> {
         .map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
-/// A request under way; given up when dropped.
+/// A request in flight; given up when dropped.
 #[derive(Debug)]
 pub(crate) struct Pending<T> {
     answer: Receiver<object_store::Result<T>>,
@@ -125,7 +125,7 @@ impl<T: Send + 'static> Pending<T> {
     ) -> Self {
         let (sender, answer) = sync_channel(1);
         let task = runtime.spawn(async move {
-            // Nobody waits any longer if the reader was dropped.
+            // The receiver is gone if the reader was dropped.
             let _unread = sender.send(request.await);
         });
         Self {

@@ -66,8 +66,8 @@ pub trait Storage: fmt::Debug + Send + Sync {
     /// When it can't be written; it may have been all the same.
     fn replace(&self, name: &str, content: &[u8]) -> Result<(), StorageError>;
 
-    /// Where a large file is written before [`Self::deliver`]: in its place if that is possible, else
-    /// in the directory `scratch`.
+    /// Where a large file is written before [`Self::deliver`]: in its place if that is possible,
+    /// else in the directory `scratch`.
     fn draft(&self, name: &str, scratch: &Path) -> PathBuf;
 
     /// Puts a file that was written at its [`Self::draft`] in its place.
@@ -83,8 +83,8 @@ pub trait Storage: fmt::Debug + Send + Sync {
         cancel: &Cancel,
     ) -> Result<(), StorageError>;
 
-    /// Gives files their last names. May be done again, also when it was interrupted: who has its name
-    /// is left as it is. The old names may stay.
+    /// Gives files their last names. May be done again, also when it was interrupted: who has its
+    /// name is left as it is. The old names may stay.
     ///
     /// # Errors
     ///
@@ -175,7 +175,7 @@ fn open_objects(location: &str) -> Result<Arc<dyn Storage>, StorageError> {
     })
 }
 
-/// An object on its way: none, in a build without the feature `objects`.
+/// An upload in progress: none, in a build without the feature `objects`.
 #[cfg(not(feature = "objects"))]
 #[derive(Debug)]
 pub enum Upload {}

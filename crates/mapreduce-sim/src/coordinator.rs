@@ -26,7 +26,7 @@ pub(crate) struct Coordinator {
     leadership: Leadership,
     /// Whether that was made while coordinators were hasty.
     hasty: bool,
-    /// The question about the leadership that is on its way.
+    /// The question about the leadership that is in flight.
     leading: Option<(u64, Instant)>,
     pub(crate) job: Option<Job>,
     pub(crate) outcome: Option<Outcome>,

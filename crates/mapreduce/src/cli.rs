@@ -5,7 +5,7 @@
     reason = "the command line owns the terminal"
 )]
 
-/// Prints a line. Whoever stopped reading, as `head` does, misses nothing that matters: the job goes
+/// Prints a line. A closed pipe, as `head` leaves it, is not an error: the job goes
 /// on.
 macro_rules! say {
     ($($text:tt)*) => {
@@ -16,8 +16,8 @@ macro_rules! say {
 mod children;
 mod job;
 mod progress;
-mod rooms;
 mod run;
+mod scratch;
 mod serve;
 mod show;
 mod step;
@@ -62,7 +62,8 @@ pub struct MrArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Command {
-    /// Run a job: starts a coordinator and workers, here or on a scheduler, and stops them at the end.
+    /// Run a job: starts a coordinator and workers, here or on a scheduler, and stops them at the
+    /// end.
     Run(Box<run::RunArgs>),
     /// Submit a job to a running coordinator.
     Submit(Box<run::SubmitArgs>),

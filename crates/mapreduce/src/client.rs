@@ -27,7 +27,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of whoever leads at one of these addresses.
+    /// A client of the leading coordinator among these addresses.
     #[must_use]
     pub const fn new(addresses: Vec<String>, patience: Duration) -> Self {
         Self {
@@ -197,7 +197,7 @@ impl Client {
         Ok(())
     }
 
-    /// A connection to whoever leads.
+    /// A connection to the leading coordinator.
     async fn connected(&mut self) -> Result<CoordinatorClient<Signed>, Error> {
         if let Some(client) = &self.client {
             return Ok(client.clone());

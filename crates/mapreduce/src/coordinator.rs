@@ -61,13 +61,13 @@ pub async fn run(
     let arrivals = config.door.open(&config.listen.to_string())?;
     let local = arrivals.local_addr();
     ready(local);
-    let (office, in_office) = watch::channel(None);
-    let patience = match config.store {
+    let (leading, leading_changes) = watch::channel(None);
+    let leader_timeout = match config.store {
         Location::Directory(_) => limits::STORE_OPENS,
         Location::Cluster(_) => limits::LEADER_RENEW * 2,
     };
     let scratch = scratch(&config.store);
-    let service = service::Service::new(in_office, patience, scratch.clone());
+    let service = service::Service::new(leading_changes, leader_timeout, scratch.clone());
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
@@ -80,7 +80,7 @@ pub async fn run(
             .serve_with_incoming(arrivals),
     );
     let result = tokio::select! {
-        result = attend(config, local, &scratch, &office) => result,
+        result = serve(config, local, &scratch, &leading) => result,
         () = stop => Ok(()),
     };
     server.abort();
@@ -99,28 +99,28 @@ fn scratch(store: &Location) -> PathBuf {
 }
 
 /// Where the services find the loop that leads; nothing while this coordinator stands by.
-type Office = watch::Sender<Option<mpsc::Sender<Input>>>;
+type Leading = watch::Sender<Option<mpsc::Sender<Input>>>;
 
 /// Opens the store and leads whenever it is this coordinator's turn.
-async fn attend(
+async fn serve(
     config: CoordinatorConfig,
     local: SocketAddr,
     scratch: &Path,
-    office: &Office,
+    leading: &Leading,
 ) -> Result<(), Error> {
     let store = Store::open(&config.store)
         .await
         .context("the coordinator's store can't be opened")?;
     let result = match config.store {
-        // It is one process's alone: nobody else could lead.
+        // It is one process's alone: no other coordinator could lead.
         Location::Directory(_) => {
-            match reign(&store, &config.registry, scratch, random(), office).await {
+            match lead(&store, &config.registry, scratch, random(), leading).await {
                 End::Failed(error) => Err(error),
                 End::Replaced => Err(Error::new("another coordinator took over its job")
                     .hint("is this directory a copy of one that is in use? stop one of the two")),
             }
         }
-        Location::Cluster(_) => share(&store, &config.registry, local, scratch, office).await,
+        Location::Cluster(_) => share(&store, &config.registry, local, scratch, leading).await,
     };
     if let Err(error) = store.close().await {
         tracing::warn!(%error, "the store did not shut down cleanly");
@@ -134,22 +134,22 @@ async fn share(
     registry: &Registry,
     local: SocketAddr,
     scratch: &Path,
-    office: &Office,
+    leading: &Leading,
 ) -> Result<(), Error> {
     loop {
-        // A new one for each reign: what an earlier one still has on its way is another's.
+        // A new ID for each term, so that an earlier term's writes count as another's.
         let owner = random();
         let mut leader = Leader::new(store.clone(), owner, local);
         leader.acquire().await?;
         tracing::info!("this coordinator leads");
         let end = tokio::select! {
-            end = reign(store, registry, scratch, owner, office) => end,
+            end = lead(store, registry, scratch, owner, leading) => end,
             why = leader.keep() => {
                 tracing::warn!("{}", why.line());
                 End::Replaced
             }
         };
-        office.send_replace(None);
+        leading.send_replace(None);
         match end {
             End::Replaced => tracing::warn!("this coordinator was replaced: standing by"),
             End::Failed(error) => return Err(error),
@@ -157,13 +157,13 @@ async fn share(
     }
 }
 
-/// Leads with a loop of its own, so that nothing of an earlier reign can reach it.
-async fn reign(
+/// Leads with a loop of its own, so that nothing of an earlier epoch can reach it.
+async fn lead(
     store: &Store,
     registry: &Registry,
     scratch: &Path,
     owner: u64,
-    office: &Office,
+    leading: &Leading,
 ) -> End {
     let (inputs, receiver) = mpsc::channel(limits::INPUTS_MAX);
     let (store, registry) = (store.clone(), registry.clone());
@@ -173,6 +173,6 @@ async fn reign(
         Err(error) => return End::Failed(error),
     };
     // Waiting connections learn it; there may be none.
-    office.send_replace(Some(inputs));
+    leading.send_replace(Some(inputs));
     driver.run(receiver).await
 }

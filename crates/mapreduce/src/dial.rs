@@ -18,9 +18,9 @@ pub(crate) struct Dialer(pub(crate) Option<Tls>);
 /// Why there is no connection.
 #[derive(Debug)]
 pub(crate) enum Unreachable {
-    /// Nobody is there: perhaps later.
+    /// No server answers; a retry may succeed.
     Now(Error),
-    /// Somebody is, with whom there won't be any.
+    /// The server or the address is unusable; a retry will not help.
     Ever(Error),
 }
 

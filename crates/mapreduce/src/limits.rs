@@ -24,7 +24,7 @@ pub const SIDE_FILES_MAX: usize = 256;
 pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// How often a worker tells what it does.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
-/// A report that nobody acknowledged for so long is sent again.
+/// A report that is unacknowledged for this long is sent again.
 pub const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// What a message of the shuffle carries.
 pub const CHUNK_BYTES: usize = 256 << 10;

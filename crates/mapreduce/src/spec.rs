@@ -76,8 +76,8 @@ pub(crate) struct Details {
     /// Where the result goes.
     pub(crate) output: String,
     pub(crate) split: Option<Split>,
-    /// Of a map that reads several splits; then there is no `split`, and a worker that doesn't know this
-    /// field refuses.
+    /// Of a map that reads several splits; then there is no `split`, and a worker that doesn't know
+    /// this field refuses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) together: Option<MapInput>,
     /// Of workers, by their number in hexadecimal.
@@ -165,7 +165,7 @@ pub(crate) fn wall_ms() -> u64 {
         .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A number that nobody else draws.
+/// A random 64-bit ID.
 pub(crate) fn random() -> u64 {
     use std::collections::hash_map::RandomState;
     use std::hash::BuildHasher as _;

@@ -11,7 +11,7 @@ use crate::error::{Context as _, Error};
 mod axis;
 mod picture;
 
-/// More bars than this would be a picture that nobody can open.
+/// More bars than this would be a picture too large to open.
 const BARS_MAX: usize = 20_000;
 
 struct Bar {

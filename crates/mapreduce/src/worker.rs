@@ -100,7 +100,7 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
     loop {
         let connected = tokio::select! {
             connected = connect(&worker.config, &mut search) => connected?,
-            // Nobody to say goodbye to.
+            // There is no coordinator to notify.
             () = &mut leave, if !worker.draining => return Ok(()),
         };
         let mut client = connected;

@@ -4,7 +4,7 @@
 //! the search for a header's ends as soon as one meets the target. The [`Pool`] cuts the range
 //! into pieces that suit each worker's speed, keeps every worker busy across the distance,
 //! lets small jobs overtake large ones, hands the ranges of lost and late workers to others,
-//! and believes nobody: what a worker claims is hashed again before it counts.
+//! and trusts no worker: what a worker claims is hashed again before it counts.
 //!
 //! Nothing here does input or output or reads a clock. What arrives goes in through
 //! `on_..` methods and [`Pool::submit`], with the time; what is to be done comes out of

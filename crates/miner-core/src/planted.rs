@@ -21,7 +21,7 @@ pub enum PlantedBug {
     HeadersToAll,
     /// The first result for a header is its answer, whether it meets the target or not.
     UnsolvedAnswered,
-    /// A restart takes what was under way for done.
+    /// A restart takes what was in flight for done.
     OutstandingSavedAsDone,
 }
 

@@ -144,7 +144,7 @@ pub enum DropReason {
     /// A check found a smaller hash, or another one than claimed.
     #[error("a check of the range found another minimum")]
     FailedCheck,
-    /// A result that nobody asked for.
+    /// An unsolicited result.
     #[error("a result without a request")]
     Unasked,
 }
@@ -198,7 +198,7 @@ pub struct WorkerStatus {
 ///   times does no harm. Times never decrease.
 ///
 /// Nothing must be durable before anything is sent: a record that is lost costs work, not
-/// correctness, because a client that finds its key unknown asks anew. It never panics on
+/// correctness, because a client that finds its key unknown asks again. It never panics on
 /// what clients and workers send.
 #[derive(Debug)]
 pub struct Pool {

@@ -15,7 +15,7 @@ const VERSION_OF_HEADER: u32 = 2;
 
 /// A job with a key: what is asked, what is left to do, what was found.
 ///
-/// What is under way with workers counts as left to do.
+/// What is in flight with workers counts as left to do.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct JobRecord {
     /// The client's name for the job.

@@ -1,4 +1,4 @@
-//! Which instructions to hash with: what the processor has, and what is fastest on it.
+//! Which instructions to hash with: what the CPU has, and what is fastest on it.
 
 use core::fmt;
 use core::hint::black_box;
@@ -11,7 +11,7 @@ use crate::bitcoin::{Header, Target};
 use crate::cmu::Message;
 use crate::simd::Instructions;
 
-/// A way to hash that this processor is able to run.
+/// A way to hash that this CPU is able to run.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Kernel(Instructions);
 
@@ -41,7 +41,7 @@ pub enum KernelError {
     /// The name means nothing.
     #[error("no kernel is called {0:?}: there are portable, avx2, avx512 and sha-ni")]
     Unknown(String),
-    /// The processor lacks the instructions.
+    /// The CPU lacks the instructions.
     #[error("this processor can't run the kernel {0}")]
     Unsupported(&'static str),
 }
@@ -57,7 +57,7 @@ impl Kernel {
     /// The one that runs everywhere.
     pub const PORTABLE: Self = Self(Instructions::Portable);
 
-    /// All that this processor can run.
+    /// All that this CPU can run.
     #[must_use]
     pub fn all() -> Vec<Self> {
         let here = ALL.into_iter().filter(|kernel| kernel.are_here());
@@ -88,7 +88,7 @@ impl Kernel {
         speeds
     }
 
-    /// The fastest on this processor, by a measurement of about a tenth of a second.
+    /// The fastest on this CPU, by a measurement of about a tenth of a second.
     #[must_use]
     pub fn fastest(problem: Problem) -> Self {
         let speeds = Self::measure(problem, Duration::from_millis(25));

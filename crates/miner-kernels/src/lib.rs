@@ -1,4 +1,4 @@
-//! Proof-of-work hashing, as fast as the processor can.
+//! Proof-of-work hashing, as fast as the CPU can.
 //!
 //! Two problems are solved here. [`Message::minimum`] is the CMU course's: of all nonces in a
 //! range, which one gives the smallest hash together with a message? [`Header::search`] is
@@ -15,9 +15,9 @@
 //!
 //! # Kernels
 //!
-//! A [`Kernel`] is a set of instructions to hash with: the processor's SHA instructions with
+//! A [`Kernel`] is a set of instructions to hash with: the CPU's SHA instructions with
 //! four nonces interleaved, AVX-512 with sixteen nonces side by side, AVX2 with eight, or
-//! plain Rust with four. Which one is fastest depends on the processor, and not in a way
+//! plain Rust with four. Which one is fastest depends on the CPU, and not in a way
 //! that its model number tells: [`Kernel::measure`] runs them all for a moment.
 //!
 //! All kernels share what is done once for many nonces: the midstate before the first block

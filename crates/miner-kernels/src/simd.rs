@@ -1,7 +1,7 @@
 //! The kernels: many nonces at once. The only module with `unsafe` code.
 //!
 //! What `unsafe` is for here: calling a function compiled for instructions that the
-//! processor must have ([`Kernel`](crate::Kernel) exists only where it does), and loads and
+//! CPU must have ([`Kernel`](crate::Kernel) exists only where it does), and loads and
 //! stores of vectors through pointers made from arrays of the same size.
 //!
 //! Inner loops use plain ranges and indexes: iterator adapters and `array::map` are inlined only
@@ -38,7 +38,7 @@ pub(crate) enum Instructions {
 }
 
 impl Instructions {
-    /// Whether this processor has them.
+    /// Whether this CPU has them.
     #[cfg(target_arch = "x86_64")]
     pub(crate) fn are_here(self) -> bool {
         match self {
@@ -51,7 +51,7 @@ impl Instructions {
         }
     }
 
-    /// Whether this processor has them.
+    /// Whether this CPU has them.
     #[cfg(not(target_arch = "x86_64"))]
     pub(crate) fn are_here(self) -> bool {
         self == Self::Portable
@@ -62,7 +62,7 @@ impl Instructions {
 ///
 /// # Panics
 ///
-/// When this processor lacks the instructions.
+/// When this CPU lacks the instructions.
 pub(crate) fn minimum(instructions: Instructions, run: &Run, best: Option<Best>) -> Option<Best> {
     assert!(
         instructions.are_here(),
@@ -70,7 +70,7 @@ pub(crate) fn minimum(instructions: Instructions, run: &Run, best: Option<Best>)
     );
     match instructions {
         Instructions::Portable => portable::minimum(run, best),
-        // SAFETY: the processor has the instructions, as was just checked.
+        // SAFETY: the CPU has the instructions, as was just checked.
         #[cfg(target_arch = "x86_64")]
         Instructions::Avx2 => unsafe { avx2::minimum(run, best) },
         // SAFETY: as above.
@@ -88,7 +88,7 @@ pub(crate) fn minimum(instructions: Instructions, run: &Run, best: Option<Best>)
 ///
 /// # Panics
 ///
-/// When this processor lacks the instructions.
+/// When this CPU lacks the instructions.
 pub(crate) fn grind(
     instructions: Instructions,
     grind: &Grind,
@@ -101,7 +101,7 @@ pub(crate) fn grind(
     );
     match instructions {
         Instructions::Portable => portable::grind(grind, first, last),
-        // SAFETY: the processor has the instructions, as was just checked.
+        // SAFETY: the CPU has the instructions, as was just checked.
         #[cfg(target_arch = "x86_64")]
         Instructions::Avx2 => unsafe { avx2::grind(grind, first, last) },
         // SAFETY: as above.

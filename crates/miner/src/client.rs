@@ -51,8 +51,8 @@ pub enum Outcome {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// There never was a connection: nobody answers, the socket can't be made, or the configuration
-    /// makes no sense.
+    /// There never was a connection: no server answers, the socket can't be made, or the
+    /// configuration makes no sense.
     #[error("cannot connect")]
     Connect(#[source] ConnectError),
     /// The request is too long.

@@ -150,7 +150,7 @@ impl Server {
             }
         }
         info!(counters = ?self.pool.counters(), "stopping");
-        // The workers and clients see the connection end; what is under way is done again.
+        // The workers and clients see the connection end; what is in flight is done again.
         match tokio::time::timeout(crate::GOODBYE, self.lsp.close()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => debug!(%error, "some peers were already lost"),

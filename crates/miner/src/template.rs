@@ -57,7 +57,7 @@ pub enum TemplateError {
     /// A block of this network needs a signature.
     #[error("blocks of a signet are signed, which this miner cannot do")]
     Signet,
-    /// Nobody, or something odd, would be paid.
+    /// The output script is empty or too long.
     #[error("an output script has 1 to {PAY_SCRIPT_BYTES_MAX} bytes, not {0}")]
     PayScript(usize),
 }

@@ -36,9 +36,12 @@ class Slurm:
             "PartitionName=high Nodes=ALL PriorityTier=2 PreemptMode=OFF",
         ]
         Path("slurm.conf").write_text("\n".join(settings) + "\n")
+        # slurmd loads a cgroup plugin even if nothing uses it, and this one needs no set-up.
+        Path("cgroup.conf").write_text("CgroupPlugin=cgroup/v1\n")
         os.environ["SLURM_CONF"] = str(here / "slurm.conf")
         start("slurmctld", "slurmctld", "-D")
         for node in NODES:
+            Path(f"spool-{node}").mkdir()
             start(node, *on(node), "slurmd", "-D", "-N", node)
         until("idle nodes", lambda: run("sinfo", "-hN", "-plow", "-o%T").split() == ["idle"] * 2)
         print(run("sinfo", "--version").strip())

@@ -1,4 +1,4 @@
-//! How the commands end: by themselves, or because somebody pressed Ctrl-C.
+//! How the commands end: by themselves, or because the user pressed Ctrl-C.
 //!
 //! Either way what was written is delivered before the process ends, and if it isn't, the
 //! last line and the exit code say so. Who presses Ctrl-C again doesn't want to wait.

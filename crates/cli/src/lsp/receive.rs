@@ -117,7 +117,7 @@ impl Printed {
     }
 }
 
-/// A file that is on its way.
+/// A file in transfer.
 struct Arriving {
     from: ConnId,
     file: File,
@@ -175,7 +175,7 @@ async fn receive_file(
         match (&mut *arriving, message) {
             (None, Ok(first)) => match header(&first) {
                 Ok(header) => *arriving = Some(begin(id, &header, temporary)?),
-                // A stranger: the one with the file may still come.
+                // Another client: the one with the file may still come.
                 Err(error) => {
                     let why = format!("{error:#}");
                     eprintln!("{id}: refused: {why}");

@@ -43,7 +43,8 @@ pub(crate) struct BlockArgs {
     /// Search with the pool at this address (host:port) instead of locally
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
     server: Option<String>,
-    /// With --server: a name under which the job survives a lost connection and a restart of the server
+    /// With --server: a name under which the job survives a lost connection and a restart of the
+    /// server
     #[arg(long, value_name = "NAME", requires = "server")]
     job_key: Option<String>,
     /// Hashing threads [default: one per CPU]
@@ -234,7 +235,7 @@ async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<Asked> {
     super::ask(&job, server).await
 }
 
-/// Looks for it with this machine's processors.
+/// Looks for it with this machine's CPUs.
 async fn search_here(args: &BlockArgs, header: Header, target: Target) -> Result<Option<u32>> {
     let (from, to, threads) = (args.from, args.to, args.threads);
     let (kernel, progress) = (args.kernel, args.progress);

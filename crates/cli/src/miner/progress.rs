@@ -1,4 +1,4 @@
-//! How far, how fast, how long still, on stderr: a bar, or lines where nobody watches.
+//! How far, how fast, how long still, on stderr: a bar, or lines without a terminal.
 
 use std::collections::VecDeque;
 use std::io::IsTerminal as _;
@@ -11,7 +11,7 @@ use miner_core::Progress;
 /// The rate is that of the last so many seconds: workers come and go.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// After so long without anything done, there seems to be nobody who does it.
+/// After so long without anything done, the pool seems to have no worker.
 const STALLED: Duration = Duration::from_secs(5);
 
 /// A bar.
@@ -94,7 +94,7 @@ impl Pace {
     }
 }
 
-/// What somebody who waits for a pool is told.
+/// Progress messages of a pool's client.
 #[derive(Debug)]
 pub(super) struct Watch<'a> {
     bar: Option<Bar>,

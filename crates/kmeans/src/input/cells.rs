@@ -135,7 +135,7 @@ fn plain(text: &str, decimal: Decimal) -> Option<String> {
             fits.then(|| whole.replace(group, ""))?
         }
     };
-    // What else is wrong is found by whoever parses it.
+    // What else is wrong is found by the parser.
     let rest = match decimal {
         Decimal::Point => rest.to_owned(),
         Decimal::Comma if rest.contains('.') => return None,

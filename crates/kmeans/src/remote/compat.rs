@@ -11,7 +11,7 @@ pub(crate) fn clear(data: &Path) -> Result<()> {
             fs::remove_file(partition)?;
         }
         match fs::remove_dir(&mapper) {
-            // Something of somebody else's is in it.
+            // It holds files that are not ours.
             Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {}
             result => result?,
         }

@@ -72,7 +72,7 @@ impl Connection {
                 recovery.on_handshake(now.since(sent_at));
             }
             // Tells the server at once that we receive, so that it may send more than
-            // the little it may send to a stranger.
+            // the little it may send to an unverified peer.
             self.due.heartbeat = true;
         }
         self.shift(Trigger::Acknowledged);

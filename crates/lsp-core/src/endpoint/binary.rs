@@ -19,7 +19,7 @@ use crate::v2::crypto;
 use crate::v2::packet::{self, Offer, Packet, PathId};
 use crate::v2::state::State;
 
-/// Answers to strangers that wait to be sent; one more is dropped.
+/// Answers to unverified peers that wait to be sent; one more is dropped.
 const STATELESS_MAX: usize = 64;
 /// Resets in one second.
 const RESETS_MAX: u32 = 200;
@@ -70,7 +70,7 @@ impl Binary {
         self.secret.public()
     }
 
-    /// Appends an answer to a stranger.
+    /// Appends an answer to an unverified peer.
     pub(super) fn poll_stateless(&mut self, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
         let (to, bytes) = self.stateless.pop_front()?;
         buffer.extend_from_slice(&bytes);

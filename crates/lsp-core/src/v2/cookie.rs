@@ -1,7 +1,7 @@
-//! Cookies: how a server remembers a stranger's address without keeping anything.
+//! Cookies: how a server remembers an unverified address without keeping anything.
 //!
 //! A cookie holds the time, sealed under a key that only the endpoint knows and bound to
-//! the address and to what the client calls its connection. Whoever brings one back
+//! the address and to what the client calls its connection. A client that returns one
 //! receives what is sent to that address.
 
 use core::time::Duration;

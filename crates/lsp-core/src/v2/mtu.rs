@@ -34,7 +34,7 @@ pub(crate) struct MtuSearch {
     upper: usize,
     /// The most that is ever tried.
     ceiling: usize,
-    /// The size of the probe that is under way.
+    /// The size of the probe that is in flight.
     probing: Option<usize>,
     tries: u32,
     /// When to try next; never while `None`.
@@ -153,7 +153,7 @@ impl MtuSearch {
         fell
     }
 
-    /// Begins anew: another path.
+    /// Begins again: another path.
     pub(crate) fn restart(&mut self, now: Instant) {
         *self = Self::new(now, self.ceiling);
     }

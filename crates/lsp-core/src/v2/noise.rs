@@ -5,7 +5,7 @@
 //! After these two messages both ends have two keys, one a direction, that nobody who only
 //! listens can know, and the client knows whom it talks to if it pinned the server's key.
 //! Whatever both sides saw so far is mixed in (the prologue and the messages), so that
-//! nobody can have changed an offer on its way and go unnoticed.
+//! nobody can have changed an offer in transit and go unnoticed.
 //!
 //! Snow runs the pattern; the data phase has a cipher of its own ([`crypto`](super::crypto)),
 //! because it authenticates headers and changes keys.

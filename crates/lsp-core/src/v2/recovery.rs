@@ -79,7 +79,7 @@ enum Slot {
     },
 }
 
-/// Packets under way.
+/// Packets in flight.
 #[derive(Debug)]
 pub(crate) struct Recovery {
     rtt: RttEstimator,

@@ -12,7 +12,7 @@ use crate::state::Phase;
 /// Where a connection is in its life.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum State {
-    /// A client's offer is on its way.
+    /// A client's offer is in flight.
     Connecting,
     /// A server's answer is; the application doesn't know of the connection yet.
     Accepting,

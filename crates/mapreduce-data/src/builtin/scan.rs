@@ -6,7 +6,7 @@
 pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
     #[cfg(target_arch = "x86_64")]
     if wide() {
-        // SAFETY: the processor has these instructions.
+        // SAFETY: the CPU has these instructions.
         return unsafe { x86::spaces(piece, base, out) };
     }
     scan(piece, base, out, |chunk| {
@@ -18,7 +18,7 @@ pub(super) fn spaces(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
 pub(super) fn others(piece: &[u8], base: usize, out: &mut [u32]) -> usize {
     #[cfg(target_arch = "x86_64")]
     if wide() {
-        // SAFETY: the processor has these instructions.
+        // SAFETY: the CPU has these instructions.
         return unsafe { x86::others(piece, base, out) };
     }
     scan(piece, base, out, |chunk| {
@@ -64,7 +64,7 @@ fn scan(piece: &[u8], base: usize, out: &mut [u32], mask: impl Fn(&[u8; 64]) -> 
 }
 
 /// Writes down where bits are set. It writes eight places without looking, whether there are as
-/// many or not: that costs less than a loop whose end the processor can't foresee.
+/// many or not: that costs less than a loop whose end the CPU can't foresee.
 #[inline(always)]
 fn flatten(mask: u64, at: u32, out: &mut [u32]) -> usize {
     let out = out.first_chunk_mut::<64>().expect("scan has seen to it");
@@ -116,7 +116,7 @@ mod x86 {
 
     /// # Safety
     ///
-    /// The processor must have AVX2.
+    /// The CPU must have AVX2.
     #[inline(always)]
     unsafe fn masks(chunk: &[u8; 64], mask: unsafe fn(__m256i) -> u32) -> u64 {
         // SAFETY: both loads are within the 64 bytes; the instructions are there.
@@ -131,7 +131,7 @@ mod x86 {
     ///
     /// # Safety
     ///
-    /// The processor must have AVX2.
+    /// The CPU must have AVX2.
     #[inline(always)]
     unsafe fn space_mask(bytes: __m256i) -> u32 {
         // SAFETY: the instructions are there.
@@ -148,7 +148,7 @@ mod x86 {
     ///
     /// # Safety
     ///
-    /// The processor must have AVX2.
+    /// The CPU must have AVX2.
     #[inline(always)]
     unsafe fn letter_mask(bytes: __m256i) -> u32 {
         // SAFETY: the instructions are there.

@@ -117,7 +117,7 @@ fn sample(splits: &[Split], partitions: u32, cancel: &Cancel) -> Result<Vec<Vec<
                 part.len = PLACE_BYTES;
                 if place > 0 {
                     part.encoding = encoding;
-                    // Nobody knows whether it starts within quotes; a line is as good as a record.
+                    // It may start within quotes; a line is as good as a record.
                     part.format = line_format(&split.format);
                 }
             }

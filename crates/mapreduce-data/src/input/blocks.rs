@@ -158,8 +158,8 @@ impl core::fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Opens a split. Unless its encoding says otherwise, what it gives is UTF-8, whatever the file is
-    /// written in and packed with.
+    /// Opens a split. Unless its encoding says otherwise, what it gives is UTF-8, whatever the file
+    /// is written in and packed with.
     ///
     /// # Errors
     ///
@@ -228,7 +228,7 @@ impl Reader {
         self.page
     }
 
-    /// What was decided about the file that somebody may want to know.
+    /// Decisions about the file, to report to the user.
     #[must_use]
     pub fn notes(&self) -> &[String] {
         &self.found.notes

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Encoding {
-    /// Nobody looks: its bytes are taken as they are, unpacked as its name says.
+    /// No detection: its bytes are taken as they are, unpacked as its name says.
     #[default]
     Bytes,
     /// Its first bytes tell how it is packed and written.
@@ -83,14 +83,15 @@ impl From<Encoding> for String {
 }
 
 impl Encoding {
-    /// Whether nobody looks.
+    /// Whether detection is off.
     #[must_use]
     pub fn is_bytes(&self) -> bool {
         *self == Self::Bytes
     }
 }
 
-/// All of a text in UTF-8, written as [`Encoding::Auto`] finds out, and the code page where that is a guess.
+/// All of a text in UTF-8, written as [`Encoding::Auto`] finds out, and the code page where that is
+/// a guess.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> (String, Option<CodePage>) {
     let look = Look::at(bytes, true, Encoding::Auto);
@@ -107,7 +108,7 @@ pub fn decode(bytes: &[u8]) -> (String, Option<CodePage>) {
 /// What is done to make UTF-8 of a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Writing {
-    /// Nothing: it is, or nobody knows what it is.
+    /// Nothing: it is, or its encoding is unknown.
     Plain,
     /// Each byte is a character, so lines can be found first and converted afterwards.
     Narrow(CodePage),

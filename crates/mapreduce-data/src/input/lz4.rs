@@ -78,7 +78,7 @@ impl<R: Read> Read for Frames<R> {
     }
 }
 
-/// Knows whether somebody wanted more than there was.
+/// Records whether a read went past the end.
 struct Watched<R> {
     packed: R,
     /// What was looked at and not yet read.

@@ -21,7 +21,7 @@ pub(super) struct Opened {
     pub(super) is_cuttable: bool,
     /// Whether it is what its name says, in UTF-8 without a mark: nothing needs to be looked at.
     pub(super) is_plain: bool,
-    /// What was decided that somebody may want to know.
+    /// Decisions to report to the user.
     pub(super) notes: Vec<String>,
 }
 

@@ -92,10 +92,10 @@ pub(super) fn starts(
     Ok(starts)
 }
 
-/// The start of a record after the first of some bytes. None if it can't be told: a file need not be cut
-/// everywhere.
+/// The start of a record after the first of some bytes. None if it can't be told: a file need not
+/// be cut everywhere.
 pub(crate) fn start(bytes: &[u8], delimiter: u8) -> Option<usize> {
-    // Nobody knows how many quotes are before these.
+    // The number of quotes before these is unknown.
     let first = bytes.iter().position(|byte| *byte != b'"')?;
     let outside = if is_within(bytes, first, delimiter)? {
         let (_, after) = quotes(bytes, first).find(|(from, to)| !is_pairs(*from, *to))?;
@@ -110,7 +110,8 @@ pub(crate) fn start(bytes: &[u8], delimiter: u8) -> Option<usize> {
 }
 
 /// Whether `first` is within quotes, as the next quote tells that has an end of a field on one side
-/// alone. One that only seems to close a field (`12",`) does no harm: behind it is none in quotes either.
+/// alone. One that only seems to close a field (`12",`) does no harm: behind it is none in quotes
+/// either.
 fn is_within(bytes: &[u8], first: usize, delimiter: u8) -> Option<bool> {
     let ends_field = |byte: u8| byte == delimiter || b",;\t|\r\n".contains(&byte);
     let mut open = 0;

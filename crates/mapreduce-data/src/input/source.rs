@@ -35,7 +35,7 @@ pub(super) fn open_stored(split: &Split, start: u64) -> Result<Box<dyn Read>, In
 }
 
 /// Opens a file that had `planned` bytes when the job was planned: one that lost bytes since would
-/// give fewer records, and nobody would know.
+/// give fewer records, silently.
 pub(super) fn open_file(location: &str, planned: u64) -> Result<File, InputError> {
     let failed = |error| InputError::io(location, error);
     let file = File::open(location).map_err(failed)?;

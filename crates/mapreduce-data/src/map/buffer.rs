@@ -15,7 +15,7 @@ pub(crate) const ENTRY_BYTES: usize = 16;
 const ARENA_BYTES_MAX: usize = u32::MAX as usize;
 /// How far ahead pairs are asked for while they are gathered.
 const AHEAD: usize = 12;
-/// What the processor fetches at once, and how much of a pair is asked for.
+/// What the CPU fetches at once, and how much of a pair is asked for.
 const LINE_BYTES: usize = 64;
 const LINES_MAX: usize = 4;
 

@@ -36,7 +36,7 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-/// Writes a file to the disk, under a name that nobody else takes.
+/// Writes a file to the disk, under a unique name.
 fn write_beside(path: &Path, content: &[u8]) -> io::Result<PathBuf> {
     if let Some(parent) = path.parent() {
         make_directory(parent)?;
@@ -73,7 +73,8 @@ pub fn make_directory(path: &Path) -> io::Result<()> {
         other => other?,
     }
     match sync_directory_of(path) {
-        // To make something in a directory takes less than to open it. Then the system decides when.
+        // To make something in a directory takes less than to open it. Then the system decides
+        // when.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         other => other,
     }

@@ -212,7 +212,7 @@ impl Storage for Objects {
                 other => other.map(|_| Created::New),
             }
         })?;
-        // S3 says the same when another creation is under way, which may yet fail.
+        // S3 says the same when another creation is in flight, which may yet fail.
         if created == Created::Existed && self.len(name)?.is_none() {
             return Err(StorageError::Away {
                 location: self.location.clone(),
@@ -256,7 +256,7 @@ impl Storage for Objects {
                 Ok(())
             };
             if !is_sent || completed.is_err() {
-                // Else its parts take space that nobody sees. If this fails too, they go when the
+                // Else its parts take up invisible space. If this fails too, they go when the
                 // bucket's rules for unfinished uploads say so.
                 let _kept = upload.abort().await;
             }

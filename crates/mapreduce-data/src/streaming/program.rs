@@ -68,7 +68,7 @@ impl fmt::Debug for Program {
 /// What is waited for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Until {
-    /// All input was taken (or nobody wants it).
+    /// All input was taken (or the program closed it).
     Sent,
     /// Both outputs have ended.
     Ended,

@@ -18,12 +18,12 @@ use crate::limits;
 
 /// A process that is kept alive until it is told to stop.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct Supervised {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-impl Kept {
+impl Supervised {
     /// Asks it to stop, and waits.
     pub(crate) async fn stop(self) {
         self.stop.send_replace(true);
@@ -37,7 +37,7 @@ impl Kept {
         self.stop.send_replace(true);
     }
 
-    /// Waits until it is not started again, though nobody asked it to stop.
+    /// Waits until it is not started again, without having been asked to stop.
     pub(crate) async fn given_up(&self) {
         self.stop.closed().await;
     }
@@ -63,7 +63,7 @@ pub(crate) async fn coordinator(
     program: &Program,
     store: &Path,
     fleet: Option<&Fleet>,
-) -> Result<(Kept, String), Error> {
+) -> Result<(Supervised, String), Error> {
     let words = |listen: &str| -> Vec<String> {
         let store = store.to_string_lossy();
         let words = ["coordinator", "--listen", listen, "--store", &store].map(str::to_owned);
@@ -101,8 +101,8 @@ pub(crate) async fn coordinator(
             .context("cannot start the coordinator again")
     };
     let errors_max = limits::COORDINATOR_ERRORS_MAX;
-    let kept = keep("the coordinator".to_owned(), child, errors_max, start);
-    Ok((kept, address))
+    let supervised = keep("the coordinator".to_owned(), child, errors_max, start);
+    Ok((supervised, address))
 }
 
 /// Starts a worker.
@@ -112,7 +112,7 @@ pub(crate) fn worker(
     slots: u32,
     coordinator: &str,
     dir: &Path,
-) -> Result<Kept, Error> {
+) -> Result<Supervised, Error> {
     let words: Vec<String> = vec![
         "worker".to_owned(),
         "--coordinator".to_owned(),
@@ -147,15 +147,15 @@ fn keep(
     child: Child,
     errors_max: u32,
     start: impl Fn() -> Result<Child, Error> + Send + 'static,
-) -> Kept {
+) -> Supervised {
     let (stop, asked) = watch::channel(false);
-    let task = tokio::spawn(attend(name, child, errors_max, start, asked));
-    Kept { stop, task }
+    let task = tokio::spawn(supervise(name, child, errors_max, start, asked));
+    Supervised { stop, task }
 }
 
 /// Waits for a process to end, and starts it again unless it was asked to stop or ended by itself,
 /// with an error, `errors_max` times in a row.
-async fn attend(
+async fn supervise(
     name: String,
     mut child: Child,
     errors_max: u32,
@@ -206,7 +206,7 @@ async fn attend(
 
 /// Waits until the process is to stop.
 async fn told(asked: &mut watch::Receiver<bool>) {
-    // An error means that whoever could ask is gone: that is a request too.
+    // An error means that the sender is gone: that is a request too.
     let _request = asked.wait_for(|asked| *asked).await.is_ok();
 }
 

@@ -13,11 +13,11 @@ use mapreduce_data::FunctionSpec;
 use mapreduce_data::storage;
 use tokio::sync::{Notify, watch};
 
-use crate::cli::children::{self, Kept};
+use crate::cli::children::{self, Supervised};
 use crate::cli::job::{JobArgs, Step};
 use crate::cli::progress::Display;
-use crate::cli::rooms::Rooms;
-use crate::cli::serve::processors;
+use crate::cli::scratch::Scratch;
+use crate::cli::serve::cpus;
 use crate::cli::stop::Signals;
 use crate::cli::{Program, To, show};
 use crate::client::Client;
@@ -57,7 +57,7 @@ pub(crate) struct SubmitArgs {
 }
 
 pub(crate) async fn submit(args: SubmitArgs, program: &Program) -> Result<ExitCode, Error> {
-    let mut steps = args.job.into_steps(&program.registry, processors())?;
+    let mut steps = args.job.into_steps(&program.registry, cpus())?;
     let mut client = args.to.client()?;
     if args.detach {
         if steps.len() > 1 {
@@ -79,7 +79,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     let mut started = Instant::now();
     // Before anything is written that has to be removed.
     let mut signals = Signals::listen()?;
-    let workers = args.workers.unwrap_or_else(processors);
+    let workers = args.workers.unwrap_or_else(cpus);
     if args.launch.is_scheduled() {
         args.job.expect_queue();
     }
@@ -90,8 +90,8 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
     let fleet = Fleet::prepare(&args.launch)
         .await
         .context("cannot use the scheduler")?;
-    let rooms = Rooms::take(&*storage, args.dir.as_deref().filter(|_| fleet.is_none()))?;
-    if rooms.is_alone() {
+    let scratch = Scratch::take(&*storage, args.dir.as_deref().filter(|_| fleet.is_none()))?;
+    if scratch.is_alone() {
         match publish::take_over(&*storage) {
             Ok(false) => {}
             Ok(true) => {
@@ -99,7 +99,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
                 eprintln!("note: removed what a run that was cut short had left in {output}");
             }
             Err(error) => {
-                rooms.leave();
+                scratch.leave();
                 return Err(error);
             }
         }
@@ -110,7 +110,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
             program: &program,
             args: &args,
             workers,
-            rooms: &rooms,
+            scratch: &scratch,
         };
         let result = processes.run(fleet, &steps, &mut started, asked).await;
         let claims = if result.is_err() { claims } else { Vec::new() };
@@ -120,7 +120,7 @@ pub(crate) async fn run(mut args: RunArgs, program: Program) -> Result<ExitCode,
                     tracing::warn!("cannot remove the files of attempts: {}", error.line());
                 }
             }
-            rooms.leave();
+            scratch.leave();
         });
         cleanup
             .await
@@ -166,7 +166,7 @@ struct Processes<'a> {
     program: &'a Program,
     args: &'a RunArgs,
     workers: u32,
-    rooms: &'a Rooms,
+    scratch: &'a Scratch,
 }
 
 impl Processes<'_> {
@@ -181,11 +181,11 @@ impl Processes<'_> {
         let Self {
             program,
             args,
-            rooms,
+            scratch,
             ..
         } = *self;
         let (coordinator, address) =
-            children::coordinator(program, &rooms.state, fleet.as_ref()).await?;
+            children::coordinator(program, &scratch.state, fleet.as_ref()).await?;
         tracing::info!(address, "the coordinator listens");
         let mut local: SocketAddr = address
             .parse()
@@ -195,14 +195,14 @@ impl Processes<'_> {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => local.set_ip(Ipv6Addr::LOCALHOST.into()),
             _ => {}
         }
-        let mut kept: Vec<Kept> = Vec::new();
+        let mut supervised: Vec<Supervised> = Vec::new();
         for number in (1..=self.workers).filter(|_| fleet.is_none()) {
-            kept.push(children::worker(
+            supervised.push(children::worker(
                 program,
                 number,
                 args.slots,
                 &address,
-                &rooms.work,
+                &scratch.work,
             )?);
         }
         let tls = fleet.as_ref().map(|fleet| fleet.tls().clone());
@@ -230,11 +230,11 @@ impl Processes<'_> {
                 Err(Error::new(format!("interrupted by {signal}: the job was given up")))
             }
         };
-        for worker in &kept {
+        for worker in &supervised {
             worker.ask_to_stop();
         }
         coordinator.stop().await;
-        for worker in kept {
+        for worker in supervised {
             worker.stop().await;
         }
         if let Some(fleet) = fleet {
@@ -353,7 +353,7 @@ fn where_to_look(output: &str) -> String {
     format!("for details, see {output}/{history} and {output}/{timeline}")
 }
 
-/// Whether a program gets a `|` as a word, as nearly nobody means it.
+/// Whether a program gets a `|` as a word, which is rarely intended.
 fn has_bare_pipe(function: &FunctionSpec) -> bool {
     let FunctionSpec::Streaming(spec) = function else {
         return false;

@@ -10,9 +10,9 @@ use crate::coordinator::publish;
 use crate::error::{Context as _, Error};
 use crate::spec::random;
 
-/// Directories that are gone after [`Rooms::leave`].
+/// Directories that are gone after [`Scratch::leave`].
 #[derive(Debug)]
-pub(crate) struct Rooms {
+pub(crate) struct Scratch {
     pub(crate) state: PathBuf,
     pub(crate) work: PathBuf,
     /// What was created for them, the innermost first; goes if it is empty.
@@ -21,7 +21,7 @@ pub(crate) struct Rooms {
     lock: Lock,
 }
 
-impl Rooms {
+impl Scratch {
     /// In the output directory, whose disk has to have room anyway; else in `dir`, which is the
     /// system's directory for temporary files if none is named.
     pub(crate) fn take(storage: &dyn Storage, dir: Option<&Path>) -> Result<Self, Error> {

@@ -98,7 +98,7 @@ pub(crate) async fn coordinator(
 }
 
 pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCode, Error> {
-    let slots = args.slots.unwrap_or_else(processors);
+    let slots = args.slots.unwrap_or_else(cpus);
     let config = WorkerConfig {
         coordinators: args.at.coordinator,
         slots,
@@ -120,7 +120,7 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     };
     tokio::select! {
         result = worker::run(config, leave) => result?,
-        // Nobody is left for whom output should be kept.
+        // Without the parent, no job needs the map outputs.
         () = parent_gone(args.as_child) => {}
     }
     Ok(ExitCode::from(if args.scheduled {
@@ -130,8 +130,8 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     }))
 }
 
-/// How many processors this process may use.
-pub(crate) fn processors() -> u32 {
+/// How many CPUs this process may use.
+pub(crate) fn cpus() -> u32 {
     std::thread::available_parallelism()
         .ok()
         .and_then(|count| u32::try_from(count.get()).ok())
@@ -148,7 +148,7 @@ async fn parent_gone(as_child: bool) {
         let mut sink = [0; 256];
         let mut input = std::io::stdin().lock();
         while input.read(&mut sink).is_ok_and(|read| read > 0) {}
-        // The process is ending if nobody waits.
+        // The process is ending if the receiver is gone.
         let _gone = sender.send(());
     });
     if receiver.await.is_err() {

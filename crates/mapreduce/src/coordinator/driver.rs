@@ -1,4 +1,5 @@
-//! The coordinator's event loop: feeds inputs to the jobs' state machines and performs their actions.
+//! The coordinator's event loop: feeds inputs to the jobs' state machines and performs their
+//! actions.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::convert::Infallible;
@@ -18,7 +19,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use crate::coordinator::history::{History, What};
 use crate::coordinator::peer::{self, Peer, ToWorkerSender};
 use crate::coordinator::running::Running;
-use crate::coordinator::state::{State as Kept, Written};
+use crate::coordinator::state::{State as Persisted, Written};
 use crate::coordinator::{plan, publish};
 use crate::error::{Context as _, Error};
 use crate::limits;
@@ -94,7 +95,7 @@ impl From<Error> for End {
 /// The loop's state.
 #[derive(Debug)]
 pub(crate) struct Driver {
-    kept: Kept,
+    persisted: Persisted,
     registry: Arc<Registry>,
     /// For histories on their way to an object store.
     scratch: PathBuf,
@@ -118,9 +119,9 @@ impl Driver {
         owner: u64,
         inputs: mpsc::Sender<Input>,
     ) -> Result<Self, Error> {
-        let kept = Kept::new(store);
+        let persisted = Persisted::new(store);
         let mut driver = Self {
-            kept: kept.clone(),
+            persisted: persisted.clone(),
             registry: Arc::new(registry),
             scratch,
             owner,
@@ -132,7 +133,7 @@ impl Driver {
             queue: VecDeque::new(),
             running: BTreeMap::new(),
         };
-        let mut summaries = kept.summaries().await?;
+        let mut summaries = persisted.summaries().await?;
         summaries.sort_by_key(|summary| (summary.submitted_ms, summary.id.clone()));
         for summary in summaries {
             if !matches!(summary.state, State::Ended(_)) {
@@ -156,11 +157,11 @@ impl Driver {
 
     /// Runs until the coordinator is replaced, or can't go on.
     pub(crate) async fn run(mut self, mut inputs: mpsc::Receiver<Input>) -> End {
-        let Err(end) = self.attend(&mut inputs).await;
+        let Err(end) = self.serve(&mut inputs).await;
         end
     }
 
-    async fn attend(&mut self, inputs: &mut mpsc::Receiver<Input>) -> Result<Infallible, End> {
+    async fn serve(&mut self, inputs: &mut mpsc::Receiver<Input>) -> Result<Infallible, End> {
         let mut tick = interval(limits::STATUS_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -200,7 +201,7 @@ impl Driver {
             let Some(id) = self.queue.pop_front() else {
                 return Ok(());
             };
-            let spec = self.kept.spec(&id).await?;
+            let spec = self.persisted.spec(&id).await?;
             self.begin(spec).await?;
             self.act().await?;
         }
@@ -208,7 +209,7 @@ impl Driver {
     }
 
     async fn begin(&mut self, spec: JobSpec) -> Result<(), Error> {
-        let journal = self.kept.journal(&spec.id).await?;
+        let journal = self.persisted.journal(&spec.id).await?;
         let now = self.now();
         let config = spec.request.config.clone();
         let job = Job::open(config, spec.plan, &journal, self.owner, now);
@@ -413,7 +414,7 @@ impl Driver {
         files: Vec<SideFile>,
         reply: oneshot::Sender<Result<String, Error>>,
     ) {
-        // Whoever names a job may ask again when the answer was lost.
+        // A client that names its job may retry when the answer was lost.
         if let Some(id) = request.id.as_ref().filter(|id| self.jobs.contains_key(*id)) {
             let _gone = reply.send(Ok(id.clone()));
             return;
@@ -451,11 +452,11 @@ impl Driver {
         }
         let summary = spec.summary(State::Queued);
         // The summary is what makes it a job: the last of the two.
-        let mut kept = self.kept.put_spec(&spec).await;
-        if kept.is_ok() {
-            kept = self.kept.put_summary(&summary).await;
+        let mut persisted = self.persisted.put_spec(&spec).await;
+        if persisted.is_ok() {
+            persisted = self.persisted.put_summary(&summary).await;
         }
-        if let Err(error) = kept {
+        if let Err(error) = persisted {
             give_back(&spec).await;
             let splits = spec.splits.len();
             return Err(
@@ -505,7 +506,7 @@ impl Driver {
                         }
                     }
                     Action::Journal { seq, batch } => {
-                        running.journal(self.kept.clone(), self.inputs.clone(), seq, batch);
+                        running.journal(self.persisted.clone(), self.inputs.clone(), seq, batch);
                     }
                     Action::Publish(receipt) => running.publish(self.inputs.clone(), *receipt),
                     Action::Remove { attempt, task } => running.remove(attempt, task),
@@ -557,7 +558,7 @@ impl Driver {
             Outcome::Succeeded => None,
         };
         status.summary.state = State::Ended(outcome);
-        self.kept.put_summary(&status.summary).await?;
+        self.persisted.put_summary(&status.summary).await?;
         sender.send_replace(status);
         Ok(())
     }

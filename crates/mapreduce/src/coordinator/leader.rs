@@ -37,7 +37,7 @@ impl Leader {
         }
     }
 
-    /// Waits until nobody else leads.
+    /// Waits until this coordinator leads.
     pub(crate) async fn acquire(&mut self) -> Result<(), Error> {
         let mut told = false;
         while self.leadership.standing() == Standing::Waiting {
@@ -61,7 +61,7 @@ impl Leader {
 
     /// Says again and again that this one leads; returns why when it doesn't any more.
     pub(crate) async fn keep(mut self) -> Error {
-        // On a task of its own, because whoever waits may be busy; it ends when nobody waits.
+        // On a task of its own, because the caller may be busy; it ends with this future.
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while self.leadership.standing() == Standing::Leads {

@@ -198,8 +198,8 @@ pub(crate) fn is_id(id: &str) -> bool {
     (1..=32).contains(&id.len()) && id.bytes().all(is_plain)
 }
 
-/// Clears a directory that a `run` left unfinished, and says whether one had. Only for who holds the
-/// directory's lock: every `run` holds it as long as it lives, and its job ends with it.
+/// Clears a directory that a `run` left unfinished, and says whether one had. Only for who holds
+/// the directory's lock: every `run` holds it as long as it lives, and its job ends with it.
 pub(crate) fn take_over(storage: &dyn Storage) -> Result<bool, Error> {
     let Some(job) = claimant(storage)?.filter(|job| job.starts_with(RUN)) else {
         return Ok(false);
@@ -217,7 +217,7 @@ pub(crate) fn take_over(storage: &dyn Storage) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Removes the traces of a job that nobody will resume, unless it has reached its commit point.
+/// Removes the traces of a job that will not be resumed, unless it has reached its commit point.
 pub(crate) fn abandon(storage: &dyn Storage, job: &str) -> Result<(), Error> {
     if claimant(storage)?.as_deref() != Some(job) || publisher(storage)?.as_deref() == Some(job) {
         return Ok(());

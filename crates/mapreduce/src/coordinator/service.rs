@@ -27,9 +27,9 @@ use crate::wire::{decode, encode};
 #[derive(Debug)]
 pub(crate) struct Service {
     /// The loop that leads, while this coordinator does.
-    office: watch::Receiver<Option<mpsc::Sender<Input>>>,
+    leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
     /// How long to wait for that: an own store opens soon, another coordinator may lead for long.
-    patience: Duration,
+    leader_timeout: Duration,
     /// Where histories are written on their way to an object store.
     scratch: PathBuf,
     connections: AtomicU64,
@@ -37,13 +37,13 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) const fn new(
-        office: watch::Receiver<Option<mpsc::Sender<Input>>>,
-        patience: Duration,
+        leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
+        leader_timeout: Duration,
         scratch: PathBuf,
     ) -> Self {
         Self {
-            office,
-            patience,
+            leading,
+            leader_timeout,
             scratch,
             connections: AtomicU64::new(1),
         }
@@ -51,12 +51,12 @@ impl Service {
 
     /// The loop that leads. Waits a moment for the store to be open; a standby says no.
     async fn leading(&self) -> Result<mpsc::Sender<Input>, Status> {
-        let mut office = self.office.clone();
+        let mut leading = self.leading.clone();
         let wait = async {
-            let found = office.wait_for(Option::is_some).await;
+            let found = leading.wait_for(Option::is_some).await;
             found.map(|inputs| inputs.clone())
         };
-        match tokio::time::timeout(self.patience, wait).await {
+        match tokio::time::timeout(self.leader_timeout, wait).await {
             Ok(Ok(Some(inputs))) => Ok(inputs),
             Ok(_) => Err(Status::unavailable("the coordinator ends")),
             Err(_) => Err(Status::unavailable(

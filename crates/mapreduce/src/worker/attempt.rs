@@ -120,7 +120,7 @@ fn failure(error: &TaskError, work: &Work) -> Failure {
     }
 }
 
-/// A built-in job does the same with the same record wherever it runs; what anybody else's code does
+/// A built-in job does the same with the same record wherever it runs; what user code does
 /// may depend on the machine.
 const fn is_builtin(work: &Work) -> bool {
     matches!(work.details.function, FunctionSpec::Builtin { .. })
@@ -244,8 +244,8 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
     };
     let output = run_reduce(&task, &mut extents, &work.progress, &work.cancel)?;
     storage.deliver(&name, &output.file, &work.progress, &work.cancel)?;
-    // If the job was over before this file was there, nobody else will remove it. Nobody knows of it
-    // either, until it is reported.
+    // If the job was over before this file was there, nobody else will remove it. Nobody knows of
+    // it either, until it is reported.
     if publish::claimant(&*storage)?.as_ref() != Some(&work.job_id) {
         storage.remove(&[&name])?;
         let location = work.details.output.clone();

@@ -159,7 +159,7 @@ impl Fetcher {
             let (fetcher, sender) = (self.clone(), sender.clone());
             tasks.spawn(async move {
                 if let Some(delivery) = fetcher.fetch_one(map).await {
-                    // The reduce ended early if nobody receives.
+                    // The reduce ended early if the receiver is gone.
                     let _gone = sender.send(delivery).await;
                 }
                 drop(slot);
@@ -171,7 +171,8 @@ impl Fetcher {
         }
     }
 
-    /// Fetches one extent, from whoever has it, until it is here or the attempt is cancelled.
+    /// Fetches one extent, from the worker that has it, until it is here or the attempt is
+    /// cancelled.
     async fn fetch_one(&self, map: u32) -> Option<Delivery> {
         let (mut pause, longest) = limits::FETCH_BACKOFF;
         while !self.cancel.is_cancelled() {

@@ -100,7 +100,7 @@ pub(crate) struct Worker {
     unacked: HashMap<Key, Unacked>,
     /// Of map outputs: their tasks.
     tasks: HashMap<Key, TaskId>,
-    /// The reign of each job's coordinator: what is lower comes from one that was replaced.
+    /// The epoch of each job's coordinator: what is lower comes from one that was replaced.
     epochs: HashMap<String, Epoch>,
     jobs: HashMap<String, Arc<dyn Job>>,
     /// The jobs that no longer need this worker while it drains.
@@ -192,7 +192,7 @@ impl Worker {
         }
     }
 
-    /// Whether nobody can want anything of this worker.
+    /// Whether this worker has no attempts, reports or map outputs.
     fn has_nothing(&self) -> bool {
         self.running.is_empty() && self.unacked.is_empty() && self.outputs.keys().is_empty()
     }
@@ -257,7 +257,7 @@ impl Worker {
         let key = |attempt| (job.to_owned(), attempt);
         match message {
             ToWorker::Welcome => {
-                // What was said in an earlier reign was not heard.
+                // What was said in an earlier epoch was not heard.
                 let reports = self.unacked.iter_mut().filter(|(key, _)| key.0 == job);
                 reports.for_each(|(_, report)| report.sent = None);
             }
@@ -415,7 +415,7 @@ impl Worker {
             .name(format!("{}", work.assignment.task))
             .spawn(move || {
                 let ended = execute(work);
-                // The worker itself has ended if nobody receives.
+                // The worker itself has ended if the receiver is gone.
                 let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
             })
             .context("cannot start a thread")?;

@@ -19,7 +19,7 @@ use crate::record::JobRecord;
 pub(crate) enum Owner {
     /// A client that is connected.
     Client(ClientId),
-    /// Nobody: the client is gone, or it was told. The job is kept for a while.
+    /// No client: it is gone, or it was told. The job is kept for a while.
     Away { until: Instant },
     /// A client of an earlier life of the server, which may come back. The job is worked on.
     Restored { until: Instant },
@@ -67,9 +67,9 @@ pub(crate) struct Job {
     pub(crate) key: Option<String>,
     pub(crate) owner: Owner,
     pub(crate) arrived: Instant,
-    /// Nobody has it.
+    /// No worker has it.
     pub(crate) todo: NonceSet,
-    /// Under way, by a number that is never used again within the job.
+    /// In flight, by a number that is never used again within the job.
     pub(crate) chunks: BTreeMap<u64, Chunk>,
     pub(crate) next_chunk: u64,
     /// Claimed, and waiting for a check.
@@ -176,7 +176,7 @@ impl Job {
             .map_or(self.arrived, |saved| saved.after(config.save_interval))
     }
 
-    /// What to keep of it, if it has a key. What is under way counts as not done.
+    /// What to keep of it, if it has a key. What is in flight counts as not done.
     pub(crate) fn record(&self, config: &Config) -> Option<JobRecord> {
         let mut todo = self.todo.clone();
         for chunk in self.chunks.values() {

@@ -59,7 +59,7 @@ impl Pool {
             at
         };
         let Some(id) = at.and_then(|at| found.queue.remove(at)) else {
-            // It was taken back while it was on its way, but its worker does work.
+            // It was taken back while it was in flight, but its worker does work.
             self.counters.late += 1;
             if core::mem::take(&mut found.is_suspect) {
                 self.schedule(now);

@@ -32,7 +32,7 @@ impl Pool {
         self.try_suspects(now, &order);
     }
 
-    /// Hands out what nobody has.
+    /// Assigns the chunks that no worker has.
     fn hand_out(&mut self, now: Instant, order: &[JobId]) {
         let mut order = order.iter().copied().peekable();
         let mut nobody_takes_headers = false;
@@ -253,7 +253,7 @@ impl Pool {
         }
     }
 
-    /// A worker doesn't hold a range any more: its chunk is free if nobody else has it.
+    /// A worker doesn't hold a range any more: its chunk is free if no other worker has it.
     pub(crate) fn release(&mut self, range: &Range) {
         let Some((job, chunk)) = range.work else {
             return;

@@ -1,4 +1,4 @@
-//! AVX2: eight nonces at once, for processors without the newer instructions.
+//! AVX2: eight nonces at once, for CPUs without the newer instructions.
 
 use core::arch::x86_64::*;
 

@@ -1,5 +1,5 @@
 //! AVX-512: sixteen nonces at once. A rotation and a function of three operands are one
-//! instruction each, which is why this beats the processor's own SHA instructions on some
+//! instruction each, which is why this beats the CPU's own SHA instructions on some
 //! machines.
 
 use core::arch::x86_64::*;

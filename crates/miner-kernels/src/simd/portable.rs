@@ -1,4 +1,4 @@
-//! Any processor: one nonce at a time, with all that the plan of a block saves.
+//! Any CPU: one nonce at a time, with all that the plan of a block saves.
 //!
 //! Four nonces in arrays were tried: the compiler makes scalar code of them all the same,
 //! and slower by three because it runs out of registers.

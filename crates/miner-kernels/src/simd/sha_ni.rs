@@ -1,4 +1,4 @@
-//! The processor's SHA instructions: four rounds take two instructions, each of which waits
+//! The CPU's SHA instructions: four rounds take two instructions, each of which waits
 //! for the one before it. Four independent nonces are interleaved to fill the wait.
 //!
 //! The instructions keep the state as two vectors, `abef` and `cdgh` (most significant word

@@ -129,7 +129,7 @@ impl Connection {
         self.events.push_back(Event::Unnumbered);
     }
 
-    /// Takes a datagram of version 1 from the server while the offer is on its way: no
+    /// Takes a datagram of version 1 from the server while the offer is in flight: no
     /// answer to it, but a sign of life.
     pub(crate) fn hear(&mut self) {
         self.clock.hear();

@@ -1,6 +1,6 @@
 //! A peer that is suddenly elsewhere.
 //!
-//! A client's address changes when it changes networks, or when a router on its way forgets
+//! A client's address changes when it changes networks, or when a router on its path forgets
 //! it. The server sees a packet that passes the cipher from another address. It may be the
 //! client, or somebody who copied the packet and was faster. So the server goes on sending
 //! to the old address, and sends a challenge to the new one; when the answer comes from

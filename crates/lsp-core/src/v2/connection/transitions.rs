@@ -52,7 +52,7 @@ struct Subject {
 
 impl Subject {
     /// A quiet connection in a state: all that was due is sent. Where that is possible one
-    /// message is under way and one can be read.
+    /// message is in flight and one can be read.
     fn in_state(state: State) -> Self {
         let side = if state == State::Accepting {
             Side::Server
@@ -149,7 +149,7 @@ impl Subject {
             .on_accept(self.now, server_address(), &message);
     }
 
-    /// Closes, and acknowledges what was under way.
+    /// Closes, and acknowledges what was in flight.
     fn close(&mut self) {
         self.connection.close().unwrap();
         self.drain();
@@ -465,7 +465,7 @@ fn print(title: &str, make: impl Fn() -> Subject) -> String {
     page
 }
 
-/// A server's connection, with a message under way and one that can be read.
+/// A server's connection, with a message in flight and one that can be read.
 fn served() -> Subject {
     let mut subject = Subject::in_state(State::Accepting);
     subject.receive(|buffer| put_message(buffer, 0));

@@ -1,8 +1,9 @@
 //! Copies inside a store.
 //!
-//! S3 and Google's store answer when a copy is complete; Azure's may still be copying then, and the copy
-//! may yet fail (see [`CopyStatus`]). What a copy was made of is removed soon afterwards, so each copy
-//! is looked at before it counts: it must be over, and have the length that the job gave the file.
+//! S3 and Google's store answer when a copy is complete; Azure's may still be copying then, and the
+//! copy may yet fail (see [`CopyStatus`]). What a copy was made of is removed soon afterwards, so
+//! each copy is looked at before it counts: it must be over, and have the length that the job gave
+//! the file.
 
 use std::sync::Arc;
 
@@ -56,7 +57,7 @@ impl Copy {
         let has_source = match copied {
             // The second is Azure's word for a copy that an earlier try of ours began.
             Ok(()) | Err(Error::AlreadyExists { .. }) => true,
-            // Somebody was here before, and has removed the old name since.
+            // Another coordinator did this before, and has removed the old name since.
             Err(Error::NotFound { .. }) => false,
             Err(error) => return Err(error),
         };

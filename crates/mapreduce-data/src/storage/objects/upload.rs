@@ -11,7 +11,7 @@ use crate::limits;
 use crate::objects::Pending;
 use crate::storage::StorageError;
 
-/// An object on its way. It appears when it is finished, and never if it isn't.
+/// An upload in progress. It appears when it is finished, and never if it isn't.
 #[derive(Debug)]
 pub struct Upload {
     storage: Objects,
@@ -122,7 +122,7 @@ impl Drop for Upload {
     fn drop(&mut self) {
         self.sending.clear();
         if let Some(mut upload) = self.upload.take() {
-            // Else its parts take space that nobody sees.
+            // Else its parts take up invisible space.
             let _kept = self.storage.ask(async move { upload.abort().await });
         }
     }
