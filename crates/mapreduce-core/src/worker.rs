@@ -108,6 +108,17 @@ impl Job {
         self.step();
     }
 
+    /// Changes how many attempts this job may run on a worker that it shares with other jobs.
+    /// Running attempts are not preempted. The limit applies from the next input on.
+    pub fn set_slots(&mut self, worker: WorkerId, slots: u32) {
+        if let Some(found) = self.workers.get_mut(&worker) {
+            found.slots = slots.max(1);
+        }
+        if let Some((early, _)) = self.early.get_mut(&worker) {
+            *early = slots;
+        }
+    }
+
     pub(crate) fn register(&mut self, id: WorkerId, slots: u32, held: &[Held]) {
         let now = self.now;
         let worker = self
@@ -135,7 +146,7 @@ impl Job {
             if !has.contains(&winner.attempt) {
                 self.lose_output(map);
             } else if is_new {
-                // Reduces may have been told of it while nobody knew where it is.
+                // Reduces may have been told of it while its address was unknown.
                 self.tell_readers(map);
             }
         }
@@ -329,7 +340,7 @@ impl Job {
             {
                 found.observe(progress, now);
             } else if self.is_winner(*attempt) {
-                // It was committed while this was on its way: what it wrote must stay.
+                // It was committed while this was in flight: what it wrote must stay.
                 self.send(id, ToWorker::Accepted { attempt: *attempt });
             } else if !self.is_committing(*attempt) {
                 // It was given to others since, or the task is done.

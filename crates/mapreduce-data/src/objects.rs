@@ -2,9 +2,9 @@
 //!
 //! Endpoints and credentials come from the stores' standard environment variables
 //! (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL`, `GOOGLE_SERVICE_ACCOUNT`,
-//! `AZURE_STORAGE_ACCOUNT_NAME`, ..). Tasks are blocking code, so requests run on a small private
-//! runtime while the caller waits on a channel. That works on any thread, including one of another
-//! runtime.
+//! `AZURE_STORAGE_ACCOUNT_NAME`, ..), and for S3 also from the profile files. Tasks are blocking
+//! code, so requests run on a small private runtime while the caller waits on a channel. That works
+//! on any thread, including one of another runtime.
 
 use std::future::Future;
 use std::io::{self, Read};
@@ -19,6 +19,7 @@ use tokio::runtime::Runtime;
 use tokio::task::AbortHandle;
 
 mod azure;
+mod profile;
 
 pub(crate) use azure::{CopyStatus, copy_status};
 
@@ -47,10 +48,14 @@ pub(crate) fn connect(
     let _chosen = rustls::crypto::ring::default_provider().install_default();
     let url = url::Url::parse(&format!("{bucket}/")).map_err(|error| error.to_string())?;
     let text = |name: std::ffi::OsString| name.into_string().ok();
-    let environment: Vec<(String, String)> = std::env::vars_os()
+    let mut environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((text(name)?, text(value)?)))
         .filter(|(name, value)| is_option(name) && !value.is_empty())
         .collect();
+    if matches!(url.scheme(), "s3" | "s3a") {
+        let from_profile = profile::variables(&environment, std::env::home_dir().as_deref())?;
+        environment.extend(from_profile);
+    }
     let defaults = defaults.iter().copied().chain(plain_http(&environment));
     let defaults = defaults.map(|(name, value)| (name.to_owned(), value.to_owned()));
     // The last of two counts.
@@ -63,8 +68,8 @@ pub(crate) fn connect(
     Ok(store.into())
 }
 
-/// Lets a store be used without TLS whose address says so. Who writes `http://` into a variable means
-/// it: the stores' own tools ask no second time, and the library does.
+/// Lets a store be used without TLS whose address says so. Who writes `http://` into a variable
+/// means it: the stores' own tools ask no second time, and the library does.
 fn plain_http(environment: &[(String, String)]) -> Option<(&'static str, &'static str)> {
     let is_plain = |(name, value): &(String, String)| {
         let scheme = value.get(..7).unwrap_or_default();
@@ -84,7 +89,7 @@ const ENDPOINTS: [&str; 5] = [
 ];
 
 /// Whether a variable of the environment is meant for a store. The library also takes short names,
-/// and a `TOKEN` or `ENDPOINT` may be anybody's.
+/// and a `TOKEN` or `ENDPOINT` may be another program's.
 fn is_option(name: &str) -> bool {
     let prefixes = ["AWS_", "GOOGLE_", "AZURE_"];
     // The last is how Azure's own machines name theirs.
@@ -106,7 +111,7 @@ pub(crate) fn runtime() -> io::Result<&'static Runtime> {
         .map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
-/// A request under way; given up when dropped.
+/// A request in flight; given up when dropped.
 #[derive(Debug)]
 pub(crate) struct Pending<T> {
     answer: Receiver<object_store::Result<T>>,
@@ -120,7 +125,7 @@ impl<T: Send + 'static> Pending<T> {
     ) -> Self {
         let (sender, answer) = sync_channel(1);
         let task = runtime.spawn(async move {
-            // Nobody waits any longer if the reader was dropped.
+            // The receiver is gone if the reader was dropped.
             let _unread = sender.send(request.await);
         });
         Self {

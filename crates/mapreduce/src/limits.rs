@@ -24,7 +24,7 @@ pub const SIDE_FILES_MAX: usize = 256;
 pub const SIDE_FILES_BYTES_MAX: usize = 32 << 20;
 /// How often a worker tells what it does.
 pub const HEARTBEAT: Duration = Duration::from_millis(200);
-/// A report that nobody acknowledged for so long is sent again.
+/// A report that is unacknowledged for this long is sent again.
 pub const REPORT_AGAIN: Duration = Duration::from_secs(1);
 /// What a message of the shuffle carries.
 pub const CHUNK_BYTES: usize = 256 << 10;
@@ -47,6 +47,8 @@ pub const CONNECT_BACKOFF: (Duration, Duration) =
 pub const STATUS_EVERY: Duration = Duration::from_millis(100);
 /// Tries of a write to the store whose outcome stays unknown.
 pub const STORE_TRIES_MAX: u32 = 20;
+/// Jobs that run concurrently.
+pub const RUNNING_MAX: usize = 8;
 /// Jobs that wait for their turn.
 pub const QUEUE_MAX: usize = 1_000;
 /// How often a coordinator says that it is alive, where several could be.

@@ -43,7 +43,8 @@ pub(crate) struct BlockArgs {
     /// Search with the pool at this address (host:port) instead of locally
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
     server: Option<String>,
-    /// With --server: a name under which the job survives a lost connection and a restart of the server
+    /// With --server: a name under which the job survives a lost connection and a restart of the
+    /// server
     #[arg(long, value_name = "NAME", requires = "server")]
     job_key: Option<String>,
     /// Hashing threads [default: one per CPU]
@@ -73,9 +74,9 @@ struct TemplateArgs {
 
 /// An output script.
 #[derive(Clone, Debug)]
-struct Script(Vec<u8>);
+pub(super) struct Script(pub(super) Vec<u8>);
 
-fn script(text: &str) -> Result<Script, AddressError> {
+pub(super) fn script(text: &str) -> Result<Script, AddressError> {
     // No address consists of hexadecimal digits only.
     let script = template::unhex(text).map_or_else(|| address::script(text), Ok);
     script.map(Script)
@@ -142,7 +143,7 @@ async fn solve(args: &BlockArgs, header: Header) -> Result<ExitCode> {
 }
 
 /// Warns of a script that no wallet would recognize.
-fn warn_of(script: &[u8]) {
+pub(super) fn warn_of(script: &[u8]) {
     let what = match ScriptKind::of(script) {
         ScriptKind::Standard => return,
         ScriptKind::BareHash => "looks like a bare hash or x-only key, not an output script",
@@ -234,7 +235,7 @@ async fn ask(args: &BlockArgs, server: &str, header: Header) -> Result<Asked> {
     super::ask(&job, server).await
 }
 
-/// Looks for it with this machine's processors.
+/// Looks for it with this machine's CPUs.
 async fn search_here(args: &BlockArgs, header: Header, target: Target) -> Result<Option<u32>> {
     let (from, to, threads) = (args.from, args.to, args.threads);
     let (kernel, progress) = (args.kernel, args.progress);

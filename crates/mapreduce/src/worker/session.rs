@@ -100,9 +100,11 @@ pub(crate) struct Worker {
     unacked: HashMap<Key, Unacked>,
     /// Of map outputs: their tasks.
     tasks: HashMap<Key, TaskId>,
-    /// The reign of each job's coordinator: what is lower comes from one that was replaced.
+    /// The epoch of each job's coordinator: what is lower comes from one that was replaced.
     epochs: HashMap<String, Epoch>,
     jobs: HashMap<String, Arc<dyn Job>>,
+    /// The jobs that no longer need this worker while it drains.
+    released: HashSet<String>,
     /// Attempts that were executed or dropped here: none is executed twice, because its first
     /// execution may have been taken as a result.
     done: HashSet<Key>,
@@ -132,6 +134,7 @@ impl Worker {
             tasks: HashMap::new(),
             epochs: HashMap::new(),
             jobs: HashMap::new(),
+            released: HashSet::new(),
             done: HashSet::new(),
             news: mpsc::channel(limits::RESULTS_MAX),
         }
@@ -189,7 +192,7 @@ impl Worker {
         }
     }
 
-    /// Whether nobody can want anything of this worker.
+    /// Whether this worker has no attempts, reports or map outputs.
     fn has_nothing(&self) -> bool {
         self.running.is_empty() && self.unacked.is_empty() && self.outputs.keys().is_empty()
     }
@@ -254,7 +257,7 @@ impl Worker {
         let key = |attempt| (job.to_owned(), attempt);
         match message {
             ToWorker::Welcome => {
-                // What was said in an earlier reign was not heard.
+                // What was said in an earlier epoch was not heard.
                 let reports = self.unacked.iter_mut().filter(|(key, _)| key.0 == job);
                 reports.for_each(|(_, report)| report.sent = None);
             }
@@ -275,11 +278,14 @@ impl Worker {
                 }
             }
             ToWorker::Released => {
-                if self.draining {
-                    return Ok(Next::Leave);
-                }
+                self.released.insert(job.to_owned());
             }
             ToWorker::Close => self.close_job(job),
+        }
+        let is_released =
+            !self.released.is_empty() && self.epochs.keys().all(|job| self.released.contains(job));
+        if self.draining && is_released {
+            return Ok(Next::Leave);
         }
         Ok(Next::GoOn)
     }
@@ -409,7 +415,7 @@ impl Worker {
             .name(format!("{}", work.assignment.task))
             .spawn(move || {
                 let ended = execute(work);
-                // The worker itself has ended if nobody receives.
+                // The worker itself has ended if the receiver is gone.
                 let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
             })
             .context("cannot start a thread")?;
@@ -556,6 +562,7 @@ impl Worker {
         self.tasks.retain(|key, _| key.0 != job);
         self.outputs.remove_job(job);
         self.jobs.remove(job);
+        self.released.remove(job);
         self.done.retain(|key| key.0 != job);
         self.epochs.remove(job);
         remove_dir(&self.dir.join(job));
