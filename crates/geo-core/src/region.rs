@@ -20,7 +20,7 @@ use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Life, Origin, Stamp, Time};
 use crate::state::{State, is_forgotten};
-use crate::table::{Applied, TOGETHER, Table};
+use crate::table::{Applied, Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
@@ -429,12 +429,17 @@ impl Region {
         if local.taken == local.number {
             local.taken_through = local.sent_through;
         }
+        let is_current = is_right && local.sent_through == self.table.position();
         let mut changes = up.changes.into_iter();
         while !changes.as_slice().is_empty() {
             self.table.fetch_changes(changes.as_slice());
             for change in changes.by_ref().take(TOGETHER) {
                 self.take_own(change);
             }
+        }
+        // The feed has gained only the actor's own writes, so nothing in it is new to the actor.
+        if is_current && self.shifts.is_empty() && !up.joins {
+            self.actors[actor].sent_through = self.table.position();
         }
     }
 
@@ -466,8 +471,8 @@ impl Region {
         // After a jump, `Clocks` limits a correction to the size of the jump.
         let (tracks, seen) = (!self.clocks.has_jumped(), change.entry.seen);
         let mark = self.table.position() + 1;
-        let note = match self.table.merge(change, mark) {
-            (Applied::Won(before), Some(winner)) => {
+        let note = match self.table.merge(change, mark, Replaced::of) {
+            Ok((winner, before)) => {
                 let key = &winner.key;
                 let hash = hash_of(key.space, &key.name);
                 if winner.entry.value.is_some() {
@@ -479,8 +484,8 @@ impl Region {
                     self.graves.push_back(winner.clone());
                 }
                 if let Some(before) = &before {
-                    let hidden = before.entry.stamp;
-                    if before.entry.value.is_some() {
+                    let hidden = before.stamp;
+                    if before.is_live {
                         self.tree.toggle(hash, hidden);
                     }
                     if hidden.origin.life() != stamp.origin.life() {
@@ -491,11 +496,11 @@ impl Region {
                         }
                     }
                 }
-                let replaced = before.as_ref().map(|before| before.entry.stamp.time);
+                let replaced = before.as_ref().map(|before| before.stamp.time);
                 if is_own && tracks && !self.peers.is_empty() && replaced != Some(seen) {
                     self.followed = self.followed.max(seen);
                 }
-                let note = before.and_then(|before| judge(winner, &before));
+                let note = before.and_then(|before| before.conflict.map(|note| *note));
                 if key.space == Space::Region {
                     let name = key.name.clone();
                     self.meet_member(&name);
@@ -504,7 +509,7 @@ impl Region {
                 }
                 note
             }
-            (Applied::Lost(loser), _) => {
+            Err(Applied::Lost(loser)) => {
                 // The next local write to the key may come from a session that has seen the loser.
                 if tracks && !is_own {
                     self.exposed.raise(stamp.origin, stamp.time);
@@ -512,7 +517,7 @@ impl Region {
                 let winner = self.table.row(loser.key.space, &loser.key.name);
                 winner.and_then(|winner| judge(&winner.to_change(), &loser))
             }
-            _ => None,
+            Err(_) => None,
         };
         if let Some(note) = note {
             for peer in self.peers.values_mut() {
@@ -619,6 +624,27 @@ impl Region {
     /// Conflicts that were decided, oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         self.notes.iter()
+    }
+}
+
+/// The hub's view of a row that a change replaces.
+struct Replaced {
+    stamp: Stamp,
+    is_live: bool,
+    conflict: Option<Box<Note>>,
+}
+
+impl Replaced {
+    fn of(winner: &Change, row: Option<Row<'_>>) -> Option<Self> {
+        let row = row?;
+        let is_concurrent =
+            winner.entry.seen < row.stamp.time && winner.entry.stamp.origin != row.stamp.origin;
+        let conflict = is_concurrent.then(|| judge(winner, &row.to_change()));
+        Some(Self {
+            stamp: row.stamp,
+            is_live: row.value.is_some(),
+            conflict: conflict.flatten().map(Box::new),
+        })
     }
 }
 

@@ -218,6 +218,16 @@ impl Replica {
         applied
     }
 
+    /// As [`commit`](Self::commit), without copying the replaced value for the result.
+    pub fn commit_blind(&mut self, change: Change) {
+        if self.shifts.is_empty() && self.overruled.is_empty() {
+            self.clock.observe(change.entry.stamp.time);
+            drop(self.table.merge(change, 0, |_, _| ()));
+        } else {
+            self.commit(change);
+        }
+    }
+
     /// Takes something from the region, to be merged step by step.
     pub fn take(&mut self, down: Down) {
         self.update(down, Share::default());
@@ -271,12 +281,16 @@ impl Replica {
                 if !planted!(self.identity, WallClockOnly) {
                     self.clock.observe(change.entry.stamp.time);
                 }
-                if let (Applied::Won(before), Some(change)) = self.table.merge(change, 0) {
+                let own_part = |change: &Change, before: Option<Row<'_>>| {
+                    let before = before.filter(|_| self.identity.owns(&change.key));
+                    before.map(|row| row.to_change())
+                };
+                if let Ok((change, before)) = self.table.merge(change, 0, own_part) {
                     // Before that what others know of this region may be newer.
                     if let Some(before) = before
                         && self.confirmed
                     {
-                        self.overruled.note(&self.identity, &before, change);
+                        self.overruled.note(&before, change);
                     }
                     seen(&change.key, &change.entry);
                 }

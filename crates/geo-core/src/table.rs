@@ -121,22 +121,28 @@ impl Table {
     /// Applies a change if it is newer than the key's entry. `mark` is its position in the change
     /// feed, or 0 for none.
     pub fn apply(&mut self, change: Change, mark: u64) -> Applied {
-        self.merge(change, mark).0
+        let merged = self.merge(change, mark, |_, before| before.map(|row| row.to_change()));
+        merged.map_or_else(|lost| lost, |(_, before)| Applied::Won(before))
     }
 
-    /// As [`apply`](Self::apply), and returns the change if it won.
-    pub(crate) fn merge(&mut self, change: Change, mark: u64) -> (Applied, Option<&Change>) {
+    /// As [`apply`](Self::apply), without copying the replaced row. If the change wins, returns it
+    /// and the result of `inspect` for it and that row.
+    #[inline]
+    pub(crate) fn merge<T>(
+        &mut self,
+        change: Change,
+        mark: u64,
+        inspect: impl FnOnce(&Change, Option<Row<'_>>) -> T,
+    ) -> Result<(&Change, T), Applied> {
         let keys = &mut self.spaces[change.key.space.number()];
         let at = keys.locate(&change.key.name);
-        let (applied, winner) = keys.partitions[at].merge(&self.hasher, change, mark);
-        if let (Applied::Won(before), Some(winner)) = (&applied, winner) {
-            let is_tombstone = |change: &Change| usize::from(change.entry.value.is_none());
+        keys.partitions[at].store(&self.hasher, change, (mark, false), |winner, before| {
             keys.count += usize::from(before.is_none());
-            keys.deleted += is_tombstone(winner);
-            keys.deleted -= before.as_ref().map_or(0, is_tombstone);
+            keys.deleted += usize::from(winner.entry.value.is_none());
+            keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
             self.position = self.position.max(mark);
-        }
-        (applied, winner)
+            inspect(winner, before)
+        })
     }
 
     /// Corrects timestamps. Returns the corrected changes with their former stamps, and the latest
@@ -163,7 +169,8 @@ impl Table {
     fn put(&mut self, change: Change, mark: u64) {
         let keys = &mut self.spaces[change.key.space.number()];
         let at = keys.locate(&change.key.name);
-        keys.partitions[at].put(&self.hasher, change, mark);
+        let stored = keys.partitions[at].store(&self.hasher, change, (mark, true), |_, _| ());
+        stored.expect("a forced change is always stored");
     }
 
     /// Drops a tombstone, if it still has this stamp.

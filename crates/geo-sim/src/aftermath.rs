@@ -38,7 +38,11 @@ impl Run<'_> {
             panic!("a balance is answered with {balance:?}");
         };
         let spend = Operation::Spend(ACCOUNT.into(), balance.total, true);
-        self.insist(property, last, &fresh, &spend).map(drop)
+        self.insist(property, last, &fresh, &spend)?;
+        if self.scenario.seed % 16 == 15 && all.len() > 1 {
+            self.check_reunion([first, last])?;
+        }
+        Ok(())
     }
 
     fn check_separation(&mut self, member: NodeId) -> Result<(), Violation> {
@@ -91,7 +95,7 @@ impl Run<'_> {
     }
 
     /// Repeats a request until it succeeds.
-    fn insist(
+    pub(crate) fn insist(
         &mut self,
         property: &'static str,
         region: NodeId,

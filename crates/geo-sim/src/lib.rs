@@ -14,6 +14,7 @@ mod checks;
 mod clients;
 mod disasters;
 mod node;
+mod reunion;
 mod run;
 mod scenario;
 

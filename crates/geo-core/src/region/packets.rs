@@ -92,7 +92,8 @@ impl Region {
             }
             None => Vector::default(),
         };
-        if data.full || peer.coming.missing.is_some() {
+        let is_resync = data.full || peer.coming.missing.is_some();
+        if is_resync {
             let ends = data.gives.is_some();
             let told = told.clone();
             let gone = self.gone(&from, &data.changes, ends, &told);
@@ -103,7 +104,10 @@ impl Region {
         for note in data.notes {
             self.remember(note);
         }
-        self.compare(&from, &data.leaves, &data.listings);
+        // Until a resync ends, this region has deleted keys that a repair would bring back.
+        if !is_resync {
+            self.compare(&from, &data.leaves, &data.listings);
+        }
         let arrival = Arrival {
             from,
             life,

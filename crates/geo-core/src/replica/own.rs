@@ -27,11 +27,8 @@ struct Truth {
 }
 
 impl Overruled {
-    /// Another region's change has taken the place of this one.
-    pub(super) fn note(&mut self, owner: &Identity, before: &Change, change: &Change) {
-        if !owner.owns(&change.key) {
-            return;
-        }
+    /// Another region's change has replaced an own part.
+    pub(super) fn note(&mut self, before: &Change, change: &Change) {
         if before.entry.value == change.entry.value {
             self.0.remove(&change.key);
         } else {
@@ -75,7 +72,7 @@ impl Overruled {
 
 impl Identity {
     /// Whether nobody else writes a key.
-    fn owns(&self, key: &Key) -> bool {
+    pub(super) fn owns(&self, key: &Key) -> bool {
         let is_mine = key.space == Space::Count || self.has_accounts;
         is_mine && is_own(key, &self.region, &[self.writer])
     }

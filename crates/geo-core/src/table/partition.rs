@@ -1,5 +1,6 @@
 //! One key range of a table: a shared segment, and the private changes made since it was packed.
 
+use core::cmp::Ordering;
 use core::hash::BuildHasher as _;
 use core::ops::{Bound, Range};
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use hashbrown::hash_table::Entry as Slots;
 
 use crate::change::{Change, Space};
 use crate::names::Names;
+use crate::stamp::Stamp;
 use crate::table::Applied;
 use crate::table::row::{Row, Source};
 use crate::table::segment::Segment;
@@ -90,65 +92,60 @@ impl Partition {
         (slot.map(|slot| Source::Change(&slot.change))).or_else(|| self.segment.probe(hash))
     }
 
-    /// Stores a change if it beats the key's entry, and then returns it.
-    pub(super) fn merge(
-        &mut self,
-        hasher: &FixedState,
-        change: Change,
-        mark: u64,
-    ) -> (Applied, Option<&Change>) {
-        self.store(hasher, change, mark, false)
-    }
-
-    /// Stores a change whatever the key's entry.
-    pub(super) fn put(&mut self, hasher: &FixedState, change: Change, mark: u64) {
-        self.store(hasher, change, mark, true);
-    }
-
+    /// Stores a change if it beats the key's entry, or if that is forced. Then it returns the change,
+    /// and the result of `inspect` for it and the row that it replaced.
     #[inline]
-    fn store(
+    pub(super) fn store<T>(
         &mut self,
         hasher: &FixedState,
         change: Change,
-        mark: u64,
-        is_forced: bool,
-    ) -> (Applied, Option<&Change>) {
+        (mark, is_forced): (u64, bool),
+        inspect: impl FnOnce(&Change, Option<Row<'_>>) -> T,
+    ) -> Result<(&Change, T), Applied> {
         if self.log.len() > self.delta.len() * LOG_ITEMS_PER_KEY {
             let is_current = |&(mark, hash): &_| marked(&self.delta, mark, hash).is_some();
             self.log.retain(is_current);
         }
         let name = &change.key.name[..];
         let hash = hasher.hash_one(name);
-        let loses = |before: &Change| !is_forced && !change.entry.beats(&before.entry);
+        // Equal stamps are rare, and only they need the values.
+        let loses = |before: &Row<'_>| match change.entry.stamp.cmp(&before.stamp) {
+            _ if is_forced => false,
+            Ordering::Equal => !change.entry.beats(&before.to_entry()),
+            order => order.is_lt(),
+        };
         let rehash = |slot: &Slot| hasher.hash_one(&slot.change.key.name[..]);
-        let (before, slot) = match self.delta.entry(hash, |slot| slot.has(name), rehash) {
+        let (inspected, slot) = match self.delta.entry(hash, |slot| slot.has(name), rehash) {
             Slots::Occupied(occupied) => {
                 let slot = occupied.into_mut();
-                if loses(&slot.change) {
-                    return (defeat(change, &slot.change), None);
+                let before = Row::from(&slot.change);
+                if loses(&before) {
+                    return Err(defeat(change, before.stamp));
                 }
-                let before = core::mem::replace(slot, Slot { change, mark });
-                (Some(before.change), slot)
+                let inspected = inspect(&change, Some(before));
+                *slot = Slot { change, mark };
+                (inspected, slot)
             }
             Slots::Vacant(vacant) => {
                 let record = self.segment.find(hash, name);
                 let record = record.filter(|offset| !self.removed.contains(offset));
-                let before = record.map(|offset| self.segment.row(offset).to_change());
+                let before = record.map(|offset| self.segment.row(offset));
                 match &before {
-                    Some(before) if loses(before) => return (defeat(change, before), None),
+                    Some(before) if loses(before) => return Err(defeat(change, before.stamp)),
                     Some(_) => {}
                     None => self.added.insert(name),
                 }
-                let bytes = before.as_ref().map_or(0, Change::bytes).max(change.bytes());
+                let bytes = before.as_ref().map_or(0, Row::bytes).max(change.bytes());
                 self.waste += CHANGE_OVERHEAD_BYTES + bytes;
-                (before, vacant.insert(Slot { change, mark }).into_mut())
+                let inspected = inspect(&change, before);
+                (inspected, vacant.insert(Slot { change, mark }).into_mut())
             }
         };
         if mark > 0 {
             self.log.push((mark, hash));
         }
         self.idle_ticks = 0;
-        (Applied::Won(before), Some(&slot.change))
+        Ok((&slot.change, inspected))
     }
 
     pub(super) fn remove(&mut self, hash: u64, name: &[u8]) {
@@ -263,8 +260,8 @@ fn marked(delta: &HashTable<Slot>, mark: u64, hash: u64) -> Option<&Slot> {
     delta.find(hash, |slot| slot.mark == mark)
 }
 
-fn defeat(change: Change, winner: &Change) -> Applied {
-    if change.entry.stamp == winner.entry.stamp {
+fn defeat(change: Change, winner: Stamp) -> Applied {
+    if change.entry.stamp == winner {
         Applied::Same
     } else {
         Applied::Lost(change)

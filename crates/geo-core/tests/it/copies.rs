@@ -79,3 +79,21 @@ fn an_old_copy_touches_accounts_when_others_have_told_what_it_lacks() {
         assert_eq!(spent, Err(expected));
     }
 }
+
+#[test]
+fn anti_entropy_during_a_long_resync_does_not_bring_deleted_keys_back() {
+    let mut world = World::with_packets_of(100, &["a", "b"]);
+    world.run(3 * SECOND);
+    for number in 0..1_000 {
+        world.put("a", &format!("k{number}"), Some("v"));
+    }
+    world.run(40 * SECOND);
+    let copy = world.pairs["b"].log.clone();
+    world.put("a", "k0", None);
+    world.run(10 * SECOND);
+    world.restore("b", copy);
+    world.run(60 * SECOND);
+    for region in ["a", "b"] {
+        assert_eq!(names(&world, region).len(), 999, "{region}");
+    }
+}

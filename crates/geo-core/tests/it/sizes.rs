@@ -116,3 +116,26 @@ fn what_never_arrives_is_sent_less_and_less_often() {
     world.run(Duration::from_secs(40));
     assert_eq!(world.pairs["b"].contents().len(), 1);
 }
+
+#[test]
+fn a_region_and_its_actor_hold_each_value_once() {
+    let mut world = World::new(&["a"]);
+    world.run(Duration::from_secs(1));
+    put_many(&mut world, 10_000);
+    for restarts in [false, true] {
+        if restarts {
+            world.restart("a");
+        }
+        world.run(Duration::from_secs(3));
+        let pair = &world.pairs["a"];
+        let [hub, actor] = [pair.region.table(), pair.replica.table()].map(|table| {
+            let rows = table.rows(geo_core::Space::Value, b"", None);
+            let addresses = rows.filter_map(|row| Some(row.value?.as_ptr().addr()));
+            addresses.collect::<Vec<_>>()
+        });
+        assert!(hub.len() == 10_000 && hub == actor);
+        // Packed: the next value follows after a header of 28 bytes and a key of 15.
+        let adjacent = hub.windows(2).filter(|it| it[1] == it[0] + 64 + 28 + 15);
+        assert!(adjacent.count() > 9_990);
+    }
+}

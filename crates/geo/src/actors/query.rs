@@ -356,8 +356,7 @@ impl Query {
 
     fn commit(&mut self, change: Change) {
         if self.watchers.is_empty() {
-            self.replica.commit(change);
-            return;
+            return self.replica.commit_blind(change);
         }
         let key = change.key.clone();
         let is_news = matches!(self.replica.commit(change), Applied::Won(_));
