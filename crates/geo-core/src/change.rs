@@ -15,7 +15,7 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Keys of different kinds never meet: a counter `x` has nothing to do with a value `x`.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Space {
-    /// What clients put.
+    /// Plain values.
     Value,
     /// One writer's part of a counter.
     Count,
@@ -23,7 +23,7 @@ pub enum Space {
     Member,
     /// One region's part of an account.
     Account,
-    /// What a region lacks on an account.
+    /// A region's request for coins, and other auxiliary records.
     Wish,
     /// A region, and where it can be reached.
     Region,
@@ -56,7 +56,7 @@ pub struct Key {
     pub name: Bytes,
 }
 
-/// What a key holds.
+/// The state of a last-writer-wins register.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Entry {
     /// The write that it comes from.
@@ -69,7 +69,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether it takes the place of `other`.
+    /// Whether it wins against `other` in a merge.
     ///
     /// The later stamp wins. A write has one stamp and one value, so the rest is only there to make this an
     /// order whatever comes: deleted wins, then the larger value.
@@ -81,7 +81,7 @@ impl Entry {
         order.is_gt()
     }
 
-    /// Whether the writers of both didn't know of each other, and said different things.
+    /// Whether the two writes were concurrent and have different values.
     #[must_use]
     pub fn conflicts(&self, loser: &Self) -> bool {
         self.seen < loser.stamp.time
@@ -95,12 +95,12 @@ impl Entry {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Change(Arc<Write>);
 
-/// What a [`Change`] is about.
+/// The contents of a [`Change`].
 #[derive(Debug, Eq, PartialEq)]
 pub struct Write {
     /// The key.
     pub key: Key,
-    /// What it holds.
+    /// Its entry.
     pub entry: Entry,
 }
 
@@ -111,7 +111,7 @@ impl Change {
         Self(Arc::new(Write { key, entry }))
     }
 
-    /// Has its entry put right, if that is wrong. True if it was.
+    /// Applies a correction to a copy of the entry, and keeps the copy if it returns true.
     pub(crate) fn mend(&mut self, put_right: impl FnOnce(&mut Entry) -> bool) -> bool {
         let mut entry = self.entry.clone();
         let was_wrong = put_right(&mut entry);

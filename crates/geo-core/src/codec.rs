@@ -15,7 +15,7 @@ use crate::vector::Vector;
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("malformed at {place}")]
 pub struct Malformed {
-    /// What was being read.
+    /// The field that was being read.
     pub place: &'static str,
 }
 
@@ -79,7 +79,7 @@ impl Writer {
         self.out.extend_from_slice(bytes);
     }
 
-    /// What was written, without version and checksum.
+    /// The bytes, without version and checksum.
     pub(crate) fn into_bytes(self) -> Bytes {
         self.out.into()
     }
@@ -326,18 +326,18 @@ impl<'a> Reader<'a> {
 /// The longest key with what is put around it for the kinds that consist of parts.
 const NAME_BYTES_MAX: usize = KEY_BYTES_MAX * 2 + 64;
 
-/// What is written to the disk at once: it takes effect as a whole.
+/// A log record. It takes effect atomically.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Record {
-    /// What changed.
+    /// The changes.
     pub changes: Vec<Change>,
-    /// What changed though the vector says that it was known: it had been missed.
+    /// Changes found by anti-entropy. They apply even if the version vector covers them.
     pub repairs: Vec<Change>,
-    /// What is known once the changes are there.
+    /// The version vector entries that hold once the changes are applied.
     pub known: Vector,
-    /// Deletions that are forgotten, because everybody has them.
+    /// The time up to which each origin's tombstones were collected.
     pub collected: Vector,
-    /// Stamps are put right: first of all, those of what was there before.
+    /// Timestamp corrections, applied before the changes.
     pub shifts: Vec<Shift>,
 }
 
@@ -363,7 +363,7 @@ impl Record {
     ///
     /// # Errors
     ///
-    /// Where they are something else.
+    /// If the bytes are not a valid record.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::framed(bytes, RECORD_VERSION)?;
         let record = Self {
@@ -382,7 +382,7 @@ impl Record {
         Ok(record)
     }
 
-    /// Whether it says nothing.
+    /// Whether applying it has no effect.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()

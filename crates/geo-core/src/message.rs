@@ -20,7 +20,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// From an actor that serves clients to its region.
 #[derive(Clone, Debug, Default)]
 pub struct Up {
-    /// Which start of the actor speaks.
+    /// The incarnation of the actor.
     pub start: u64,
     /// The writer that its changes are from.
     pub origin: Origin,
@@ -37,21 +37,21 @@ pub struct Up {
 /// From a region to one of its actors that serve clients.
 #[derive(Clone, Debug, Default)]
 pub struct Down {
-    /// Which start of the actor it is for: one from before a panic means nothing to the next.
+    /// The incarnation of the actor. A restarted actor ignores messages for its predecessor.
     pub start: u64,
     /// Counted from 1 for each start of the actor.
     pub number: u64,
-    /// What others have changed.
+    /// Changes of other writers.
     pub changes: Vec<Change>,
-    /// Deletions that everybody has, and that can be forgotten.
+    /// Tombstones to collect.
     pub drops: Vec<(Key, Stamp)>,
-    /// What is known with these changes. Missing in the middle of more.
+    /// The version vector after these changes. `None` if more changes follow.
     pub known: Option<Arc<Vector>>,
-    /// By how much the wall's clock is wrong: to be added.
+    /// The offset to add to the wall clock.
     pub correction_ms: i64,
     /// The clock was far ahead: put everything right before anything else, and go on as another writer.
     pub shift: Option<Arc<Shift>>,
-    /// This region may write its part of accounts: nobody knows more about it than itself.
+    /// The region may spend: no other region knows of payments that it lacks.
     pub confirmed: bool,
 }
 
@@ -64,7 +64,7 @@ pub struct Packet {
     pub life: Life,
     /// The life that it thinks it speaks to.
     pub to: Life,
-    /// Its wall's clock, put right.
+    /// The sender's wall clock.
     pub wall_ms: u64,
     /// The clock of the other side in the last packet from there, and how long ago that came.
     pub echo: Option<(u64, u64)>,
@@ -80,20 +80,20 @@ pub struct Packet {
     pub behind: (u64, u64),
     /// The root of its hash tree.
     pub root: u64,
-    /// What has to arrive, in order.
+    /// The payload, which is delivered reliably and in order.
     pub data: Option<Data>,
 }
 
-/// Who speaks.
+/// A region's greeting.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hello {
-    /// Where it can be reached.
+    /// Its advertised address.
     pub address: Box<str>,
     /// The address that it has tried, to find a region that it doesn't know yet.
     pub dialed: Box<str>,
     /// The address by which the other side has found it.
     pub reached: Box<str>,
-    /// What it knows.
+    /// Its version vector.
     pub known: Vector,
 }
 
@@ -106,27 +106,27 @@ pub struct Data {
     pub number: u64,
     /// The session brings everything that there is: what isn't among it was deleted.
     pub full: bool,
-    /// What the speaker knows, as far as the session hasn't said it.
+    /// The sender's version vector entries that changed since the session's previous packet.
     pub knows: Vector,
     /// Whoever has this knows as much as the speaker, except what the lives named here write: that comes
     /// from themselves.
     pub gives: Option<Vec<Life>>,
-    /// What changed.
+    /// Changes from the feed.
     pub changes: Vec<Change>,
-    /// What was missed.
+    /// Changes found by anti-entropy.
     pub repairs: Vec<Change>,
     /// Conflicts that were decided.
     pub notes: Vec<Note>,
     /// The leaves of the speaker's hash tree.
     pub leaves: Vec<u64>,
-    /// What the speaker has under some of them.
+    /// The sender's stamps under some of the leaves.
     pub listings: Vec<Listing>,
 }
 
-/// What is under a leaf of the hash tree.
+/// The keys under one leaf of the Merkle tree.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Listing {
-    /// Which leaf.
+    /// The leaf's index.
     pub leaf: u32,
     /// The answer to a listing: no other one follows.
     pub answers: bool,
@@ -139,9 +139,9 @@ pub struct Listing {
 pub struct Note {
     /// The key.
     pub key: Key,
-    /// What it holds since.
+    /// The winning entry.
     pub winner: Entry,
-    /// What was lost.
+    /// The losing entry.
     pub loser: Entry,
 }
 
@@ -212,7 +212,7 @@ impl Packet {
     ///
     /// # Errors
     ///
-    /// Where they are something else.
+    /// If the bytes are not a valid packet.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         Self::decode_marked(bytes).map(|(packet, _)| packet)
     }
@@ -265,7 +265,7 @@ impl Packet {
 }
 
 impl Data {
-    /// Whether nobody would miss it.
+    /// Whether it carries no information.
     pub(crate) fn says_nothing(&self) -> bool {
         self.changes.is_empty()
             && self.knows.is_empty()
@@ -355,7 +355,7 @@ impl Listing {
     }
 }
 
-/// What a client has seen: carried from call to call, it lets any actor of any region answer no older than that.
+/// The writes that a client has seen. Any actor of any region answers with these or newer ones.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Session {
     /// The writes that it has seen.
@@ -377,11 +377,11 @@ impl Session {
         writer.finish()
     }
 
-    /// What a client brought; nothing at all is a new session.
+    /// Decodes a client's token. An empty one starts a new session.
     ///
     /// # Errors
     ///
-    /// Where it is no session.
+    /// If the bytes are not a valid token.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         if bytes.is_empty() {
             return Ok(Self::default());

@@ -68,27 +68,27 @@ const CORRECTION_STEP_MS: u64 = 250;
 /// Conflicts that are remembered.
 const NOTES_MAX: usize = 1_000;
 
-/// When something happens.
+/// A reading of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// On a clock that never jumps.
     pub now: Instant,
-    /// Milliseconds since 1970, as the wall's clock shows them. It may be wrong.
+    /// The wall clock, in milliseconds since 1970. It may be wrong.
     pub wall_ms: u64,
 }
 
-/// What a region is started with.
+/// A region's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Its name. No other region has it.
     pub region: Box<str>,
-    /// Where other regions reach it.
+    /// Its advertised address.
     pub address: Box<str>,
     /// Regions to begin with.
     pub joins: Vec<Box<str>>,
     /// Actors that serve clients.
     pub actors: usize,
-    /// What its actors' parts of counters are called: see [`Identity`](crate::Identity).
+    /// The IDs of its actors' parts of counters: see [`Identity`](crate::Identity).
     pub writers: Vec<u64>,
     /// This start: a random number.
     pub life: Life,
@@ -126,28 +126,28 @@ pub struct Region {
     config: Config,
     table: Table,
     tree: Tree,
-    /// What this region knows, durably.
+    /// The durable version vector.
     known: Vector,
     /// Deletions that it has forgotten.
     collected: Vector,
     /// Deletions that it could forget one day, oldest first.
-    graves: VecDeque<Change>,
-    /// Writes that those of another region have replaced, until everybody knows them: see `packets`.
+    tombstones: VecDeque<Change>,
+    /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
     clock: Clock,
     /// The writer that the region's own writes are from.
     origin: Origin,
     clocks: Clocks,
-    /// Stamps that were put right: the actors may have sent some of them that haven't come yet.
+    /// Timestamp corrections. They also apply to actors' writes that are still in flight.
     shifts: Vec<Arc<Shift>>,
-    /// What was moved to new writers, and how far: known once nothing of it is on its way.
+    /// Vector entries of corrected writes, which take effect once none is in flight.
     moved: Vector,
     writers: u16,
     actors: Vec<Local>,
     peers: BTreeMap<Box<str>, Peer>,
     seeds: Vec<Seed>,
     notes: VecDeque<Note>,
-    /// Old copies of own parts, until the owner has stamped them anew.
+    /// Stale copies of own parts, until the owner has restamped them.
     claims: BTreeMap<Key, Change>,
     membership: Membership,
     estates: Estates,
@@ -164,12 +164,12 @@ pub struct Region {
     exchange_at: Instant,
     /// No other region knows of payments under this name that this one lacks, so it may spend.
     confirmed: bool,
-    /// Stamps that were put right.
+    /// The number of corrected timestamps.
     exchanged: u64,
     /// To own actors, and to other regions.
     told_bytes: (u64, u64),
     packets_sent: u64,
-    /// What waits to be durable.
+    /// Records that are not durable yet.
     landings: VecDeque<Landing>,
     tickets: u64,
     upkept: Instant,
@@ -203,13 +203,13 @@ struct Local {
     /// old copies from something newer.
     judges_from: Option<u64>,
     drops: Vec<(Key, Stamp)>,
-    /// Stamps that it has yet to put right.
+    /// A correction that it has yet to apply.
     shift: Option<Arc<Shift>>,
     /// A message is due even if there is nothing new.
     asked: bool,
 }
 
-/// What happens once something is durable.
+/// The effects of a record, applied once it is durable.
 #[derive(Debug)]
 struct Landing {
     ticket: u64,
@@ -218,7 +218,7 @@ struct Landing {
     known: Vector,
     /// The packet that it came with.
     packet: Option<peer::Arrival>,
-    /// Stamps that are put right.
+    /// A timestamp correction.
     shift: Option<Shift>,
 }
 
@@ -252,7 +252,7 @@ impl Region {
             origin: Origin::new(config.life, 0),
             config,
             tree: Tree::new(),
-            graves: VecDeque::new(),
+            tombstones: VecDeque::new(),
             hidden: BTreeMap::new(),
             clock: Clock::after(latest),
             shifts,
@@ -295,7 +295,7 @@ impl Region {
         region
     }
 
-    /// Puts everything that there was into the feed.
+    /// Takes the recovered table, and starts the feed with it.
     fn load(&mut self, mut table: Table, moment: Moment) {
         let mut members = Vec::new();
         table.publish_all();
@@ -308,13 +308,13 @@ impl Region {
             if row.space == Space::Region {
                 members.push(row.to_name());
             } else if row.value.is_none() {
-                self.graves.push_back(row.to_change());
+                self.tombstones.push_back(row.to_change());
             } else if is_idempotency_record(row.space, row.name) {
                 self.receipts.push_back((moment.now, row.to_change()));
             }
         }
-        let graves = self.graves.make_contiguous();
-        graves.sort_unstable_by_key(|grave| grave.entry.stamp);
+        let tombstones = self.tombstones.make_contiguous();
+        tombstones.sort_unstable_by_key(|tombstone| tombstone.entry.stamp);
         let receipts = self.receipts.make_contiguous();
         receipts.sort_unstable_by_key(|(_, record)| record.entry.stamp);
         self.table = table;
@@ -337,7 +337,7 @@ impl Region {
         Change::new(key, Entry { stamp, seen, value })
     }
 
-    /// Has own changes written to the disk; then they take effect.
+    /// Logs own changes. They take effect once they are durable.
     fn land(&mut self, changes: Vec<Change>, known: Option<Vector>) {
         let stamps = changes.iter().map(|change| change.entry.stamp);
         let known = known.unwrap_or_else(|| stamps.map(|s| (s.origin, s.time)).collect());
@@ -404,7 +404,7 @@ impl Region {
         }
     }
 
-    /// What one of the region's actors has written, durably.
+    /// Takes an actor's report of its durable writes.
     pub fn on_up(&mut self, actor: usize, up: Up) {
         let Some(local) = self.actors.get_mut(actor) else {
             return;
@@ -443,7 +443,7 @@ impl Region {
         }
     }
 
-    /// Lets a change of one of the region's actors take effect.
+    /// Applies a change of one of the region's actors.
     fn take_own(&mut self, mut change: Change) {
         let said = change.entry.stamp;
         for shift in &self.shifts {
@@ -459,7 +459,7 @@ impl Region {
         }
     }
 
-    /// Lets a change take effect, with all that follows from it.
+    /// Applies a change, and updates everything that is derived from the table.
     fn take_in(&mut self, change: Change) {
         let stamp = change.entry.stamp;
         self.clocks.see(stamp.time);
@@ -481,7 +481,7 @@ impl Region {
                         self.receipts.push_back((self.upkept, winner.clone()));
                     }
                 } else if key.space != Space::Region {
-                    self.graves.push_back(winner.clone());
+                    self.tombstones.push_back(winner.clone());
                 }
                 if let Some(before) = &before {
                     let hidden = before.stamp;
@@ -552,7 +552,7 @@ impl Region {
         self.inform(moment);
     }
 
-    /// Has every actor report all that is durable now; [`have_answered`](Self::have_answered) says when they did.
+    /// Asks every actor to report its durable writes: see [`have_answered`](Self::have_answered).
     pub fn ask_actors(&mut self) {
         for local in &mut self.actors {
             local.asked = true;
@@ -593,7 +593,7 @@ impl Region {
     ///
     /// # Errors
     ///
-    /// When it is no packet. It is as if it hadn't come: its sender tries again.
+    /// If the packet is malformed. It counts as lost, so its sender retransmits it.
     pub fn on_packet(&mut self, moment: Moment, bytes: &[u8]) -> Result<(), Malformed> {
         self.receive(moment, bytes)
     }
@@ -604,18 +604,18 @@ impl Region {
         &self.table
     }
 
-    /// What it knows.
+    /// Its version vector.
     #[must_use]
     pub const fn known(&self) -> &Vector {
         &self.known
     }
 
-    /// Stamps that it has put right, for whoever reads its log.
+    /// Its timestamp corrections, which a checkpoint must include.
     pub fn shifts(&self) -> impl Iterator<Item = &Shift> {
         self.shifts.iter().map(AsRef::as_ref)
     }
 
-    /// What it has forgotten.
+    /// The time up to which each origin's tombstones were collected.
     #[must_use]
     pub const fn collected(&self) -> &Vector {
         &self.collected

@@ -33,7 +33,7 @@ pub(crate) use own::is_own;
 /// Comparing this many rows with a shared segment takes about as long as merging one change.
 const ROWS_PER_CHANGE: usize = 8;
 
-/// Whose replica it is.
+/// The owner of a replica.
 #[derive(Clone, Debug)]
 pub struct Identity {
     /// The region.
@@ -71,7 +71,7 @@ impl Identity {
 /// A full replica, the clock that stamps its writes, and what it has yet to take in.
 ///
 /// A write is stamped first ([`write`](Self::write)) and takes effect once it is durable
-/// ([`commit`](Self::commit)), so that nobody reads what a power loss could take back.
+/// ([`commit`](Self::commit)), so that no client reads what a power loss could undo.
 #[derive(Debug)]
 pub struct Replica {
     identity: Identity,
@@ -89,9 +89,9 @@ pub struct Replica {
     correction: Correction,
     correction_ms: i64,
     confirmed: bool,
-    /// Stamps that were put right: own writes that were on their way to the disk meanwhile have yet to be.
+    /// Timestamp corrections. They also apply to own writes that were in flight.
     shifts: Vec<Arc<Shift>>,
-    /// Who this writer was before that.
+    /// This writer's origins before those corrections.
     formers: Vec<Origin>,
     /// This writer's parts of counters, with writes that aren't durable yet.
     counts: BTreeMap<Bytes, i64>,
@@ -109,7 +109,7 @@ struct Update {
     adoption: Option<Adoption>,
 }
 
-/// Why a counter stays what it is.
+/// The error of an increment that would overflow.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("the counter would overflow 64 bits")]
 pub struct Overflow;
@@ -202,7 +202,7 @@ impl Replica {
         after.raw() <= Time::of_millis(limit).raw()
     }
 
-    /// Lets a write that is durable take effect.
+    /// Applies a durable write.
     pub fn commit(&mut self, mut change: Change) -> Applied {
         for shift in &self.shifts {
             change.mend(|entry| shift.apply_late(entry));
@@ -339,7 +339,7 @@ impl Replica {
         self.taken = down.number;
     }
 
-    /// Puts the stamps of everything right, and goes on as another writer.
+    /// Corrects all timestamps, and continues under a new origin.
     fn shift(&mut self, shift: Arc<Shift>) {
         let (_, latest) = self.table.shift(&shift);
         let before = shift.time(self.clock.last());
@@ -391,7 +391,7 @@ impl Replica {
         self.clock.last()
     }
 
-    /// The same while own writes are on their way to the disk, in the order in which they were stamped.
+    /// As [`clear`](Self::clear), given the own writes in flight in the order of their stamping.
     #[must_use]
     pub fn clear_before<'a>(&self, writes: impl IntoIterator<Item = &'a Change>) -> Time {
         let mut first = self.clock.last().next();
@@ -436,7 +436,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// When that is more than 64 bits hold.
+    /// If the total would overflow 64 bits.
     pub fn add(
         &mut self,
         wall_ms: u64,
@@ -467,7 +467,7 @@ impl Replica {
         self.overruled.write_again();
     }
 
-    /// What a counter comes to: the sum of what every writer has added.
+    /// A counter's value: the sum of all writers' parts.
     #[must_use]
     pub fn count(&self, counter: &[u8]) -> i64 {
         let sum = self.sum(counter);
@@ -546,7 +546,7 @@ pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
     writer.into_bytes()
 }
 
-/// What one writer has added to a counter.
+/// One writer's part of a counter.
 fn part_of(row: Row<'_>) -> i64 {
     row.value.map_or(0, part_in)
 }

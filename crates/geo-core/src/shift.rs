@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::change::Entry;
 use crate::stamp::{Origin, Stamp, Time};
 
-/// Which stamps are moved, and to where.
+/// A correction of timestamps.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Shift {
     /// Stamps from this time on can't have been made yet.
@@ -18,7 +18,7 @@ pub struct Shift {
     pub by_ms: u64,
     /// Clocks go on from here, or later.
     pub resume: Time,
-    /// Who wrote them, and who has written them from now on: nobody knows anything of those yet.
+    /// Maps each affected origin to a new one, which no version vector covers yet.
     pub writers: BTreeMap<Origin, Origin>,
 }
 
@@ -44,7 +44,7 @@ impl Shift {
         }
     }
 
-    /// Puts an entry right. True if it was wrong.
+    /// Corrects an entry. Returns true if it changed.
     pub fn apply(&self, entry: &mut Entry) -> bool {
         let stamp = self.stamp(entry.stamp);
         if stamp == entry.stamp {

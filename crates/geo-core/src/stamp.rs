@@ -120,7 +120,7 @@ impl fmt::Debug for Life {
 /// The mark of one write. The later one wins; of two at the same time, the one of the larger origin.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Stamp {
-    /// When.
+    /// The hybrid logical clock value.
     pub time: Time,
     /// By whom.
     pub origin: Origin,
@@ -132,7 +132,7 @@ impl fmt::Debug for Stamp {
     }
 }
 
-/// A hybrid logical clock: never behind the wall's clock, nor behind anything that it was shown.
+/// A hybrid logical clock: never behind the wall clock, or any time that it has observed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
     last: Time,
@@ -151,7 +151,7 @@ impl Clock {
         self.last
     }
 
-    /// Has seen a moment: what comes is later.
+    /// Makes all future values later than `time`.
     pub fn observe(&mut self, time: Time) {
         self.last = self.last.max(time);
     }

@@ -17,11 +17,11 @@ const PACK_INTERVAL_BYTES: usize = 1 << 20;
 pub struct State {
     /// The keys.
     pub table: Table,
-    /// How far everybody's writes are known.
+    /// The version vector.
     pub known: Vector,
-    /// How far deletions are forgotten.
+    /// The time up to which each origin's tombstones were collected.
     pub collected: Vector,
-    /// Stamps that were put right: some of them may come yet.
+    /// Timestamp corrections. They also apply to later records of the same process.
     pub(crate) shifts: Vec<Shift>,
     /// Bytes of changes since the table was last packed.
     unpacked_bytes: usize,
@@ -86,7 +86,7 @@ impl State {
         self.unpacked_bytes += record.changes.iter().map(Change::bytes).sum::<usize>();
     }
 
-    /// How far writers have written to whom stamps were moved, where that isn't known: a life has ended before it was.
+    /// The vector entries of corrected writes that a process did not record before it stopped.
     #[must_use]
     pub(crate) fn moved(&self) -> Vector {
         let writers = self.shifts.iter().flat_map(|shift| shift.writers.values());

@@ -16,7 +16,7 @@ impl Vector {
         self.time(stamp.origin) >= stamp.time
     }
 
-    /// How far an origin is known.
+    /// The time up to which an origin's writes are known.
     #[must_use]
     pub fn time(&self, origin: Origin) -> Time {
         self.find(origin).map_or(Time::ZERO, |at| self.times[at].1)
@@ -57,7 +57,7 @@ impl Vector {
         others.all(|(origin, time)| self.time(origin) >= time)
     }
 
-    /// What this one knows and `other` doesn't.
+    /// The entries that are later than those of `other`.
     #[must_use]
     pub fn beyond(&self, other: &Self) -> Self {
         let news = |&(origin, time): &(Origin, Time)| time > other.time(origin);
@@ -91,7 +91,7 @@ impl Vector {
         self.times.is_empty()
     }
 
-    /// Where an origin is, or else where it belongs.
+    /// The index of an origin, or its insertion point.
     fn find(&self, origin: Origin) -> Result<usize, usize> {
         self.times
             .binary_search_by_key(&origin, |&(known, _)| known)

@@ -9,7 +9,7 @@ use sim::Violation;
 use stdx::NodeId;
 
 use crate::clients::ACCOUNT;
-use crate::disasters::{STRANGER, STRANGER_KEY};
+use crate::disasters::{OTHER_STORE, OTHER_STORE_KEY};
 use crate::node::{LOG, Node, Start, members};
 use crate::run::{Run, Task};
 
@@ -46,11 +46,11 @@ impl Run<'_> {
     }
 
     fn check_separation(&mut self, member: NodeId) -> Result<(), Violation> {
-        let read = Operation::Get(STRANGER_KEY.into());
+        let read = Operation::Get(OTHER_STORE_KEY.into());
         let property = "stores stay apart";
         let found = self.insist(property, member, &Session::default(), &read)?;
-        let stranger = self.world.act(STRANGER, Node::health);
-        let peers = stranger.map_or(0, |health| health.status.peers.len());
+        let other = self.world.act(OTHER_STORE, Node::health);
+        let peers = other.map_or(0, |health| health.status.peers.len());
         if found != Answer::Value(None) || peers > 0 {
             let detail = format!("its key is {found:?} here, and it has {peers} peers");
             return Err(Violation::new(property, detail));

@@ -15,7 +15,7 @@ use crate::run::Task;
 use crate::scenario::Scenario;
 
 /// After so long without an answer a client gives up; the outcome is unknown.
-const PATIENCE: core::time::Duration = core::time::Duration::from_secs(5);
+const TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);
 
 /// What the account is begun with.
 const COINS: u64 = 1_000;
@@ -157,7 +157,7 @@ impl Clients {
         if let Some(mut request) = self.all[number].waiting.take() {
             let polled = (request.attempt.as_mut()).map(|(since, it)| (*since, it.try_recv()));
             match polled {
-                Some((since, Err(TryRecvError::Empty))) if world.now().since(since) < PATIENCE => {
+                Some((since, Err(TryRecvError::Empty))) if world.now().since(since) < TIMEOUT => {
                     self.all[number].waiting = Some(request);
                     return Ok(());
                 }

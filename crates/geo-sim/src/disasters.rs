@@ -25,8 +25,8 @@ pub(crate) const KINDS: [&str; 7] = [
 ];
 
 /// The machine of a different store, and a key that only that store has.
-pub(crate) const STRANGER: NodeId = NodeId::new(8);
-pub(crate) const STRANGER_KEY: &[u8] = b"stranger";
+pub(crate) const OTHER_STORE: NodeId = NodeId::new(8);
+pub(crate) const OTHER_STORE_KEY: &[u8] = b"stranger";
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -89,11 +89,11 @@ impl Disasters {
                 world.config(node).expect("it exists").is_gone = true;
                 world.schedule(step.lasts, Task::Sequel(Sequel::Forget(node)));
             }
-            "other-store" if self.is_formed && world.config(STRANGER).is_none() => {
+            "other-store" if self.is_formed && world.config(OTHER_STORE).is_none() => {
                 // Test stores often reuse the names of production regions.
-                let name = if draw % 2 == 0 { node } else { STRANGER };
-                world.add_host(STRANGER, Start::alone(name, scenario));
-                world.schedule(Duration::ZERO, Task::Start(STRANGER));
+                let name = if draw % 2 == 0 { node } else { OTHER_STORE };
+                world.add_host(OTHER_STORE, Start::alone(name, scenario));
+                world.schedule(Duration::ZERO, Task::Start(OTHER_STORE));
                 world.schedule(Duration::from_secs(1), Task::Sequel(Sequel::JoinWrongly));
             }
             _ => {}
@@ -170,11 +170,11 @@ fn lose(world: &mut World<Node, Task>, clients: &mut Clients, victim: NodeId, lo
 
 /// Gives the other store a key, and once that is durable restarts it with `--join`. True when done.
 fn join_wrongly(world: &mut World<Node, Task>) -> bool {
-    let has_key = world.act(STRANGER, |node, context| {
+    let has_key = world.act(OTHER_STORE, |node, context| {
         if node.health(context).status.keys > 0 {
             return true;
         }
-        let put = Operation::Put(STRANGER_KEY.into(), Some("0".into()));
+        let put = Operation::Put(OTHER_STORE_KEY.into(), Some("0".into()));
         drop(node.ask(context, 0, Session::default(), vec![put], QueryMessage::Run));
         false
     });
@@ -182,9 +182,9 @@ fn join_wrongly(world: &mut World<Node, Task>) -> bool {
         return false;
     }
     let joins = members(world);
-    world.crash(STRANGER);
-    world.config(STRANGER).expect("it exists").joins = joins;
-    world.schedule(Duration::from_millis(10), Task::Start(STRANGER));
+    world.crash(OTHER_STORE);
+    world.config(OTHER_STORE).expect("it exists").joins = joins;
+    world.schedule(Duration::from_millis(10), Task::Start(OTHER_STORE));
     true
 }
 

@@ -16,7 +16,7 @@ use sim::{Context, DiskError, Process, SyncId, World};
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
 
-use crate::disasters::STRANGER;
+use crate::disasters::OTHER_STORE;
 use crate::run::Task;
 use crate::scenario::{Plant, Scenario};
 
@@ -79,7 +79,7 @@ impl Start {
 
 /// The machines of the store under test that still exist.
 pub(crate) fn members(world: &mut World<Node, Task>) -> Vec<NodeId> {
-    let mut hosts: Vec<NodeId> = world.hosts().filter(|host| *host < STRANGER).collect();
+    let mut hosts: Vec<NodeId> = world.hosts().filter(|host| *host < OTHER_STORE).collect();
     hosts.retain(|host| world.config(*host).is_some_and(|start| !start.is_gone));
     hosts
 }

@@ -10,7 +10,7 @@ use geo_core::{Session, Space};
 use sim::Violation;
 use stdx::NodeId;
 
-use crate::disasters::STRANGER;
+use crate::disasters::OTHER_STORE;
 use crate::node::{Node, members};
 use crate::run::{Run, Task};
 
@@ -32,7 +32,7 @@ impl Run<'_> {
         })?;
         // The version vectors follow.
         self.step_until(self.world.now().after(Duration::from_secs(3)), false)?;
-        for &region in all.iter().chain(&[STRANGER]) {
+        for &region in all.iter().chain(&[OTHER_STORE]) {
             self.world.crash(region);
         }
         self.world.network_mut().cut(pair[0], pair[1]);

@@ -25,7 +25,7 @@ mod state_file;
 
 use state_file::StateFile;
 
-/// What may wait for the disk.
+/// The capacity of the log's queue.
 const QUEUE_RECORDS: usize = 4_096;
 /// Records written at once.
 const BATCH_BYTES: usize = 32 << 20;
@@ -48,7 +48,7 @@ const IDENTITY: Identity = Identity {
     node: NodeId::new(1),
 };
 
-/// Why a region's data can't be opened.
+/// A failure to open a region's data.
 #[derive(Debug, Error)]
 pub enum JournalError {
     /// The log says why.
@@ -60,11 +60,11 @@ pub enum JournalError {
     /// The system refused.
     #[error("could not {action} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The failed action.
         action: &'static str,
         /// On which file.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: io::Error,
     },
@@ -77,7 +77,7 @@ pub enum JournalError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The offset of the damage.
         offset: u64,
     },
     /// A newer program wrote it.
@@ -267,7 +267,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Until nobody can send anything more.
+    /// Runs until all senders are dropped.
     fn run(mut self, items: &Receiver<Item>) {
         let mut waiting = None;
         while let Some(item) = waiting.take().or_else(|| self.next(items)) {

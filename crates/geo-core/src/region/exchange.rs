@@ -160,7 +160,7 @@ impl Region {
                 self.tree.toggle(hash, before);
                 self.tree.toggle(hash, stamp);
             } else if change.key.space != Space::Region {
-                self.graves.push_back(change);
+                self.tombstones.push_back(change);
             }
         }
         self.clocks.settle(latest);

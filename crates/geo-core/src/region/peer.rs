@@ -18,8 +18,8 @@ pub(super) const SILENCE: Duration = Duration::from_secs(3);
 
 /// A packet without a receipt for so long is lost, and so is everything after it. At least: a region with much to do
 /// takes its time.
-const PATIENCE_MIN: Duration = Duration::from_secs(2);
-const PATIENCE_MAX: Duration = Duration::from_secs(30);
+const ACK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const ACK_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Conflicts that wait to be told.
 const NOTES_MAX: usize = 256;
@@ -255,10 +255,10 @@ impl Peer {
 
     /// Whether a packet must have been lost.
     pub(super) fn has_lost(&self, now: Instant) -> bool {
-        let patience = PATIENCE_MIN.max(self.out.trip * 2);
-        let patience = (patience * 2_u32.pow(self.out.losses.min(8))).min(PATIENCE_MAX);
+        let timeout = ACK_TIMEOUT_MIN.max(self.out.trip * 2);
+        let timeout = (timeout * 2_u32.pow(self.out.losses.min(8))).min(ACK_TIMEOUT_MAX);
         let oldest = self.out.flights.front();
-        oldest.is_some_and(|flight| now.since(flight.sent_at) > patience)
+        oldest.is_some_and(|flight| now.since(flight.sent_at) > timeout)
     }
 
     /// Whether a packet is the next one of its session.

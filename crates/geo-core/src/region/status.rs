@@ -12,15 +12,15 @@ use crate::region::{Moment, Region};
 pub struct Status {
     /// Its name.
     pub region: Box<str>,
-    /// Where others reach it.
+    /// Its advertised address.
     pub address: Box<str>,
     /// Keys that clients have put.
     pub keys: u64,
     /// Keys of all kinds that were deleted, and not yet everywhere.
     pub deleted: u64,
-    /// What is added to the wall's clock, because others contradict it, in milliseconds.
+    /// The offset added to the wall clock to follow other regions, in milliseconds.
     pub correction_ms: i64,
-    /// Stamps from the far future that were put right.
+    /// The number of future timestamps that were corrected.
     pub exchanged: u64,
     /// Conflicts that are remembered.
     pub conflicts: u64,
@@ -30,7 +30,7 @@ pub struct Status {
     pub told_bytes: (u64, u64),
     /// Packets sent to other regions.
     pub packets: u64,
-    /// Nobody knows more about it than itself.
+    /// It may spend: no other region knows of payments that it lacks.
     pub is_confirmed: bool,
     /// The others.
     pub peers: Vec<PeerStatus>,
@@ -43,7 +43,7 @@ pub struct Status {
 pub struct PeerStatus {
     /// Its name.
     pub region: Box<str>,
-    /// Where it is reached.
+    /// Its address.
     pub address: Box<str>,
     /// Milliseconds since it was last heard; nothing if it never was.
     pub heard_ms: Option<u64>,
@@ -51,9 +51,9 @@ pub struct PeerStatus {
     pub is_heard: bool,
     /// Changes that it has not confirmed, and for how many milliseconds.
     pub lacks: (u64, u64),
-    /// The same the other way round: what we have yet to take in, as it says.
+    /// This region's lag behind it, as it reports: changes and milliseconds.
     pub has: (u64, u64),
-    /// How far its clock is ahead of ours, in milliseconds; behind if negative.
+    /// Its clock's offset from ours, in milliseconds. Positive if it is ahead.
     pub ahead_ms: Option<i64>,
     /// Its changes are refused, because they come from the far future.
     pub is_refused: bool,
@@ -152,7 +152,7 @@ impl Region {
         warnings
     }
 
-    /// How this region and the others are.
+    /// The status of this region and its peers.
     #[must_use]
     pub fn status(&self, moment: Moment) -> Status {
         let peers = self.peers.iter().map(|(name, peer)| {

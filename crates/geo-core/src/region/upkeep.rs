@@ -93,9 +93,9 @@ impl Region {
         let mut collected = Vector::default();
         let (mut dropped, mut orphans) = (Vec::new(), Vec::new());
         while dropped.len() + orphans.len() < COLLECTED_MAX
-            && let Some(grave) = self.graves.front()
+            && let Some(tombstone) = self.tombstones.front()
         {
-            let (key, stamp) = (&grave.key, grave.entry.stamp);
+            let (key, stamp) = (&tombstone.key, tombstone.entry.stamp);
             let row = self.table.row(key.space, &key.name);
             if row.is_some_and(|row| row.stamp == stamp)
                 && let Some(position) = self.table.position_of(key)
@@ -106,14 +106,14 @@ impl Region {
                 } else if self.known.covers(stamp) || self.is_running(stamp.origin.life()) {
                     break;
                 } else {
-                    orphans.push(grave.clone());
+                    orphans.push(tombstone.clone());
                 }
             }
-            self.graves.pop_front();
+            self.tombstones.pop_front();
         }
         let stamps = orphans.iter().map(|orphan| orphan.entry.stamp);
         self.adopt_orphans(&stamps.map(|it| (it.origin, it.time)).collect());
-        self.graves.extend(orphans);
+        self.tombstones.extend(orphans);
         if dropped.is_empty() {
             return;
         }

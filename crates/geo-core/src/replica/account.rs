@@ -66,7 +66,7 @@ impl Accounts {
     }
 }
 
-/// What is on an account.
+/// An account's balance.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Balance {
     /// In all regions together, as far as is known here.
@@ -75,7 +75,7 @@ pub struct Balance {
     pub here: u64,
 }
 
-/// Why an account stays what it is.
+/// The reason for refusing an operation on an account.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AccountError {
     /// There is less on it.
@@ -118,7 +118,7 @@ impl Part {
         })
     }
 
-    /// What is left of what it took in itself; less than nothing where it lives on gifts.
+    /// Its deposits less its spending and grants. Negative if it has spent grants of others.
     fn rest(&self) -> i128 {
         let given: i128 = self.given.values().map(|&amount| i128::from(amount)).sum();
         i128::from(self.earned) - i128::from(self.spent) - given
@@ -126,7 +126,7 @@ impl Part {
 }
 
 impl Replica {
-    /// What is on an account.
+    /// An account's balance.
     #[must_use]
     pub fn balance(&self, account: &[u8]) -> Balance {
         let parts = self.parts(account);
@@ -136,11 +136,11 @@ impl Replica {
         }
     }
 
-    /// Whether something can be put on an account.
+    /// Checks that a deposit is possible.
     ///
     /// # Errors
     ///
-    /// Why not.
+    /// If the balance would overflow.
     pub fn can_earn(&self, account: &[u8], amount: u64) -> Result<(), AccountError> {
         let part = self.own_part(account);
         let total = self.balance(account).total;
@@ -152,7 +152,7 @@ impl Replica {
         }
     }
 
-    /// Puts something on an account.
+    /// Stamps a deposit.
     ///
     /// # Errors
     ///
@@ -177,7 +177,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// When this region can't; see [`AccountError`].
+    /// If this region cannot spend the amount: see [`AccountError`].
     pub fn spend(
         &mut self,
         wall_ms: u64,

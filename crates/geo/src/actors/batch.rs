@@ -7,12 +7,12 @@ use bytes::Bytes;
 use geo_core::{AccountError, Balance, KeyReused, Session};
 use thiserror::Error;
 
-/// A key that somebody watches has changed.
+/// A change to a watched key.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Event {
     /// The key.
     pub key: Bytes,
-    /// What it holds now.
+    /// Its current value.
     pub value: Option<Bytes>,
     /// It follows a write of this actor's own clients. There is one for each, also for one that came too late.
     pub is_own: bool,
@@ -23,9 +23,9 @@ pub struct Event {
 /// Some operations of one client, and where the answers go.
 #[derive(Debug)]
 pub struct Batch {
-    /// What the client has seen.
+    /// The client's session.
     pub session: Session,
-    /// What it wants, in order.
+    /// The operations, in order.
     pub operations: Vec<Operation>,
     /// One answer for each, and the session that they belong to.
     pub reply: Reply<Answers>,
@@ -34,7 +34,7 @@ pub struct Batch {
 /// The answers to a [`Batch`], unless it was refused as a whole.
 pub type Answers = Result<(Vec<Answer>, Session), Refusal>;
 
-/// What a client may want.
+/// A client operation.
 #[derive(Clone, Debug)]
 pub enum Operation {
     /// A key's value.
@@ -45,7 +45,7 @@ pub enum Operation {
     List(Bytes, Option<Bytes>, usize),
     /// More in a counter.
     Add(Bytes, i64),
-    /// What a counter comes to.
+    /// A counter's value.
     Count(Bytes),
     /// A member of a set, or not.
     Member(Bytes, Bytes, bool),
@@ -57,7 +57,7 @@ pub enum Operation {
     Spend(Bytes, u64, bool),
     /// From one account to another.
     Transfer(Bytes, Bytes, u64, bool),
-    /// What is on an account.
+    /// An account's balance.
     Balance(Bytes),
     /// One page of the names of counters, sets or accounts, after the given name.
     Names(Collection, Option<Bytes>),
@@ -74,22 +74,22 @@ pub enum Collection {
     Accounts,
 }
 
-/// What an operation came to.
+/// The result of an operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
     /// It is done.
     Done,
-    /// What a key holds.
+    /// A key's value.
     Value(Option<Bytes>),
     /// Keys and values, and whether more follow.
     Entries(Vec<(Bytes, Bytes)>, bool),
-    /// What a counter comes to.
+    /// A counter's value.
     Number(i64),
-    /// What is on an account.
+    /// An account's balance.
     Balance(Balance),
 }
 
-/// Why a batch was not executed.
+/// The reason for refusing a batch.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
     /// It was started a moment ago.
@@ -110,10 +110,10 @@ pub enum Refusal {
     /// The account can't.
     #[error(transparent)]
     Account(#[from] AccountError),
-    /// Nobody answers any more.
+    /// The region is stopping.
     #[error("the region is stopping")]
     Gone,
-    /// The actor has failed, and nobody knows whether it was done.
+    /// The actor panicked, so the outcome is unknown.
     #[error("the outcome is unknown: the actor failed")]
     Unknown,
     /// The region has not loaded the store, so the answer could be incomplete.
