@@ -214,9 +214,11 @@ fn tail(order: &Order, seller: &Party) -> String {
     let tracking = order.details.tracking.get(seller);
     let address = order.details.destination.as_deref();
     let field = |get: fn(&Address) -> &str| address.map_or("", get);
+    let is_discounted = order.lines_of(seller).any(|line| line.off > 0);
+    let coupon = order.coupon.as_deref().filter(|_| is_discounted);
     let cells = [
         order.currency.code(),
-        order.coupon.as_deref().unwrap_or_default(),
+        coupon.unwrap_or_default(),
         tracking.map_or("", |it| &it.carrier),
         tracking.map_or("", |it| &it.number),
         field(|it| &it.name),

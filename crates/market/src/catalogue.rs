@@ -200,6 +200,15 @@ impl Catalogue {
         self.known.read().variants(item)
     }
 
+    /// Returns an offer's product. An item without variants needs no further read.
+    pub(crate) async fn product(&self, offer: &Offer) -> Result<Product, Refusal> {
+        let variants = self.variants(&offer.item);
+        if variants.len() == 1 {
+            return Ok(vec![offer.clone()]);
+        }
+        self.offers(variants).await
+    }
+
     /// Returns the product of each item.
     pub(crate) async fn products(&self, items: &[Arc<Item>]) -> Result<Vec<Product>, Refusal> {
         let variants: Vec<_> = items.iter().map(|item| self.variants(item)).collect();

@@ -79,7 +79,7 @@ fn news_come_at_once_through_nginx() {
     browser.go(&buyer, &format!("{shop}/items/2"));
     browser.press(&buyer, "Put into the cart", 1);
     browser.see(&buyer, "Order now");
-    browser.fill(&buyer, &[("address", "1 Quay")]);
+    browser.fill(&buyer, &crate::shop::ADDRESS);
     browser.press(&buyer, "Order now", 1);
     browser.see(&news, "Anna bought 1 \u{d7} Lamp, 4 left");
 }

@@ -19,7 +19,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
         (output.status.code(), said, trouble)
     };
     // The shop is filled while it serves.
-    while !run(&["export"]).1.contains("Coffee grinder") {}
+    while !run(&["export"]).1.contains("CS-44") {}
 
     let table = "\u{feff}Prices of 2026;;;\r\nArtikel;Title;Price;Stock;Type\r\n\
                  1;Brass lamp;1.299,50;3;Lighting\r\n2;Desk;12;many;Others\r\n3;Chair;cheap;1;Others\r\n\
@@ -43,7 +43,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     assert_eq!(lines, expected);
     let exported = run(&["export"]).1;
     assert!(
-        exported.contains("Brass lamp,Others,1299.50,3,,Harbour Books\n"),
+        exported.contains("Brass lamp,Others,1299.50,3,,Harbour Books,,\n"),
         "{exported}"
     );
     assert!(exported.contains("Shelf,Others,20.00,0,"), "{exported}");
@@ -64,7 +64,7 @@ fn a_table_is_put_on_sale_and_what_is_wrong_is_named_with_its_cell() {
     fs::write(dir.path().join("all.csv"), &exported).unwrap();
     let again = run(&["import", "--seller", "Harbour Books", "all.csv"]);
     assert_eq!(again.0, Some(0), "{}", again.2);
-    assert_eq!(again.1, "0 new, 8 changed, 0 refused, 21 skipped\n");
+    assert_eq!(again.1, "0 new, 8 changed, 0 refused, 27 skipped\n");
     assert_eq!(run(&["export"]).1, exported);
     let (code, _, trouble) = run(&["import", "--seller", "nobody", "goods.csv"]);
     assert_eq!(code, Some(2));

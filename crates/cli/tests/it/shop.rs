@@ -3,6 +3,14 @@
 use crate::chromium::Chromium;
 use crate::market::{Process, free_address, kontiki};
 
+pub(crate) const ADDRESS: [(&str, &str); 5] = [
+    ("recipient", "Anna"),
+    ("address", "1 Quay"),
+    ("city", "Port"),
+    ("postal-code", "01234"),
+    ("country", "DE"),
+];
+
 pub(crate) fn serve(dir: &std::path::Path, market: &str, web: &str) -> Process {
     let words = ["serve", "--listen", market, "--web", web];
     let mut server = Process(kontiki(dir, &words).spawn().unwrap());
@@ -50,7 +58,7 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
         browser.go(&buyer, &format!("{shop}/items/1"));
         browser.press(&buyer, "Put into the cart", 1);
         browser.see(&buyer, "Order now");
-        browser.fill(&buyer, &[("address", "1 Quay")]);
+        browser.fill(&buyer, &ADDRESS);
         browser.press(&buyer, "Order now", 3);
         browser.see(&buyer, "It is yours.");
         browser.see(
@@ -73,4 +81,58 @@ fn people_sell_buy_once_and_hear_of_it_in_a_browser_while_the_server_is_killed()
     assert_eq!(browser.ask(&orders, count), 2);
     let heard = "[...document.querySelectorAll('#news li')].length";
     assert_eq!(browser.ask(&news, heard), 2, "each purchase is told once");
+}
+
+#[test]
+fn a_variant_is_bought_with_shipping_then_tracked_refunded_and_exported() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(mut browser) = Chromium::start(dir.path()) else {
+        return;
+    };
+    let (market, web) = (free_address(), free_address());
+    let words = ["demo", "--listen", &market, "--web", &web];
+    let mut server = Process(kontiki(dir.path(), &words).spawn().unwrap());
+    crate::market::Lines::of(&mut server).until("ready");
+    let shop = format!("http://{web}");
+    let follow = |browser: &mut Chromium, tab, selector: &str| {
+        let link = browser.ask(tab, &format!("document.querySelector('{selector}').href"));
+        browser.go(tab, link.as_str().unwrap());
+    };
+
+    let buyer = join(&mut browser, &shop, "Anna");
+    browser.go(&buyer, &format!("{shop}/?q=LS-M"));
+    follow(&mut browser, &buyer, ".card a");
+    browser.press(&buyer, "Put into the cart", 1);
+    browser.see(&buyer, "Choose a country");
+    browser.fill(&buyer, &ADDRESS);
+    browser.fill(&buyer, &[("coupon", "loom10")]);
+    browser.ask(
+        &buyer,
+        "document.querySelector('[name=pay][value=\"\"]').click()",
+    );
+    browser.press(&buyer, "Update total", 1);
+    browser.see(&buyer, "$62.50");
+    browser.press(&buyer, "Order now", 1);
+    browser.see(&buyer, "Pay $62.50 directly");
+
+    let admin = browser.person(&format!("{shop}/sign-in"));
+    browser.fill(&admin, &[("name", "admin"), ("password", "play money")]);
+    browser.press(&admin, "Sign in", 1);
+    browser.see(&admin, "Admin");
+    browser.go(&admin, &format!("{shop}/admin/orders"));
+    follow(&mut browser, &admin, "main .name");
+    browser.fill(&admin, &[("carrier", "Post"), ("number", "1Z")]);
+    browser.press(&admin, "I have sent it", 1);
+    browser.see(&admin, "Tracking: Post 1Z");
+    browser.fill(&admin, &[("amount", "2.50")]);
+    browser.press(&admin, "Make the refund", 2);
+    browser.see(&admin, "Total $60");
+
+    let export = kontiki(dir.path(), &["orders", "--market", &market]).output();
+    let csv = String::from_utf8(export.unwrap().stdout).unwrap();
+    assert_eq!(csv.lines().count(), 4, "{csv}");
+    assert!(
+        csv.contains(",LS-M,Linen shirt - M,1,64.00,6.40,57.60,USD,LOOM10,Post,1Z,"),
+        "{csv}"
+    );
 }

@@ -66,12 +66,11 @@ pub(super) fn category(text: &str) -> Option<Category> {
     }
 }
 
-/// Lists the names that a category cell can stand for, the most specific first: for
-/// `Clothing > Hats, Sale`, these are `Hats`, `Clothing` and `Sale`.
-pub(super) fn category_names(text: &str) -> impl Iterator<Item = &str> {
-    let paths = text.split(',').flat_map(|path| path.rsplit('>'));
-    let names = [text].into_iter().chain(paths).map(str::trim);
-    names.filter(|name| !name.is_empty() && !name.contains('>'))
+/// Lists the categories of a path such as `Clothing > Hats`, the most specific first.
+pub(super) fn category_names(path: &str) -> impl Iterator<Item = &str> {
+    let names = path.rsplit('>').map(str::trim);
+    // Shopify and WooCommerce both write this for no category.
+    names.filter(|name| !name.is_empty() && *name != "Uncategorized")
 }
 
 /// Elements that start or end a line.

@@ -383,14 +383,12 @@ impl Reader<'_> {
             .into_iter()
             .flatten();
         let texts: Vec<String> = texts.map(|text| self.decoded(text)).collect();
-        let mut names = texts.iter().flat_map(|text| cells::category_names(text));
-        let shop = &self.options.categories;
-        let own = if self.options.creates_categories {
-            // In other shops' exports a comma separates categories.
-            names.find(|name| !self.is_shop_export() || !name.contains(','))
-        } else {
-            names.find(|name| shop.iter().any(|known| is_same(known, name)))
-        };
+        // Only WooCommerce lists several categories. Elsewhere a comma is part of a name.
+        let is_separator = |c: char| c == ',' && is_woocommerce(self.row);
+        let paths = texts.iter().flat_map(|text| text.split(is_separator));
+        let is_known = |name: &&str| self.options.categories.iter().any(|it| is_same(it, name));
+        let mut names = paths.flat_map(cells::category_names);
+        let own = names.find(|name| self.options.creates_categories || is_known(name));
         if let Some(own) = own {
             return (Some(own.to_owned()), None);
         }

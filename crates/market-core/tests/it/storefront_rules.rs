@@ -436,7 +436,7 @@ fn import(market: &mut Market, text: &str, creates_category: bool) -> String {
 #[test]
 fn imports_create_variants_and_categories_and_match_rows_by_sku() {
     let shopify = "Handle,Title,Type,Option1 Value,Variant SKU,Variant Inventory Qty,Variant Price\n\
-                   shirt,Shirt,Tops,S,'001,1,40\nshirt,,,M,002,1,40\nshirt,,,L,002,1,44";
+                   shirt,Shirt,\"Tops, etc\",S,'001,1,40\nshirt,,,M,002,1,40\nshirt,,,L,002,1,44";
     let woo = "ID,Type,SKU,Name,Published,Stock,Regular price,Categories,Parent,Attribute 1 value(s)\n\
                1,variable,tee,Tee,1,,,\"Clothing > Tops, Sale\",,\"Red, Blue\"\n\
                2,variation,tee-r,Tee - Red,1,1,15,,tee,Red\n3,variation,,Tee,1,1,15,,tee,Blue\n\
@@ -454,21 +454,21 @@ fn imports_create_variants_and_categories_and_match_rows_by_sku() {
     let results = tables.map(|(text, creates)| import(&mut market, text, creates));
     expect![[r#"
         a repeated or overlong SKU is left out: line 4
-        1: Shirt - S | S | 001 | Tops | $40
-        2: Shirt - M | M | 002 | Tops | $40
-        3: Shirt - L | L |  | Tops | $44
+        1: Shirt - S | S | 001 | Tops, etc | $40
+        2: Shirt - M | M | 002 | Tops, etc | $40
+        3: Shirt - L | L |  | Tops, etc | $44
 
         4: Tee - Red | Red | tee-r | Tops | $15
         5: Tee - Blue | Blue |  | Tops | $15
         6: Cap |  | cap | Hats & caps | $9
 
         line 4, column "sku": "cap" stands in line 3 already
-        1: Shirt - S | S | 001 | Tops | $41
+        1: Shirt - S | S | 001 | Tops, etc | $41
         6: Cap |  | CAP | Hats & caps | $8
         line 5, column "sku": no item has the SKU none, and a new item needs a name
 
         6: Beanie |  | cap | Hats & caps | $8
-        1: Shirt - S | S | 001 | Tops | $42
+        1: Shirt - S | S | 001 | Tops, etc | $42
         line 4, column "sku": Shirt - M already has the SKU 002
 
     "#]]

@@ -12,7 +12,6 @@ use axum::http::request::Parts as RequestParts;
 use axum::response::Response;
 use market_core::coupon::{Coupon, Issued};
 use market_core::order::{Order, PartState, Pay};
-use market_core::report::Status;
 use market_core::sale::{Sale, Todo};
 use market_core::words::{Terms, edit_terms, set_terms};
 use market_core::{Draft, Party, Refusal};
@@ -231,7 +230,7 @@ fn part_lines(part: &Part, seller: &Party) -> Markup {
     html! {
         div {
             p { a.name href=(order::link(buyer, &order.id)) { (order.id.as_str()) } " for " bdi { (buyer.name()) } ", " (date(order.at))
-                " " (order::badge(Status::of(order, seller)))
+                " " (order::badge(order, seller))
             }
             ul {
                 @for line in order.lines_of(seller) {

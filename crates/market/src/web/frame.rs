@@ -145,7 +145,7 @@ impl Frame {
             header.top {
                 a.brand href="/" { (sail()) bdi { (settings.name) } }
                 form.search action="/" role="search" {
-                    input type="search" name="q" value=(self.searched) placeholder="Search everything"
+                    input type="search" name="q" value=(self.searched) placeholder="Search"
                         aria-label="Search" maxlength="200" dir="auto";
                     button { "Search" }
                 }

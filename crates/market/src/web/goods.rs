@@ -233,10 +233,7 @@ impl Site {
         };
         let (item, listing) = (&offer.item, offer.listing());
         let catalogue = &self.shop.catalogue;
-        let variants = catalogue
-            .products(std::slice::from_ref(item))
-            .await?
-            .concat();
+        let variants = catalogue.product(&offer).await?;
         let settings = catalogue.settings();
         let rates = self.shop.records.get::<Rates>(&item.seller).await?;
         let category = settings.categories.name(listing.category_of(item));

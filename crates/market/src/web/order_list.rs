@@ -113,7 +113,7 @@ fn row(buyer: &Party, order: &Order, filter: &Filter) -> Markup {
     let total = sellers.iter().map(|it| order.refundable(it).minor).sum();
     let lines = sellers.iter().flat_map(|seller| order.lines_of(seller));
     let lines = lines.map(|line| format!("{} \u{d7} {}", line.quantity, line.name));
-    let has = |status: &Status| sellers.iter().any(|it| Status::of(order, it) == *status);
+    let with = |status| sellers.iter().find(|it| Status::of(order, it) == status);
     html! {
         li {
             div {
@@ -121,7 +121,7 @@ fn row(buyer: &Party, order: &Order, filter: &Filter) -> Markup {
                 p.clip dir="auto" { (Vec::from_iter(lines).join(" \u{b7} ")) }
                 p.quiet.small { (date(order.at)) }
             }
-            p { @for status in Status::ALL.into_iter().filter(has) { (badge(status)) " " } }
+            p { @for seller in Status::ALL.into_iter().filter_map(with) { (badge(order, seller)) " " } }
             p.price { (Money::new(total, order.currency).to_string()) }
         }
     }

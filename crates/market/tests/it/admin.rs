@@ -257,6 +257,46 @@ async fn buy_with_shipping(shop: &mut Browser, anna: &mut Browser) -> String {
     number
 }
 
+async fn check_refunds_and_export(
+    market: &Running,
+    mut admin: Browser,
+    mut shop: Browser,
+    mut anna: Browser,
+) {
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let path = format!("/payments/bank/refunds?at={now}");
+    let owed = anna.send("GET", &path, &signed(&path), "").await.text;
+    let owed: Vec<Value> = serde_json::from_str(&owed).unwrap();
+    assert_eq!(
+        Vec::from_iter(owed.iter().map(|it| &it["amount"]["minor"])),
+        [1_000, 1_600]
+    );
+
+    let csv = admin.get("/admin/orders?csv=yes").await.text;
+    let amounts = Vec::from_iter(csv.lines().filter_map(|row| row.split(',').nth(13)));
+    assert_eq!(amounts, ["amount", "20.00", "6.00", "-10.00", "-16.00"]);
+    assert!(
+        csv.contains(",Post,1Z,'=Anna,1 Quay,,Port,,01234,DE,"),
+        "{csv}"
+    );
+    assert_eq!(shop.get("/desk/orders?csv=yes").await.text, csv);
+    assert_eq!(
+        anna.get("/desk/orders?csv=yes").await.text.lines().count(),
+        1
+    );
+    let mut office = market::client::office(&market.address).unwrap();
+    let mut chunks = office
+        .orders(OrdersRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    let mut streamed = String::new();
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        streamed += &chunk.csv;
+    }
+    assert_eq!(streamed, csv);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
     let dir = tempfile::tempdir().unwrap();
@@ -317,38 +357,7 @@ async fn an_order_is_charged_shipping_tracked_refunded_in_parts_and_exported() {
     );
     assert_shows(&shop.get("/items/1").await, "5 left");
 
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let path = format!("/payments/bank/refunds?at={now}");
-    let owed = anna.send("GET", &path, &signed(&path), "").await.text;
-    let owed: Vec<Value> = serde_json::from_str(&owed).unwrap();
-    assert_eq!(
-        Vec::from_iter(owed.iter().map(|it| &it["amount"]["minor"])),
-        [1_000, 1_600]
-    );
-
-    let csv = admin.get("/admin/orders?csv=yes").await.text;
-    let amounts = Vec::from_iter(csv.lines().filter_map(|row| row.split(',').nth(13)));
-    assert_eq!(amounts, ["amount", "20.00", "6.00", "-10.00", "-16.00"]);
-    assert!(
-        csv.contains(",Post,1Z,'=Anna,1 Quay,,Port,,01234,DE,"),
-        "{csv}"
-    );
-    assert_eq!(shop.get("/desk/orders?csv=yes").await.text, csv);
-    assert_eq!(
-        anna.get("/desk/orders?csv=yes").await.text.lines().count(),
-        1
-    );
-    let mut office = market::client::office(&market.address).unwrap();
-    let mut chunks = office
-        .orders(OrdersRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    let mut streamed = String::new();
-    while let Some(chunk) = chunks.message().await.unwrap() {
-        streamed += &chunk.csv;
-    }
-    assert_eq!(streamed, csv);
+    check_refunds_and_export(&market, admin, shop, anna).await;
     market.assert_sound().await;
     market.stop().await;
 }

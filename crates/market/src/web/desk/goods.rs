@@ -198,10 +198,7 @@ impl Site {
     ) -> Page {
         let (offer, catalogue) = (self.editable(member, id).await?, &self.shop.catalogue);
         let item = &offer.item;
-        let all = catalogue
-            .products(std::slice::from_ref(item))
-            .await?
-            .concat();
+        let all = catalogue.product(&offer).await?;
         let shelf = self.shop.records.get::<goods::Shelf>(&id).await?;
         let stock = shelf.map_or(0, |shelf| shelf.stock);
         let (goods, listing) = (

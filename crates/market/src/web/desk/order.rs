@@ -177,9 +177,11 @@ impl Site {
     }
 }
 
-/// A status as a coloured label.
-pub(in crate::web) fn badge(status: Status) -> Markup {
-    html! { span.tag.(status.name()) { (status.name()) } }
+/// The status of a seller's part, as a coloured label.
+pub(in crate::web) fn badge(order: &Order, seller: &Party) -> Markup {
+    let status = Status::of(order, seller);
+    let is_partial = status == Status::Refunded && order.refundable(seller).minor > 0;
+    html! { span.tag.(status.name()) { @if is_partial { "partly " } (status.name()) } }
 }
 
 fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup {
@@ -202,7 +204,7 @@ fn part(buyer: &Party, order: &Order, seller: &Party, typed: &Fields) -> Markup 
             .all(|it| order.returned(it.item) == it.quantity);
     html! {
         section.part {
-            h2 { bdi { (seller.name()) } " " (badge(status)) }
+            h2 { bdi { (seller.name()) } " " (badge(order, seller)) }
             ul.lines {
                 @for line in order.lines_of(seller) {
                     li {

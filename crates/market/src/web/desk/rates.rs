@@ -72,7 +72,7 @@ impl Site {
             }
             @for (id, rate) in &rates {
                 details.part open[edited == Some(*id)] {
-                    summary { (describe(rate)) }
+                    summary { (describe(rate, &rates)) }
                     @if rate.price.currency != currency { p.out { "Applies only to items in " (rate.price.currency.code()) "." } }
                     (form(Some((*id, rate)), if edited == Some(*id) { typed } else { &none }, currency))
                 }
@@ -134,8 +134,9 @@ fn form(stored: Option<(u64, &Rate)>, typed: &Fields, currency: Currency) -> Mar
     }
 }
 
-fn describe(rate: &Rate) -> Markup {
+fn describe(rate: &Rate, all: &[(u64, Rate)]) -> Markup {
     let money = |minor| Money::new(minor, rate.price.currency).to_string();
+    let is_worldwide = all.iter().all(|(_, it)| it.countries.is_empty());
     let names: Vec<&str> = rate.countries.iter().map(Country::name).collect();
     html! {
         strong { bdi { (rate.name) } } ": "
@@ -145,7 +146,7 @@ fn describe(rate: &Rate) -> Markup {
         " "
         span.quiet title=[(names.len() > NAMED_MAX).then(|| names.join(", "))] {
             @match names.len() {
-                0 => "(any other country)",
+                0 => @if is_worldwide { "(worldwide)" } @else { "(any other country)" },
                 1..=NAMED_MAX => { "(" (names.join(", ")) ")" },
                 count => { "(" (count) " countries)" },
             }
@@ -159,7 +160,7 @@ pub(in crate::web) fn summary(rates: &Rates) -> Markup {
         @if !rates.list.is_empty() {
             details.rates {
                 summary { "Shipping rates" }
-                ul { @for (_, rate) in &rates.list { li { (describe(rate)) } } }
+                ul { @for (_, rate) in &rates.list { li { (describe(rate, &rates.list)) } } }
             }
         }
     }
