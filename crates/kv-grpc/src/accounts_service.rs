@@ -131,9 +131,7 @@ impl AccountsService {
         let code = match error {
             UserError::Execute(error) => return status::of_execute(*error, &self.handle),
             UserError::Read(error) => return status::of_read(*error, &self.handle),
-            UserError::Name | UserError::Unmatched(_) | UserError::Rule { .. } => {
-                Code::InvalidArgument
-            }
+            UserError::Invalid(_) => Code::InvalidArgument,
             UserError::Exists => Code::AlreadyExists,
             UserError::Missing => Code::NotFound,
             UserError::DefaultUser | UserError::NoAdministrator => Code::FailedPrecondition,

@@ -15,10 +15,8 @@ use accounts::rules::User;
 use kv_core::SystemRecords;
 use listen::{Identity, Reach, is_here};
 use parking_lot::RwLock;
+use passwords::{Attempt, Busy, Passwords, Proofs, sha256};
 use tokio::sync::watch;
-
-use crate::accounts::passwords::{Attempt, Busy, Passwords, sha256};
-use crate::accounts::proofs::Proofs;
 
 /// What the names of users' records begin with.
 pub(crate) const PREFIX: &[u8] = b"user/";

@@ -13,12 +13,12 @@ use group_core::Outcome;
 use kv_core::{Batch, ClockReport};
 use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
 use parking_lot::{Mutex, RwLock};
+use passwords::Proofs;
 use raft::{Pulse, Zone};
 use stdx::{GroupId, Instant, NodeId};
 use tokio::runtime;
 use tokio::sync::watch;
 
-use crate::accounts::Proofs;
 use crate::clock;
 use crate::error::{AdminError, ExecuteError};
 use crate::features::Features;

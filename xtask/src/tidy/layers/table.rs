@@ -288,7 +288,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-node",
-        uses: &[
+        uses: &["passwords", 
             "accounts",
             "base64",
             "bytes",
