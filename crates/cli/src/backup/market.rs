@@ -132,7 +132,7 @@ pub(crate) async fn restore(args: RestoreArgs) -> Result<ExitCode> {
         () = signals.asked() => Err(anyhow!("interrupted")),
     };
     let closed = store.close().await;
-    filled.and(closed.map_err(Into::into)).with_context(|| {
+    filled.and_then(|()| Ok(closed?)).with_context(|| {
         let message = format!("no market was restored into {}", dir.display());
         Hint::new(message, "remove that directory before you try again")
     })?;
