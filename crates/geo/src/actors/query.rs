@@ -1,6 +1,7 @@
 //! The actors that answer clients, each from its own replica.
 
 mod idempotency;
+mod read;
 mod transaction;
 mod waiting;
 
@@ -12,15 +13,13 @@ use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
     Access, AccountError, Applied, Change, Down, GAP, Identity, Key, LostWrites, Moment, Record,
-    Replica, Row, Session, Share, Space, Time, Up, member,
+    Replica, Session, Share, Space, Time, Up, member,
 };
 use parking_lot::Mutex;
 use stdx::Instant;
 use tokio::sync::mpsc;
 
-use crate::actors::{
-    Answer, Answers, Batch, Collection, Event, HubMessage, Journal, Operation, Refusal, Wall,
-};
+use crate::actors::{Answer, Answers, Batch, Event, HubMessage, Journal, Operation, Refusal, Wall};
 use idempotency::outcome_of;
 pub(crate) use transaction::Mode;
 pub use transaction::Transaction;
@@ -38,10 +37,6 @@ const GATHERED_BYTES_MAX: usize = 32 << 20;
 
 /// Writes that wait to be told to the region; then new ones are refused.
 const UNSENT_MAX: usize = 1 << 21;
-
-/// One page of a list.
-const PAGE_KEYS: usize = 10_000;
-const PAGE_BYTES: usize = 2 << 20;
 
 /// After so long a region that still lacks coins may ask the others again.
 pub const WISH_AGAIN: Duration = Duration::from_secs(1);
@@ -364,70 +359,6 @@ impl Query {
         let row = self.replica.table().row(key.space, &key.name);
         let value = row.and_then(|row| row.to_value());
         tell_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
-    }
-
-    fn read(&self, operation: Operation, session: &mut Session) -> Answer {
-        let replica = &self.replica;
-        let mut see = |row: &Row<'_>| {
-            session.seen.raise(row.stamp.origin, row.stamp.time);
-        };
-        match operation {
-            Operation::Get(key) => {
-                let row = replica.row(&key).inspect(&mut see);
-                Answer::Value(row.and_then(|row| row.to_value()))
-            }
-            Operation::List(prefix, after, limit) => {
-                let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
-                let (mut page, mut bytes) = (Vec::new(), 0);
-                for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
-                    if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
-                        return Answer::Entries(page, true);
-                    }
-                    see(&row);
-                    bytes += row.name.len() + value.len();
-                    page.push((row.to_name(), value));
-                }
-                Answer::Entries(page, false)
-            }
-            Operation::Members(set, after) => {
-                let (mut page, mut bytes) = (Vec::new(), 0);
-                for (name, row) in replica.member_rows(&set, after.as_deref()) {
-                    if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
-                        return Answer::Entries(page, true);
-                    }
-                    see(&row);
-                    bytes += name.len();
-                    page.push((Bytes::copy_from_slice(name), Bytes::new()));
-                }
-                Answer::Entries(page, false)
-            }
-            Operation::Names(collection, after) => self.names(collection, after.as_deref()),
-            Operation::Count(counter) => Answer::Number(replica.count(&counter)),
-            Operation::Balance(account) => Answer::Balance(replica.balance(&account)),
-            Operation::Put(..)
-            | Operation::Add(..)
-            | Operation::Member(..)
-            | Operation::Deposit(..)
-            | Operation::Spend(..)
-            | Operation::Transfer(..) => unreachable!("writes were stamped before"),
-        }
-    }
-
-    fn names(&self, collection: Collection, after: Option<&[u8]>) -> Answer {
-        let space = match collection {
-            Collection::Counters => Space::Count,
-            Collection::Sets => Space::Member,
-            Collection::Accounts => Space::Account,
-        };
-        let (mut page, mut bytes) = (Vec::new(), 0);
-        for name in self.replica.names(space, after) {
-            if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
-                return Answer::Entries(page, true);
-            }
-            bytes += name.len();
-            page.push((name, Bytes::new()));
-        }
-        Answer::Entries(page, false)
     }
 
     /// Hands the gathered writes to the disk as one record.

@@ -1,0 +1,76 @@
+//! Reads of the native protocol.
+
+use bytes::Bytes;
+use geo_core::{Row, Session, Space};
+
+use crate::actors::{Answer, Collection, Operation, Query};
+
+/// One page of a list.
+const PAGE_KEYS: usize = 10_000;
+const PAGE_BYTES: usize = 2 << 20;
+
+impl Query {
+    pub(super) fn read(&self, operation: Operation, session: &mut Session) -> Answer {
+        let replica = &self.replica;
+        let mut see = |row: &Row<'_>| {
+            session.seen.raise(row.stamp.origin, row.stamp.time);
+        };
+        match operation {
+            Operation::Get(key) => {
+                let row = replica.row(&key).inspect(&mut see);
+                Answer::Value(row.and_then(|row| row.to_value()))
+            }
+            Operation::List(prefix, after, limit) => {
+                let rows = (replica.table()).rows(Space::Value, &prefix, after.as_deref());
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                for (row, value) in rows.filter_map(|row| Some((row, row.to_value()?))) {
+                    if page.len() == limit.min(PAGE_KEYS) || bytes >= PAGE_BYTES {
+                        return Answer::Entries(page, true);
+                    }
+                    see(&row);
+                    bytes += row.name.len() + value.len();
+                    page.push((row.to_name(), value));
+                }
+                Answer::Entries(page, false)
+            }
+            Operation::Members(set, after) => {
+                let (mut page, mut bytes) = (Vec::new(), 0);
+                for (name, row) in replica.member_rows(&set, after.as_deref()) {
+                    if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+                        return Answer::Entries(page, true);
+                    }
+                    see(&row);
+                    bytes += name.len();
+                    page.push((Bytes::copy_from_slice(name), Bytes::new()));
+                }
+                Answer::Entries(page, false)
+            }
+            Operation::Names(collection, after) => self.names(collection, after.as_deref()),
+            Operation::Count(counter) => Answer::Number(replica.count(&counter)),
+            Operation::Balance(account) => Answer::Balance(replica.balance(&account)),
+            Operation::Put(..)
+            | Operation::Add(..)
+            | Operation::Member(..)
+            | Operation::Deposit(..)
+            | Operation::Spend(..)
+            | Operation::Transfer(..) => unreachable!("writes were stamped before"),
+        }
+    }
+
+    fn names(&self, collection: Collection, after: Option<&[u8]>) -> Answer {
+        let space = match collection {
+            Collection::Counters => Space::Count,
+            Collection::Sets => Space::Member,
+            Collection::Accounts => Space::Account,
+        };
+        let (mut page, mut bytes) = (Vec::new(), 0);
+        for name in self.replica.names(space, after) {
+            if page.len() == PAGE_KEYS || bytes >= PAGE_BYTES {
+                return Answer::Entries(page, true);
+            }
+            bytes += name.len();
+            page.push((name, Bytes::new()));
+        }
+        Answer::Entries(page, false)
+    }
+}
