@@ -127,16 +127,17 @@ impl Failures {
             .is_some_and(|at| at.elapsed() < FAILURE_LASTS)
     }
 
-    /// Takes the outcome of a write, and logs the start and the end of a series of failures.
+    /// Takes the outcome of a write, and logs the start and the end of a series of failures. One
+    /// success does not end it: on a full disk, small writes still fit while large ones fail.
     fn note(&self, outcome: &Result<(), Arc<str>>) {
-        let now = outcome.is_err().then(Instant::now);
-        let before = core::mem::replace(&mut *self.last.lock(), now);
-        self.count
-            .fetch_add(outcome.is_err().into(), Ordering::Relaxed);
-        match (before, outcome) {
-            (None, Err(error)) => tracing::warn!("cannot write the log, so writes fail: {error}"),
-            (Some(_), Ok(())) => tracing::info!("the log can be written again"),
-            _ => {}
+        let mut last = self.last.lock();
+        if let Err(error) = outcome {
+            self.count.fetch_add(1, Ordering::Relaxed);
+            if last.replace(Instant::now()).is_none() {
+                tracing::warn!("cannot write the log, so writes fail: {error}");
+            }
+        } else if last.take_if(|at| at.elapsed() >= FAILURE_LASTS).is_some() {
+            tracing::info!("the log can be written again");
         }
     }
 }
@@ -415,12 +416,15 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_reported_until_one_succeeds() {
+    fn a_failed_write_is_reported_while_it_is_recent() {
         let failures = Failures::default();
         failures.note(&Err("no space left on device".into()));
         assert_eq!((failures.is_recent(), failures.count()), (true, 1));
         failures.note(&Ok(()));
-        assert_eq!((failures.is_recent(), failures.count()), (false, 1));
+        assert_eq!((failures.is_recent(), failures.count()), (true, 1));
+        *failures.last.lock() = Instant::now().checked_sub(FAILURE_LASTS);
+        failures.note(&Ok(()));
+        assert_eq!((*failures.last.lock(), failures.count()), (None, 1));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A geo store in production: TLS and users on every port, backups, and a full disk.
 
 use std::fs;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
@@ -146,13 +146,14 @@ fn a_running_region_is_backed_up_and_restored() {
 
 #[test]
 fn a_full_disk_is_reported_and_writes_resume_when_there_is_room() {
-    let Some(disk) = SmallDisk::mount("size=48m") else {
+    // The log takes 64 MiB at the start, and then 128 MiB more.
+    let Some(disk) = SmallDisk::mount("size=224m") else {
         return;
     };
     let (root, port) = (tempfile::tempdir().unwrap(), free_ports(4));
     let (log, ballast) = (root.path().join("log"), disk.path().join("ballast"));
     let _region = serve(&disk.path().join("eu"), &log, port, "");
-    fs::write(&ballast, vec![1; 48 << 20]).unwrap_err();
+    io::copy(&mut io::repeat(1), &mut fs::File::create(&ballast).unwrap()).unwrap_err();
     let value = "v".repeat(1 << 20);
     let write = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1048576\r\n{value}\r\nINCR n\r\nQUIT\r\n");
     let mut acknowledged = 0;
