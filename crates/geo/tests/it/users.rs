@@ -58,6 +58,40 @@ async fn permissions_apply_to_redis_clients() {
     assert_eq!(bob.next().await, None);
 }
 
+async fn account_calls(client: &Client, name: &'static str) -> [Code; 4] {
+    let (account, amount) = (|| bytes::Bytes::from(name), 1);
+    let (source, target) = ("bob:1".into(), account());
+    let mut stub = client.signed_stub().unwrap();
+    [
+        code(
+            stub.deposit(pb::DepositRequest {
+                account: account(),
+                amount: 9,
+            })
+            .await,
+        ),
+        code(
+            stub.spend(pb::SpendRequest {
+                account: account(),
+                amount,
+            })
+            .await,
+        ),
+        code(
+            stub.transfer(pb::TransferRequest {
+                source,
+                target,
+                amount,
+            })
+            .await,
+        ),
+        code(
+            stub.balance(pb::BalanceRequest { account: account() })
+                .await,
+        ),
+    ]
+}
+
 #[tokio::test]
 async fn permissions_apply_to_every_native_call() {
     let region = start("eu", &[], None).await;
@@ -72,9 +106,8 @@ async fn permissions_apply_to_every_native_call() {
     let bob = signed(&region, "bob", "b");
     let mut stub = bob.signed_stub().unwrap();
     for (name, expected) in [("bob:1", Code::Ok), ("other", Code::PermissionDenied)] {
-        let (key, amount) = (|| bytes::Bytes::from(name), 1);
-        let (account, counter, set) = (key, key, key);
-        let (source, target) = ("bob:1".into(), key());
+        let key = || bytes::Bytes::from(name);
+        let (counter, set) = (key, key);
         let operation = Some(pb::operation::Operation::Delete(key()));
         let operations = vec![pb::Operation { operation }];
         let batch = tokio_stream::iter([pb::PipelineRequest {
@@ -110,32 +143,6 @@ async fn permissions_apply_to_every_native_call() {
                 .await,
             ),
             code(
-                stub.deposit(pb::DepositRequest {
-                    account: account(),
-                    amount: 9,
-                })
-                .await,
-            ),
-            code(
-                stub.spend(pb::SpendRequest {
-                    account: account(),
-                    amount,
-                })
-                .await,
-            ),
-            code(
-                stub.transfer(pb::TransferRequest {
-                    source,
-                    target,
-                    amount,
-                })
-                .await,
-            ),
-            code(
-                stub.balance(pb::BalanceRequest { account: account() })
-                    .await,
-            ),
-            code(
                 stub.pipeline(batch)
                     .await
                     .unwrap()
@@ -144,7 +151,8 @@ async fn permissions_apply_to_every_native_call() {
                     .await,
             ),
         ];
-        assert_eq!(codes, [expected; 13], "{name}");
+        assert_eq!(codes, [expected; 9], "{name}");
+        assert_eq!(account_calls(&bob, name).await, [expected; 4], "{name}");
     }
 }
 
