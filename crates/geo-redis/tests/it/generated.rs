@@ -74,7 +74,7 @@ fn a_pipeline_has_the_replies_of_its_commands_run_one_by_one() {
 #[test]
 fn every_request_gets_exactly_one_reply() {
     let words = "a b 0 1 -1 3 9223372036854775807 -9223372036854775808 EX PXAT KEEPTTL PERSIST NX \
-                 GT MATCH COUNT TYPE * AUTH SETNAME default get acl lib-name @all é";
+                 GT MATCH COUNT TYPE * AUTH SETNAME default get acl lib-name @all \u{e9}";
     let words: Vec<&str> = words.split(' ').collect();
     let (mut random, mut region) = (Prng::from_seed(1), Region::new(0));
     for ms in 0..30_000 {
