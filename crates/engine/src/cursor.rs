@@ -11,7 +11,7 @@ use kv_core::SLOT_COUNT;
 
 /// Bits of the hash in a cursor; 14 more name the slot, and the sign bit stays clear
 /// for clients that read cursors as signed.
-pub(crate) const ORDER_BITS: u32 = 49;
+pub(crate) const ORDER_BITS: u32 = kv_core::slot::CURSOR_ORDER_BITS;
 
 /// The seed of the hash. A constant: cursors travel between replicas.
 const SEED: u64 = 0x6b6f_6e74_696b_6931;

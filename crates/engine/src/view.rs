@@ -439,6 +439,10 @@ impl View for ReadView<'_> {
         }))
     }
 
+    fn borrow(&self, key: &[u8]) -> Result<Option<(Meta, Cow<'_, [u8]>)>, EngineError> {
+        Ok(self.get(key)?.map(|found| (found.meta, found.value)))
+    }
+
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         self.list(query)
     }

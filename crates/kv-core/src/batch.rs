@@ -18,16 +18,19 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::codec::{
-    DecodeError, TRANSACTION, encode_put, put_compares, put_fence, put_name, put_number,
-};
+use crate::codec::fence::put_fence;
+use crate::codec::once::put_name;
+use crate::codec::transaction::put_compares;
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::lock::Fence;
 use crate::once::RequestName;
+use crate::opcode::TRANSACTION;
 use crate::reply::Reply;
 use crate::time::Stamp;
 use crate::transaction::Compare;
+use crate::types::strings::encode_put;
+use crate::wire::{DecodeError, put_number};
 
 /// The version of the format of batches and replies between nodes.
 pub const FORMAT_VERSION: u8 = 1;

@@ -5,17 +5,18 @@
 //! the log and the table.
 //!
 //! Every command in the log, even a read-only one, takes exactly one position and yields exactly
-//! one [`crate::Reply`].
+//! one [`crate::Reply`]. The modules of [`crate::types`] describe each data command.
 
 use crate::listing::ListQuery;
 use crate::lock::{Fenced, LockCommand};
-use crate::matching::Match;
 use crate::once::Once;
+pub use crate::options::{Condition, Deadline, Expiry};
 use crate::restore::Restore;
-use crate::shards::{Part, PartStep, Shift, ShiftStep};
-use crate::system::{SHARDS, SystemChange};
+use crate::shards::{Part, Shift};
+use crate::slot_set::SlotSet;
+use crate::system::SystemChange;
 use crate::transaction::Transaction;
-use crate::view::ShardRead;
+use crate::types::strings::StringCommand;
 
 /// One operation, applied at one position of the log.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -173,175 +174,25 @@ pub enum Command<'a> {
     },
     /// Reads a consistent snapshot; answered only from a view. Reply: see [`ShardRead`].
     Read(Box<ShardRead<'a>>),
+    /// A string command that has no variant of its own. Reply: see [`StringCommand`].
+    String(StringCommand<'a>),
 }
 
-impl<'a> Command<'a> {
-    /// The key that the command is about, or the first of several.
-    #[inline]
-    #[must_use]
-    pub fn first_key(&self) -> Option<&'a [u8]> {
-        match self {
-            Self::Put(put) => Some(put.key),
-            Self::Get { key }
-            | Self::Look { key, .. }
-            | Self::Append { key, .. }
-            | Self::SetRange { key, .. }
-            | Self::DeleteIf { key, .. }
-            | Self::Increment { key, .. }
-            | Self::IncrementFloat { key, .. }
-            | Self::GetDelete { key }
-            | Self::GetExpire { key, .. }
-            | Self::Expire { key, .. }
-            | Self::Persist { key }
-            | Self::Rename { source: key, .. } => Some(key),
-            Self::Transaction(transaction) => transaction.first_key(),
-            Self::Once(once) => once.command.first_key(),
-            Self::Fenced(fenced) => fenced.command.first_key(),
-            Self::Delete { keys } => keys.first().copied(),
-            Self::MultiPut { pairs, .. } => pairs.first().map(|(key, _)| *key),
-            Self::List(_)
-            | Self::Count
-            | Self::Scan { .. }
-            | Self::Keys { .. }
-            | Self::Read(_)
-            | Self::Lock(_)
-            | Self::Clear
-            | Self::System(_)
-            | Self::Shift(_)
-            | Self::Part(_)
-            | Self::Tick
-            | Self::Restore(_) => None,
-        }
-    }
-
-    /// Calls back for every key that the command names, some perhaps more than once.
-    pub fn for_each_key(&self, see: &mut dyn FnMut(&'a [u8])) {
-        match self {
-            Self::Delete { keys } => keys.iter().for_each(|key| see(key)),
-            Self::MultiPut { pairs, .. } => pairs.iter().for_each(|(key, _)| see(key)),
-            Self::Rename { source, target, .. } => {
-                see(source);
-                see(target);
-            }
-            Self::Transaction(transaction) => {
-                let compares = transaction.compares.iter();
-                compares.for_each(|compare| see(compare.key));
-                let commands = transaction.then.iter().chain(&transaction.otherwise);
-                commands.for_each(|command| command.for_each_key(see));
-            }
-            Self::Once(once) => once.command.for_each_key(see),
-            Self::Fenced(fenced) => fenced.command.for_each_key(see),
-            other => other.first_key().into_iter().for_each(see),
-        }
-    }
-
-    /// Whether the command only looks.
-    #[must_use]
-    pub const fn is_read(&self) -> bool {
-        matches!(
-            self,
-            Self::Get { .. }
-                | Self::Look { .. }
-                | Self::List(_)
-                | Self::Count
-                | Self::Scan { .. }
-                | Self::Keys { .. }
-                | Self::Read(_)
-                | Self::Tick
-        )
-    }
-
-    /// Whether a view can answer the command: it is a read, or a transaction of reads.
-    #[must_use]
-    pub fn is_read_only(&self) -> bool {
-        match self {
-            Self::Transaction(transaction) => transaction.commands().all(Self::is_read),
-            other => other.is_read(),
-        }
-    }
-
-    /// Whether the command, or a command inside it, reads or deletes keys that it does not name.
-    #[must_use]
-    pub fn is_keyspace_wide(&self) -> bool {
-        match self {
-            Self::List(_) | Self::Count | Self::Keys { .. } | Self::Read(_) | Self::Clear => true,
-            Self::Transaction(transaction) => transaction.commands().any(Self::is_keyspace_wide),
-            Self::Once(once) => once.command.is_keyspace_wide(),
-            Self::Fenced(fenced) => fenced.command.is_keyspace_wide(),
-            _ => false,
-        }
-    }
-
-    /// Whether the command takes no room for data: it looks, removes, holds what is held, ends what was begun, or has
-    /// slots leave.
-    #[must_use]
-    pub fn adds_nothing(&self) -> bool {
-        match self {
-            Self::Delete { .. }
-            | Self::DeleteIf { .. }
-            | Self::GetDelete { .. }
-            | Self::Clear
-            | Self::Lock(LockCommand::Renew { .. } | LockCommand::Release { .. }) => true,
-            Self::Fenced(fenced) => fenced.command.adds_nothing(),
-            // Its saved reply expires.
-            Self::Once(once) => once.command.adds_nothing(),
-            Self::Transaction(it) => it.then.iter().chain(&it.otherwise).all(Self::adds_nothing),
-            Self::Shift(shift) => !matches!(
-                shift.step,
-                ShiftStep::Open { .. } | ShiftStep::Records { .. }
-            ),
-            Self::Part(part) => match &part.step {
-                PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } => part
-                    .then
-                    .iter()
-                    .chain(&part.otherwise)
-                    .all(Self::adds_nothing),
-                _ => true,
-            },
-            Self::System(change) => change
-                .writes
-                .iter()
-                .all(|(name, _)| name.starts_with(SHARDS)),
-            other => other.is_read(),
-        }
-    }
-
-    /// The keys that the command may change, whatever they hold. What expires because time goes
-    /// on isn't among them.
-    #[must_use]
-    pub fn changes(&self) -> Changes<'a> {
-        match self {
-            Self::Get { .. }
-            | Self::Look { .. }
-            | Self::List(_)
-            | Self::Count
-            | Self::Scan { .. }
-            | Self::Keys { .. }
-            | Self::Read(_)
-            | Self::Lock(_)
-            | Self::System(_)
-            | Self::Tick => Changes::Keys(Vec::new()),
-            Self::Transaction(transaction) => transaction.changes(),
-            Self::Once(once) => once.command.changes(),
-            Self::Fenced(fenced) => fenced.command.changes(),
-            Self::Put(put) => Changes::Keys(vec![put.key]),
-            Self::Append { key, .. }
-            | Self::SetRange { key, .. }
-            | Self::DeleteIf { key, .. }
-            | Self::Increment { key, .. }
-            | Self::IncrementFloat { key, .. }
-            | Self::GetDelete { key }
-            | Self::GetExpire { key, .. }
-            | Self::Expire { key, .. }
-            | Self::Persist { key } => Changes::Keys(vec![*key]),
-            Self::Rename { source, target, .. } => Changes::Keys(vec![*source, *target]),
-            Self::Delete { keys } => Changes::Keys(keys.clone()),
-            Self::MultiPut { pairs, .. } => {
-                Changes::Keys(pairs.iter().map(|(key, _)| *key).collect())
-            }
-            Self::Clear | Self::Shift(_) | Self::Part(_) | Self::Restore(_) => Changes::Everything,
-        }
-    }
+/// One group's share of a read that spans groups.
+///
+/// Reply: a `Transaction` of `Version` (the applied index), `Value` (the stamp) and one reply per
+/// read. A validation is answered with `Ok` if nothing was applied since, else with the `Value` of
+/// the current stamp.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ShardRead<'a> {
+    /// The transaction whose locks the reader holds; empty for an optimistic read.
+    pub holder: &'a [u8],
+    /// The slots that keyspace-wide reads cover. The group must serve all of them.
+    pub slots: SlotSet,
+    /// Reads of keys, `List`, `Count` or `Keys`.
+    pub reads: Vec<Command<'a>>,
+    /// Makes this a validation of a read at that applied index.
+    pub validates: Option<u64>,
 }
 
 /// What a command may change.
@@ -395,44 +246,6 @@ impl<'a> Put<'a> {
             }
         )
     }
-}
-
-/// What a write does to a key's expiry.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Expiry {
-    /// Leaves it as it is.
-    Keep,
-    /// Removes it: the key lives until it is deleted.
-    Clear,
-    /// Sets it. A deadline that has passed removes the key.
-    Set(Deadline),
-}
-
-/// When a key expires.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Deadline {
-    /// At this many milliseconds since 1970, by the calendar of the moment: what happens to
-    /// clocks later changes nothing.
-    At(i64),
-    /// This many milliseconds after the log entry's time, which nobody can set.
-    After(i64),
-}
-
-/// When a put or a conditional delete acts.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Condition<'a> {
-    /// Always.
-    Always,
-    /// If the key is absent.
-    IfAbsent,
-    /// If the key is present.
-    IfPresent,
-    /// If the key has this version; version 0 means absent.
-    IfVersion(u64),
-    /// If the key holds this value.
-    IfValue(&'a [u8]),
-    /// If the comparison is true.
-    IfMatches(Match<'a>),
 }
 
 /// What a put answers.

@@ -11,7 +11,8 @@
 //! | Module | Content |
 //! | --- | --- |
 //! | [`command`], [`reply`] | requests and results |
-//! | [`machine`] | their semantics |
+//! | [`types`], [`opcode`] | the opcodes of each data type: codec, keys, permission, text, execution |
+//! | [`machine`] | applying log entries |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
 //! | [`codec`], [`batch`] | encoding |
@@ -39,6 +40,7 @@ pub mod batch;
 mod changes;
 pub mod codec;
 pub mod command;
+mod execution;
 mod extended;
 pub mod glob;
 mod history;
@@ -51,7 +53,10 @@ mod map_table;
 pub mod matching;
 pub mod number;
 pub mod once;
+pub mod opcode;
+mod options;
 pub mod planted;
+mod properties;
 pub mod reply;
 pub mod restore;
 pub mod shards;
@@ -62,9 +67,11 @@ pub mod table;
 pub mod time;
 pub mod timekeeper;
 mod transaction;
+pub mod types;
 pub mod value;
 mod versions;
 pub mod view;
+mod wire;
 
 pub use batch::{Batch, begin_payload, decode_replies, encode_replies};
 pub use changes::{Change, Recorded, Recording, Touched};
@@ -92,5 +99,6 @@ pub use table::{Record, Table};
 pub use time::{ClusterTime, Stamp};
 pub use timekeeper::{ClockReport, Timekeeper};
 pub use transaction::{Compare, Operand, Relation, Transaction};
+pub use types::strings::StringCommand;
 pub use value::{Kind, Meta};
 pub use view::{ShardRead, View};

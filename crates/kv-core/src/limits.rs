@@ -64,6 +64,9 @@ pub const LOCK_WAITERS_MAX: usize = 10_000;
 /// in memory, and written with every checkpoint.
 pub const LOCKS_BYTES_MAX: usize = 8 << 20;
 
+/// The shortest time for which a lock is taken or renewed, in milliseconds.
+pub const LOCK_TTL_MS_MIN: u64 = 100;
+
 /// The longest time for which a lock is taken or renewed, in milliseconds.
 pub const LOCK_TTL_MS_MAX: u64 = 24 * 3_600 * 1_000;
 

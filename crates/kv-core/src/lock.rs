@@ -22,11 +22,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 
-use crate::codec::{DecodeError, put_number, put_string, take_number, take_string};
 use crate::command::Command;
 use crate::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_WAITERS_MAX, LOCKS_BYTES_MAX};
 use crate::planted::{Planted, planted};
 use crate::reply::ReplyError;
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
 /// What a command does to a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -10,13 +10,10 @@
 //!
 //! Commands that Redis also has follow Redis 7, with the entry's time in place of Redis's clock.
 
-mod execution;
-mod keys;
-mod locks;
+mod dispatch;
 mod once;
 mod restore;
 mod shards;
-mod strings;
 mod transaction;
 mod united;
 
@@ -24,12 +21,11 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use self::execution::{Execution, overwrite};
 use self::restore::Restoring;
 use self::shards::Shards;
 use crate::batch::{Rules, take_payload_header};
-use crate::codec::{DecodeError, put_number, take_i64, take_number, take_u8};
 use crate::command::Command;
+use crate::execution::{Execution, overwrite};
 use crate::lock::{HeldLock, Locks, Turn};
 use crate::planted::Planted;
 use crate::reply::Reply;
@@ -37,6 +33,7 @@ use crate::system::SystemRecords;
 use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::versions::Versions;
+use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8};
 
 /// Records dropped between two looks at whether somebody else wants the table.
 pub const EXPIRE_CHUNK: usize = 256;

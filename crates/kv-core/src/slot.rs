@@ -7,6 +7,22 @@
 /// The number of hash slots.
 pub const SLOT_COUNT: u16 = 16_384;
 
+/// A `SCAN` cursor is a slot, followed by this many bits that order the keys within it.
+pub const CURSOR_ORDER_BITS: u32 = 49;
+
+/// The cursor at which an iteration enters a slot.
+#[must_use]
+pub fn cursor_of_slot(slot: u16) -> u64 {
+    u64::from(slot) << CURSOR_ORDER_BITS
+}
+
+/// The slot at which a cursor stands; `None` if it is past the last one.
+#[must_use]
+pub fn slot_of_cursor(cursor: u64) -> Option<u16> {
+    let slot = u16::try_from(cursor >> CURSOR_ORDER_BITS).ok()?;
+    (slot < SLOT_COUNT).then_some(slot)
+}
+
 /// The polynomial of CRC16/XMODEM, most significant bit first.
 const POLYNOMIAL: u16 = 0x1021;
 

@@ -4,8 +4,8 @@ use core::fmt;
 
 use bytes::{Buf, BufMut, BytesMut};
 
-use crate::codec::{DecodeError, put_number, take_number};
 use crate::slot::SLOT_COUNT;
+use crate::wire::{DecodeError, put_number, take_number};
 
 const WORDS: usize = SLOT_COUNT as usize / 64;
 

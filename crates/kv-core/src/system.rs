@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::codec::{DecodeError, put_number, put_string, take_number, take_string};
 use crate::limits::{SYSTEM_BYTES_MAX, SYSTEM_NAME_BYTES_MAX, SYSTEM_VALUE_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
 /// What the names of records begin with that are about this cluster and none that is made from its backup: which group
 /// has which slots,

@@ -7,8 +7,8 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, put_number, take_number};
 use crate::slot::SLOT_COUNT;
+use crate::wire::{DecodeError, put_number, take_number};
 
 /// What is remembered of the versions of removed keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

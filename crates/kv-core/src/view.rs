@@ -14,36 +14,24 @@
 //! | a count or a pattern | the applied index |
 //! | anything, under the reader's own locks | when those locks were taken |
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::Command;
+pub use crate::command::ShardRead;
 use crate::glob::glob_match;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::listing::{ListItem, ListPage, ListQuery};
 use crate::machine::StateMachine;
-use crate::reply::{Reply, ReplyError, Seen, TransactionReply};
+use crate::opcode::{Found, Records};
+use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
+use crate::time::ClusterTime;
 use crate::transaction::{Operand, Transaction};
 use crate::value::{Kind, Meta};
-
-/// One group's share of a read that spans groups.
-///
-/// Reply: a `Transaction` of `Version` (the applied index), `Value` (the stamp) and one reply per
-/// read. A validation is answered with `Ok` if nothing was applied since, else with the `Value` of
-/// the current stamp.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ShardRead<'a> {
-    /// The transaction whose locks the reader holds; empty for an optimistic read.
-    pub holder: &'a [u8],
-    /// The slots that keyspace-wide reads cover. The group must serve all of them.
-    pub slots: SlotSet,
-    /// `Get`, `Look`, `List`, `Count` or `Keys`.
-    pub reads: Vec<Command<'a>>,
-    /// Makes this a validation of a read at that applied index.
-    pub validates: Option<u64>,
-}
 
 /// A replica's applied state, which does not change while the view is borrowed.
 ///
@@ -62,6 +50,12 @@ pub trait View {
 
     /// The record of a key. The value is empty unless `with_value` is set.
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, Self::Error>;
+
+    /// The record of a key, without a copy if the view can lend it.
+    fn borrow(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        let record = self.record(key, true)?;
+        Ok(record.map(|(meta, value)| (meta, Cow::Owned(value.into()))))
+    }
 
     /// The first page of a listing.
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
@@ -151,11 +145,6 @@ fn read<V: View>(
     let time = view.machine().time();
     let none = SlotSet::default;
     Ok(match command {
-        Command::Get { key } => Reply::Value(view.record(key, true)?.map(|(_, value)| value)),
-        Command::Look { key, with_value } => {
-            let record = view.record(key, *with_value)?;
-            Reply::Seen(Box::new(Seen { time, record }))
-        }
         Command::List(query) => {
             let foreign = foreign.cloned().unwrap_or_else(none);
             let page = ListPage::excluding(query, &foreign, |query| view.page(query))?;
@@ -177,8 +166,22 @@ fn read<V: View>(
                 time,
             }))
         }
-        _ => Reply::Ok,
+        _ => return command.read(&mut Viewed(view)).unwrap_or(Ok(Reply::Ok)),
     })
+}
+
+struct Viewed<'v, V>(&'v V);
+
+impl<V: View> Records for Viewed<'_, V> {
+    type Error = V::Error;
+
+    fn time(&self) -> ClusterTime {
+        self.0.machine().time()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+        self.0.borrow(key)
+    }
 }
 
 /// A listing item that has only a key.

@@ -4,13 +4,15 @@ use core::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::command::{put_bool, take_bool, take_count};
-use super::{DecodeError, put_number, put_string, take_i64, take_number, take_string, take_u8};
 use crate::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::listing::{ListItem, ListPage};
 use crate::reply::{Reply, Seen, TransactionReply};
 use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
+use crate::wire::{
+    DecodeError, put_bool, put_number, put_string, take_bool, take_count, take_i64, take_number,
+    take_string, take_u8,
+};
 
 const SEEN: u8 = 9;
 const LISTING: u8 = 10;

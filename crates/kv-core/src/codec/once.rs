@@ -3,12 +3,12 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::command::{ONCE, RESTORE, SYSTEM};
-use super::{DecodeError, put_number, put_string, take_number, take_string};
 use crate::command::Command;
 use crate::limits::REQUEST_NAME_BYTES_MAX;
 use crate::once::{Once, RequestName};
+use crate::opcode::{ONCE, RESTORE, SYSTEM};
 use crate::slot::SLOT_COUNT;
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
 /// Everything but the command.
 pub(crate) fn put_name(buf: &mut BytesMut, name: RequestName<'_>) {

@@ -3,12 +3,14 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::command::{COUNT, GET, KEYS, LIST, LOOK, READ, take_count};
-use super::{DecodeError, put_number, put_string, take_number, take_string};
-use crate::command::Command;
+use crate::command::{Command, ShardRead};
 use crate::limits::{BATCH_COMMANDS_MAX, PART_NAME_BYTES_MAX};
+use crate::opcode::READ;
 use crate::slot_set::SlotSet;
-use crate::view::ShardRead;
+use crate::types;
+use crate::wire::{
+    DecodeError, put_number, put_string, take_count, take_number, take_string, take_u8, unknown,
+};
 
 pub(super) fn put_read(buf: &mut BytesMut, read: &ShardRead<'_>) {
     buf.put_u8(READ);
@@ -31,12 +33,11 @@ pub(super) fn take_read<'a>(input: &mut &'a [u8]) -> Result<ShardRead<'a>, Decod
             length_max: BATCH_COMMANDS_MAX,
         });
     }
-    let reads = (0..count).map(|_| match input.first() {
-        Some(&(GET | LOOK | LIST | COUNT | KEYS)) | None => Command::decode(input),
-        Some(&opcode) => Err(DecodeError::Unknown {
-            what: "opcode in a cross-shard read",
-            value: u64::from(opcode),
-        }),
+    let reads = (0..count).map(|_| -> Result<Command<'a>, DecodeError> {
+        let opcode = take_u8(input, "a command")?;
+        let has_keys = |it: &Command<'_>| it.first_key().is_some() || it.is_keyspace_wide();
+        let read = types::decode(opcode, input)?.filter(|it| it.is_read() && has_keys(it));
+        read.ok_or_else(|| unknown("opcode in a cross-shard read", opcode))
     });
     Ok(ShardRead {
         holder,

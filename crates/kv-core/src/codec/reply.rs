@@ -2,10 +2,11 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{
-    DecodeError, composite, put_number, put_string, take_i64, take_number, take_u8, take_value,
-};
+use super::composite;
 use crate::reply::{Reply, ReplyError};
+use crate::wire::{
+    DecodeError, put_number, put_string, take_i64, take_number, take_u8, take_value,
+};
 
 impl Reply {
     /// The binary form.

@@ -4,7 +4,6 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{DecodeError, put_number, put_string, take_number, take_string, take_u8};
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::StateMachine;
@@ -12,6 +11,7 @@ use crate::once::may_be_answer;
 use crate::reply::Reply;
 use crate::restore::{NUMBER_MAX, Restore, RestoreStep};
 use crate::value::Kind;
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string, take_u8};
 
 pub(super) fn put_restore(buf: &mut BytesMut, restore: &Restore<'_>) {
     put_number(buf, restore.id);

@@ -2,18 +2,20 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::command::{PART, SHIFT};
 use super::once::{put_request, take_request};
 use super::restore::check_records;
 use super::transaction::{put_transaction, take_transaction};
-use super::{DecodeError, put_number, put_string, take_key, take_number, take_string, take_u8};
 use crate::command::Command;
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
+use crate::opcode::{PART, SHIFT};
 use crate::reply::Reply;
 use crate::restore::NUMBER_MAX;
 use crate::shards::{Decision, Part, PartStep, Shift, ShiftStep};
-use crate::slot::SLOT_COUNT;
 use crate::slot_set::SlotSet;
+use crate::wire::{
+    DecodeError, put_number, put_string, take_key, take_number, take_slot, take_string, take_u8,
+    unknown,
+};
 
 pub(super) fn put_shift(buf: &mut BytesMut, shift: &Shift<'_>) {
     buf.put_u8(SHIFT);
@@ -228,20 +230,6 @@ pub(super) fn take_part<'a>(input: &mut &'a [u8]) -> Result<Part<'a>, DecodeErro
     Ok(Part { id, step })
 }
 
-pub(crate) fn take_slot(input: &mut &[u8]) -> Result<u16, DecodeError> {
-    let Some((slot, rest)) = input.split_first_chunk::<2>() else {
-        return Err(DecodeError::Truncated { what: "a slot" });
-    };
-    *input = rest;
-    match u16::from_le_bytes(*slot) {
-        slot if slot < SLOT_COUNT => Ok(slot),
-        slot => Err(DecodeError::Unknown {
-            what: "slot",
-            value: u64::from(slot),
-        }),
-    }
-}
-
 /// A version from which others count on.
 fn take_version(input: &mut &[u8]) -> Result<u64, DecodeError> {
     let value = take_number(input, "a version")?;
@@ -262,11 +250,4 @@ fn take_answer<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
 fn take_decision(input: &mut &[u8]) -> Result<Decision, DecodeError> {
     let number = take_u8(input, "a decision")?;
     Decision::from_u8(number).ok_or_else(|| unknown("decision", number))
-}
-
-fn unknown(what: &'static str, value: u8) -> DecodeError {
-    DecodeError::Unknown {
-        what,
-        value: u64::from(value),
-    }
 }

@@ -1,15 +1,15 @@
-//! Encoding of transactions and listings. Tags are never reused.
+//! Encoding of transactions. Tags are never reused.
 
 use bytes::{BufMut, BytesMut};
 
-use super::command::{
-    FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION, put_bool, take_bool, take_count,
-};
-use super::{DecodeError, put_number, put_string, take_key, take_number, take_u8, take_value};
 use crate::command::Command;
-use crate::limits::{BATCH_COMMANDS_MAX, LIST_ITEMS_MAX};
-use crate::listing::ListQuery;
+use crate::limits::BATCH_COMMANDS_MAX;
+use crate::opcode::{FENCED, ONCE, PART, READ, RESTORE, SHIFT, SYSTEM, TRANSACTION};
 use crate::transaction::{Compare, Operand, Relation, Transaction};
+use crate::wire::{
+    DecodeError, put_number, put_string, take_count, take_key, take_number, take_u8, take_value,
+    unknown,
+};
 
 /// Everything of a transaction but its commands' bytes.
 pub(crate) fn put_compares(buf: &mut BytesMut, compares: &[Compare<'_>]) {
@@ -99,44 +99,4 @@ fn take_commands<'a>(input: &mut &'a [u8]) -> Result<Vec<Command<'a>>, DecodeErr
             Command::decode(input)
         })
         .collect()
-}
-
-pub(super) fn put_query(buf: &mut BytesMut, query: &ListQuery<'_>) {
-    put_string(buf, query.prefix);
-    put_bool(buf, query.after.is_some());
-    if let Some(after) = query.after {
-        put_string(buf, after);
-    }
-    put_number(buf, query.limit as u64);
-    put_bool(buf, query.keys_only);
-}
-
-pub(super) fn take_query<'a>(input: &mut &'a [u8]) -> Result<ListQuery<'a>, DecodeError> {
-    let prefix = take_key(input)?;
-    let after = if take_bool(input)? {
-        Some(take_key(input)?)
-    } else {
-        None
-    };
-    let limit = take_number(input, "a limit")?;
-    Ok(ListQuery {
-        prefix,
-        after,
-        limit: usize::try_from(limit)
-            .ok()
-            .filter(|limit| *limit <= LIST_ITEMS_MAX)
-            .ok_or(DecodeError::TooLong {
-                what: "a listing",
-                length: limit,
-                length_max: LIST_ITEMS_MAX,
-            })?,
-        keys_only: take_bool(input)?,
-    })
-}
-
-fn unknown(what: &'static str, value: u8) -> DecodeError {
-    DecodeError::Unknown {
-        what,
-        value: u64::from(value),
-    }
 }

@@ -2,8 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::execution::Execution;
-use crate::codec::{put_number, take_number};
+use crate::execution::Execution;
 use crate::limits::{ANSWER_KEPT_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_MAX};
 use crate::once::{Once, RequestName, answer_key};
 use crate::planted::planted;
@@ -11,6 +10,7 @@ use crate::reply::{Reply, ReplyError};
 use crate::slot::hash_slot;
 use crate::table::Table;
 use crate::value::{Kind, Meta};
+use crate::wire::{put_number, take_number};
 
 /// Room for a sequence number and the answer to a write.
 const KEPT_BYTES_USUAL: usize = 32;

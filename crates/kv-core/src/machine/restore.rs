@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, put_number, take_number, take_u8};
 use crate::command::Command;
 use crate::layout::{split_value, take_record};
 use crate::machine::StateMachine;
@@ -16,6 +15,7 @@ use crate::system::SystemRecords;
 use crate::table::Table;
 use crate::value::{Kind, Meta};
 use crate::versions::Versions;
+use crate::wire::{DecodeError, put_number, take_number, take_u8};
 
 /// The slot in which the end of a restore is remembered.
 const MARK_SLOT: u16 = 0;

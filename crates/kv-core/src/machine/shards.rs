@@ -13,10 +13,7 @@ use self::halt::Halt;
 use self::slot_lock::SlotLock;
 use super::StateMachine;
 use crate::changes::Change;
-use crate::codec::{
-    DecodeError, put_number, put_string, take_number, take_slot, take_string, take_transaction,
-    take_u8,
-};
+use crate::codec::transaction::take_transaction;
 use crate::command::Command;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
@@ -28,6 +25,9 @@ use crate::table::Table;
 use crate::transaction::Transaction;
 use crate::value::Meta;
 use crate::versions::Versions;
+use crate::wire::{
+    DecodeError, put_number, put_string, take_number, take_slot, take_string, take_u8,
+};
 
 /// Records dropped at once when everything in some slots is cleared.
 const CLEAR_CHUNK: usize = 4_096;

@@ -1,40 +1,14 @@
-//! Execution of transactions and their reads.
+//! Execution of transactions.
 
-use bytes::Bytes;
-
-use super::execution::Execution;
 use crate::command::Command;
+use crate::execution::Execution;
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::listing::{ListPage, ListQuery};
 use crate::planted::planted;
-use crate::reply::{Reply, ReplyError, Seen, TransactionReply};
+use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::table::Table;
 use crate::transaction::{Compare, Transaction};
 
 impl<T: Table> Execution<'_, T> {
-    pub(super) fn look(&mut self, key: &[u8], with_value: bool) -> Result<Reply, T::Error> {
-        let record = if self.wanted {
-            let key = self.table.key(key);
-            self.table.get(key)?.map(|record| {
-                let value = if with_value { record.value } else { &[] };
-                (record.meta, Bytes::copy_from_slice(value))
-            })
-        } else {
-            None
-        };
-        let time = self.time;
-        Ok(Reply::Seen(Box::new(Seen { time, record })))
-    }
-
-    pub(super) fn list(&mut self, query: &ListQuery<'_>) -> Result<Reply, T::Error> {
-        if !self.wanted {
-            return Ok(Reply::Ok);
-        }
-        let time = self.time;
-        let page = self.table.list(query)?;
-        Ok(Reply::Listing(Box::new(ListPage { time, ..page })))
-    }
-
     pub(super) fn transaction(mut self, transaction: &Transaction<'_>) -> Result<Reply, T::Error> {
         let succeeded = self.all_hold(&transaction.compares)?;
         let commands = transaction.branch(succeeded);
@@ -42,10 +16,8 @@ impl<T: Table> Execution<'_, T> {
         let mut bytes_left = ANSWER_BYTES_MAX;
         for command in commands {
             // A read that won't fit into the answer is not made: values take memory.
-            let is_read = matches!(
-                command,
-                Command::Get { .. } | Command::Look { .. } | Command::List(_)
-            );
+            let is_read = command.is_read()
+                && (command.first_key().is_some() || matches!(command, Command::List(_)));
             let reply = if is_read && bytes_left == 0 {
                 Reply::Error(ReplyError::AnswerTooLarge)
             } else {

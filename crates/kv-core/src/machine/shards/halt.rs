@@ -3,11 +3,11 @@
 use bytes::{BufMut, BytesMut};
 
 use super::Shards;
-use crate::codec::{DecodeError, put_number, put_string, take_number, take_string, take_u8};
 use crate::command::Command;
 use crate::limits::PART_NAME_BYTES_MAX;
 use crate::machine::StateMachine;
 use crate::reply::{Reply, ReplyError};
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string, take_u8};
 
 /// A halt that was begun.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -4,11 +4,11 @@ use bytes::BytesMut;
 
 use super::slot_lock::{Scoped, SlotLock};
 use super::{Held, Shards, for_each_unlocked_key};
-use crate::codec::put_transaction;
+use crate::codec::transaction::put_transaction;
 use crate::command::Command;
+use crate::execution::Execution;
 use crate::limits::PARTS_BYTES_MAX;
 use crate::machine::StateMachine;
-use crate::machine::execution::Execution;
 use crate::once::{AnswerKey, RequestName, answer_key};
 use crate::reply::{Reply, ReplyError, TransactionReply};
 use crate::shards::{Decision, Part, PartStep, reply_slot};

@@ -9,8 +9,7 @@ use bytes::BytesMut;
 
 use super::{CLEAR_CHUNK, Shards};
 use crate::changes::Change;
-use crate::codec::{DecodeError, put_number, put_string, take_number, take_string};
-use crate::command::Command;
+use crate::command::{Command, ShardRead};
 use crate::limits::{PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
@@ -21,7 +20,7 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::table::{Record, Table};
 use crate::value::{Kind, Meta};
-use crate::view::ShardRead;
+use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
 /// The slots that a prepared part has locked.
 #[derive(Clone, Debug, Eq, PartialEq)]

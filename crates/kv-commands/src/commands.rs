@@ -1,0 +1,36 @@
+//! The commands, by group. Each file ends with its rows of the table.
+
+mod acl;
+mod cluster;
+mod connection;
+mod expiry;
+mod keys;
+mod lock;
+mod numbers;
+mod object;
+mod server;
+mod strings;
+mod strings_write;
+mod transaction;
+
+use crate::spec::Spec;
+
+/// Every group of rows, in the order in which `COMMAND` lists them.
+pub(crate) const ALL: &[&[Spec]] = &[
+    strings::SPECS,
+    strings_write::SPECS,
+    numbers::SPECS,
+    keys::SPECS,
+    expiry::SPECS,
+    object::SPECS,
+    transaction::SPECS,
+    lock::SPECS,
+    connection::SPECS,
+    acl::SPECS,
+    connection::CLIENT_SPECS,
+    server::COMMAND_SPECS,
+    server::CONFIG_SPECS,
+    server::SPECS,
+    server::INFO_SPECS,
+    cluster::SPECS,
+];

@@ -1,0 +1,123 @@
+//! The rows of the commands that concern a connection.
+
+use crate::flags::Flags;
+use crate::spec::{Control, Spec};
+
+const CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::FAST);
+const SIGN_IN: Flags = CONNECTION
+    .with(Flags::LOADING)
+    .with(Flags::STALE)
+    .with(Flags::NO_AUTH);
+
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::local("ping", -1).flags(Flags::FAST).docs(
+        "connection",
+        "1.0.0",
+        "Answers, so the connection works.",
+    ),
+    Spec::local("echo", 2).flags(Flags::FAST).docs(
+        "connection",
+        "1.0.0",
+        "Answers with its argument.",
+    ),
+    Spec::local("quit", -1)
+        .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
+        .docs("connection", "1.0.0", "Closes the connection."),
+    Spec::local("reset", 1)
+        .flags(CONNECTION.with(Flags::NO_AUTH).with(Flags::IMMEDIATE))
+        .docs("connection", "6.2.0", "Makes the connection like new."),
+    Spec::local("select", 2).flags(Flags::FAST).docs(
+        "connection",
+        "1.0.0",
+        "Chooses a database; there is only number 0.",
+    ),
+    Spec::control("auth", -2, Control::Auth)
+        .flags(SIGN_IN)
+        .docs(
+            "connection",
+            "1.0.0",
+            "Says who the client is, with a password.",
+        ),
+    Spec::control("hello", -1, Control::Hello)
+        .flags(SIGN_IN)
+        .docs(
+            "connection",
+            "6.0.0",
+            "Chooses the version of the protocol.",
+        ),
+];
+
+const QUIET: Flags = Flags::NOSCRIPT;
+
+const CLIENT: &[Spec] = &[
+    Spec::local("client|id", 2).flags(QUIET).docs(
+        "connection",
+        "5.0.0",
+        "The connection's number.",
+    ),
+    Spec::local("client|setname", 3).flags(QUIET).docs(
+        "connection",
+        "2.6.9",
+        "Names the connection.",
+    ),
+    Spec::local("client|getname", 2).flags(QUIET).docs(
+        "connection",
+        "2.6.9",
+        "The connection's name.",
+    ),
+    Spec::local("client|setinfo", 4).flags(QUIET).docs(
+        "connection",
+        "7.2.0",
+        "Notes which library the client uses.",
+    ),
+    Spec::local("client|info", 2).flags(QUIET).docs(
+        "connection",
+        "6.2.0",
+        "What is known about the connection.",
+    ),
+    Spec::local("client|list", -2)
+        .flags(QUIET.with(Flags::ADMIN))
+        .docs(
+            "connection",
+            "2.4.0",
+            "What is known about all connections.",
+        ),
+    Spec::local("client|kill", -3)
+        .flags(QUIET.with(Flags::ADMIN))
+        .docs("connection", "2.4.0", "Ends connections."),
+    Spec::local("client|no-evict", 3)
+        .flags(QUIET.with(Flags::ADMIN))
+        .docs(
+            "connection",
+            "7.0.0",
+            "Accepted: no connection is ever evicted.",
+        ),
+    Spec::local("client|no-touch", 3).flags(QUIET).docs(
+        "connection",
+        "7.2.0",
+        "Accepted: reads leave no trace.",
+    ),
+    Spec::local("client|reply", 3)
+        .flags(QUIET)
+        .docs("connection", "3.2.0", "Accepts ON."),
+    Spec::local("client|tracking", -3)
+        .flags(QUIET)
+        .docs("connection", "6.0.0", "Accepts OFF."),
+    Spec::local("client|trackinginfo", 2).flags(QUIET).docs(
+        "connection",
+        "6.2.0",
+        "Reports that tracking is off.",
+    ),
+    Spec::local("client|getredir", 2).flags(QUIET).docs(
+        "connection",
+        "6.0.0",
+        "Reports that tracking is off.",
+    ),
+    Spec::local("client|unblock", -3)
+        .flags(QUIET.with(Flags::ADMIN))
+        .docs("connection", "5.0.0", "Reports that nobody is blocked."),
+    Spec::local("client|help", 2).docs("connection", "5.0.0", "The subcommands."),
+];
+
+pub(crate) const CLIENT_SPECS: &[Spec] =
+    &[Spec::container("client", CLIENT).docs("connection", "2.4.0", "About connections.")];

@@ -1,0 +1,109 @@
+//! The rows of the commands that concern a node.
+
+use crate::flags::Flags;
+use crate::spec::Spec;
+
+const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
+
+const DEBUG: &[Spec] = &[
+    Spec::local("debug|sleep", 3).flags(OPERATOR).docs(
+        "server",
+        "1.0.0",
+        "Stops this connection for some seconds.",
+    ),
+    Spec::local("debug|help", 2).docs("server", "1.0.0", "The subcommands."),
+];
+
+const SLOWLOG: &[Spec] = &[
+    Spec::local("slowlog|get", -2).flags(Flags::ADMIN).docs(
+        "server",
+        "2.2.12",
+        "Nothing: slow commands are not logged.",
+    ),
+    Spec::local("slowlog|len", 2).flags(Flags::ADMIN).docs(
+        "server",
+        "2.2.12",
+        "Zero: slow commands are not logged.",
+    ),
+    Spec::local("slowlog|reset", 2)
+        .flags(Flags::ADMIN)
+        .docs("server", "2.2.12", "Does nothing."),
+    Spec::local("slowlog|help", 2).docs("server", "6.2.0", "The subcommands."),
+];
+
+const LATENCY: &[Spec] = &[
+    Spec::local("latency|latest", 2).flags(OPERATOR).docs(
+        "server",
+        "2.8.13",
+        "Nothing: see the metrics.",
+    ),
+    Spec::local("latency|history", 3).flags(OPERATOR).docs(
+        "server",
+        "2.8.13",
+        "Nothing: see the metrics.",
+    ),
+    Spec::local("latency|reset", -2)
+        .flags(OPERATOR)
+        .docs("server", "2.8.13", "Does nothing."),
+    Spec::local("latency|help", 2).docs("server", "2.8.13", "The subcommands."),
+];
+
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::local("time", 1)
+        .flags(Flags::FAST)
+        .docs("server", "2.6.0", "The time of this node."),
+    Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).docs(
+        "generic",
+        "3.0.0",
+        "How many other nodes have every acknowledged write.",
+    ),
+    Spec::local("readonly", 1).flags(Flags::FAST).docs(
+        "cluster",
+        "3.0.0",
+        "Lets reads of this connection be a little old.",
+    ),
+    Spec::local("readwrite", 1).flags(Flags::FAST).docs(
+        "cluster",
+        "3.0.0",
+        "Makes reads of this connection linearizable again.",
+    ),
+    Spec::local("lolwut", -1)
+        .only_flags(Flags::READONLY.with(Flags::FAST))
+        .docs("server", "5.0.0", "The version."),
+    Spec::container("debug", DEBUG)
+        .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
+        .docs("server", "1.0.0", "For testing clients."),
+    Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands: not logged."),
+    Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latencies: see the metrics."),
+];
+
+pub(crate) const COMMAND_SPECS: &[Spec] =
+    &[Spec::local("command", -1).docs("server", "2.8.13", "The table of commands.")];
+
+const CONFIG: &[Spec] = &[
+    Spec::local("config|get", -3).flags(OPERATOR).docs(
+        "server",
+        "2.0.0",
+        "Parameters and their values.",
+    ),
+    Spec::local("config|set", -4)
+        .flags(OPERATOR)
+        .docs("server", "2.0.0", "Changes maxclients."),
+    Spec::local("config|resetstat", 2).flags(OPERATOR).docs(
+        "server",
+        "2.0.0",
+        "Starts the statistics from zero.",
+    ),
+    Spec::local("config|rewrite", 2).flags(OPERATOR).docs(
+        "server",
+        "2.8.0",
+        "Fails: there is no configuration file.",
+    ),
+    Spec::local("config|help", 2).docs("server", "5.0.0", "The subcommands."),
+];
+
+pub(crate) const CONFIG_SPECS: &[Spec] =
+    &[Spec::container("config", CONFIG).docs("server", "2.0.0", "Parameters of the server.")];
+
+pub(crate) const INFO_SPECS: &[Spec] =
+    &[Spec::local("info", -1).docs("server", "1.0.0", "What the server does, as text.")];

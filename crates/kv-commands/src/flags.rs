@@ -1,0 +1,148 @@
+//! Command flags and key positions, as `COMMAND` reports them.
+
+use core::ops::BitOr;
+
+use resp::Request;
+
+/// Properties that clients route and retry by; the names are Redis's.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Flags(u16);
+
+impl Flags {
+    /// No flag.
+    pub const NONE: Self = Self(0);
+    /// May change data.
+    pub const WRITE: Self = Self(1);
+    /// Reads data and changes none.
+    pub const READONLY: Self = Self(1 << 1);
+    /// May need more memory.
+    pub const DENYOOM: Self = Self(1 << 2);
+    /// An administrative command.
+    pub const ADMIN: Self = Self(1 << 3);
+    /// Not allowed in scripts.
+    pub const NOSCRIPT: Self = Self(1 << 4);
+    /// May block the client.
+    pub const BLOCKING: Self = Self(1 << 5);
+    /// Allowed while data is loaded.
+    pub const LOADING: Self = Self(1 << 6);
+    /// Allowed on a stale replica.
+    pub const STALE: Self = Self(1 << 7);
+    /// Takes constant or logarithmic time.
+    pub const FAST: Self = Self(1 << 8);
+    /// Allowed before authentication.
+    pub const NO_AUTH: Self = Self(1 << 9);
+    /// The positions of the keys depend on the arguments: clients ask `COMMAND GETKEYS`.
+    pub const MOVABLE_KEYS: Self = Self(1 << 10);
+    /// Runs at once inside `MULTI` instead of being queued. `COMMAND` does not show this flag.
+    pub const IMMEDIATE: Self = Self(1 << 11);
+
+    const NAMES: [(Self, &'static str); 11] = [
+        (Self::WRITE, "write"),
+        (Self::READONLY, "readonly"),
+        (Self::DENYOOM, "denyoom"),
+        (Self::ADMIN, "admin"),
+        (Self::NOSCRIPT, "noscript"),
+        (Self::BLOCKING, "blocking"),
+        (Self::LOADING, "loading"),
+        (Self::STALE, "stale"),
+        (Self::FAST, "fast"),
+        (Self::NO_AUTH, "no_auth"),
+        (Self::MOVABLE_KEYS, "movablekeys"),
+    ];
+
+    /// The union.
+    #[must_use]
+    pub const fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Returns true if any flag of `other` is set.
+    #[must_use]
+    pub const fn has(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+
+    /// The names that `COMMAND` shows.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        Self::NAMES
+            .into_iter()
+            .filter(move |&(flag, _)| self.has(flag))
+            .map(|(_, name)| name)
+    }
+}
+
+impl BitOr for Flags {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        self.with(other)
+    }
+}
+
+/// The positions of the keys among the arguments of a command. All zero: there are none.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Keys {
+    /// The first key.
+    pub first: i32,
+    /// The last key; if negative, counted from the end.
+    pub last: i32,
+    /// The distance between two keys.
+    pub step: i32,
+}
+
+impl Keys {
+    /// No keys.
+    pub const NONE: Self = Self {
+        first: 0,
+        last: 0,
+        step: 0,
+    };
+    /// The first argument.
+    pub const ONE: Self = Self {
+        first: 1,
+        last: 1,
+        step: 1,
+    };
+    /// The first two arguments.
+    pub const TWO: Self = Self {
+        first: 1,
+        last: 2,
+        step: 1,
+    };
+    /// All arguments.
+    pub const ALL: Self = Self {
+        first: 1,
+        last: -1,
+        step: 1,
+    };
+    /// Every other argument.
+    pub const PAIRS: Self = Self {
+        first: 1,
+        last: -1,
+        step: 2,
+    };
+    /// The argument after the subcommand.
+    pub const SECOND: Self = Self {
+        first: 2,
+        last: 2,
+        step: 1,
+    };
+
+    /// The positions in a request with this many arguments, the name included.
+    pub fn positions(self, arguments: usize) -> impl Iterator<Item = usize> {
+        let index = |at: i32| usize::try_from(at).unwrap_or(0);
+        let end = if self.last < 0 {
+            (arguments + 1).saturating_sub(index(-self.last))
+        } else {
+            index(self.last) + 1
+        };
+        let end = if self.step == 0 { 0 } else { end };
+        (index(self.first)..end.min(arguments)).step_by(index(self.step).max(1))
+    }
+
+    /// The keys of a request.
+    pub fn of<'a>(self, request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
+        let positions = self.positions(request.len());
+        positions.filter_map(|at| request.get(at))
+    }
+}

@@ -1,0 +1,33 @@
+//! The Redis command layer: the command table, argument parsing, key positions, ACL categories and
+//! replies. It uses no I/O, clock or randomness, so connections and transactions share it.
+//!
+//! A request names a row ([`Spec`]), whose [`Handler`] turns it into `kv-core` commands and their
+//! replies into RESP:
+//!
+//! | Handler | Becomes | Reply |
+//! | --- | --- | --- |
+//! | write | one command of the log | [`write_reply`] |
+//! | [`Read`] | one read per key, run against a view or wherever the key is | [`Read::answer`] |
+//! | [`Listing`] | a [`Walk`] of keyspace-wide reads | [`Walk::write`] |
+//! | local, [`Control`] | nothing: the frontend runs it | |
+//!
+//! `docs/internals/commands.md` has the recipe for a new command.
+
+pub mod arguments;
+mod commands;
+mod error;
+mod flags;
+mod listing;
+mod read;
+mod reply;
+mod spec;
+mod table;
+pub mod unknown;
+
+pub use error::CommandError;
+pub use flags::{Flags, Keys};
+pub use listing::{Listing, Method, Walk};
+pub use read::{Context, Hits, Placement, Read, Source};
+pub use reply::{REPLY_BYTES_MAX, Shape, write_reply};
+pub use spec::{Control, Growth, Handler, ListingHandler, Spec, WriteHandler};
+pub use table::{ADMINISTRATION, Command, CommandTable, JOBS, Lookup, catalogue};

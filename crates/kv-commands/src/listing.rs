@@ -1,0 +1,279 @@
+//! Reads of the whole keyspace: `KEYS`, `SCAN`, `RANDOMKEY`, `DBSIZE`, and the keys of a slot.
+//!
+//! A [`Walk`] is a state machine. Its driver runs each read that it asks for, against a view or
+//! through the router, and feeds the reply back. One node and a sharded cluster run the same walk.
+
+use bytes::Bytes;
+use kv_core::slot::{cursor_of_slot, slot_of_cursor};
+use kv_core::{Command, Reply, SLOT_COUNT, ShardRead, SlotSet, glob_match, hash_slot};
+use resp::Encoder;
+
+use crate::arguments::is_key;
+use crate::error::CommandError;
+use crate::reply::REPLY_BYTES_MAX;
+
+/// The keys that the first scan of a walk examines. Each further scan doubles it, up to the limit.
+const STEP_MIN: u64 = 64;
+const STEP_MAX: u64 = 8_192;
+
+/// A bound on the RESP framing of one key.
+const FRAMING_BYTES: usize = 16;
+
+/// A parsed read of the whole keyspace.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    goal: Goal,
+    pattern: Box<[u8]>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Goal {
+    Count,
+    Keys,
+    /// One step of a client's iteration.
+    Page {
+        cursor: u64,
+        count: u64,
+        /// False if `TYPE` names another type. Every key is a string.
+        wants_strings: bool,
+    },
+    RandomKey,
+    CountInSlot {
+        slot: u16,
+    },
+    KeysInSlot {
+        slot: u16,
+        count_max: usize,
+    },
+}
+
+/// The reads that a walk may use.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Method {
+    /// The cheapest ones: a snapshot for `KEYS` and `DBSIZE`, scans for the others.
+    Any,
+    /// Exactly one snapshot read, which can be part of a cross-shard transaction. Except for
+    /// `DBSIZE` it costs as much as `KEYS`, so `SCAN` returns all remaining keys at once.
+    OneRead,
+    /// Scans only, for a sharded cluster with nodes that cannot read snapshots.
+    Scans,
+}
+
+/// A listing in progress.
+#[derive(Debug)]
+pub struct Walk {
+    listing: Listing,
+    /// The slots whose keys are listed.
+    slots: SlotSet,
+    is_scanning: bool,
+    random: u64,
+    /// The position of the next scan; 0 once the last slot has been passed.
+    cursor: u64,
+    step: u64,
+    /// `RANDOMKEY` has not yet wrapped around to the first slot.
+    may_wrap: bool,
+    is_done: bool,
+    keys: Vec<Bytes>,
+    key_bytes: usize,
+    count: usize,
+}
+
+impl Listing {
+    pub(crate) fn new(goal: Goal, pattern: &[u8]) -> Self {
+        let pattern = pattern.into();
+        Self { goal, pattern }
+    }
+
+    /// The cursor of a `SCAN`.
+    #[must_use]
+    pub const fn cursor(&self) -> Option<u64> {
+        match self.goal {
+            Goal::Page { cursor, .. } => Some(cursor),
+            _ => None,
+        }
+    }
+
+    /// Starts to list the keys of `slots`, or of the one slot that the command names. `random` is
+    /// any random number.
+    #[must_use]
+    pub fn walk(self, mut slots: SlotSet, method: Method, random: u64) -> Walk {
+        let (cursor, step) = match self.goal {
+            Goal::Count | Goal::Keys => (0, STEP_MAX),
+            Goal::Page { cursor, count, .. } => (cursor, count),
+            Goal::RandomKey => {
+                let [low, high, ..] = random.to_le_bytes();
+                let slot = u16::from_le_bytes([low, high]) % SLOT_COUNT;
+                (cursor_of_slot(slot), STEP_MIN)
+            }
+            Goal::CountInSlot { slot } | Goal::KeysInSlot { slot, .. } => {
+                slots = SlotSet::default();
+                slots.insert(slot);
+                (0, STEP_MIN)
+            }
+        };
+        let is_scanning = match method {
+            Method::Any => !matches!(self.goal, Goal::Count | Goal::Keys),
+            Method::OneRead => false,
+            Method::Scans => true,
+        };
+        let mut walk = Walk {
+            may_wrap: self.goal == Goal::RandomKey,
+            listing: self,
+            slots,
+            is_scanning,
+            random,
+            cursor,
+            step,
+            is_done: false,
+            keys: Vec::new(),
+            key_bytes: 0,
+            count: 0,
+        };
+        if is_scanning {
+            walk.seek(Some(cursor));
+        }
+        walk
+    }
+}
+
+impl Walk {
+    /// The next read to run; `None` once the reply is complete.
+    #[must_use]
+    pub fn next_read(&self) -> Option<Command<'_>> {
+        let Listing { goal, pattern } = &self.listing;
+        if self.is_done {
+            return None;
+        }
+        if self.is_scanning {
+            // The keys are filtered again, so a pattern that does not fit can be left out.
+            let is_sent = **pattern != *b"*" && is_key(pattern);
+            return Some(Command::Scan {
+                cursor: self.cursor,
+                count: self.step,
+                pattern: if is_sent { pattern } else { &[] },
+            });
+        }
+        let read = match goal {
+            Goal::Count => Command::Count,
+            _ => Command::Keys { pattern },
+        };
+        let is_partial = self.slots.len() < usize::from(SLOT_COUNT);
+        if !(is_partial && matches!(goal, Goal::Count | Goal::Keys)) {
+            return Some(read);
+        }
+        Some(Command::Read(Box::new(ShardRead {
+            slots: self.slots.clone(),
+            reads: vec![read],
+            ..ShardRead::default()
+        })))
+    }
+
+    /// Takes the reply to [`Self::next_read`]. Only the names that pass `is_visible` are listed;
+    /// counts include all keys.
+    ///
+    /// # Errors
+    ///
+    /// When the read failed, or the reply would be too large.
+    pub fn feed(
+        &mut self,
+        reply: &Reply,
+        is_visible: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), CommandError> {
+        let parts = match reply {
+            Reply::Transaction(done) => &done.replies[..],
+            reply => core::slice::from_ref(reply),
+        };
+        let (next, page) = match parts {
+            [Reply::Version(next), Reply::Listing(page)] => (*next, page),
+            [Reply::Listing(page)] => (0, page),
+            [Reply::Integer(count)] => {
+                self.count = usize::try_from(*count).unwrap_or(0);
+                self.is_done = true;
+                return Ok(());
+            }
+            [Reply::Error(error)] => return Err(CommandError::of_reply(*error, "scan")),
+            _ => return Err(CommandError::NO_REPLY),
+        };
+        for item in &page.items {
+            self.add(&item.key, is_visible)?;
+        }
+        self.step = self.step.saturating_mul(2).min(STEP_MAX);
+        self.may_wrap &= self.is_scanning;
+        self.seek((next != 0).then_some(next));
+        self.is_done |= match self.listing.goal {
+            Goal::Page { .. } => true,
+            Goal::RandomKey => !self.keys.is_empty(),
+            Goal::KeysInSlot { count_max, .. } => self.keys.len() == count_max,
+            Goal::Count | Goal::Keys | Goal::CountInSlot { .. } => false,
+        };
+        Ok(())
+    }
+
+    /// The cursor at which a `SCAN` continues; 0 at the end.
+    #[must_use]
+    pub const fn cursor(&self) -> u64 {
+        self.cursor
+    }
+
+    /// Writes the reply of a complete walk.
+    pub fn write(&self, out: &mut Encoder<'_>) {
+        match self.listing.goal {
+            Goal::Count | Goal::CountInSlot { .. } => return out.count(self.count),
+            Goal::RandomKey => {
+                // The low bits chose the slot.
+                let at = (self.random >> 16).checked_rem(self.keys.len() as u64);
+                let key = at.and_then(|at| self.keys.get(usize::try_from(at).ok()?));
+                return out.optional_bulk(key.map(|key| &key[..]));
+            }
+            Goal::Page { .. } => {
+                out.array(2);
+                out.bulk(self.cursor.to_string().as_bytes());
+            }
+            Goal::Keys | Goal::KeysInSlot { .. } => {}
+        }
+        out.array(self.keys.len());
+        self.keys.iter().for_each(|key| out.bulk(key));
+    }
+
+    fn add(&mut self, key: &Bytes, is_visible: &dyn Fn(&[u8]) -> bool) -> Result<(), CommandError> {
+        let slot = hash_slot(key);
+        let pattern = &*self.listing.pattern;
+        let is_match = !self.is_scanning || pattern == b"*" || glob_match(pattern, key);
+        if !is_match || !self.slots.contains(slot) {
+            return Ok(());
+        }
+        self.count += 1;
+        let is_wanted = match self.listing.goal {
+            Goal::Count | Goal::CountInSlot { .. } => false,
+            Goal::Keys | Goal::RandomKey => true,
+            Goal::Page {
+                cursor,
+                wants_strings,
+                ..
+            } => wants_strings && slot_of_cursor(cursor).is_some_and(|first| slot >= first),
+            Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
+        };
+        if is_wanted && is_visible(key) {
+            self.key_bytes += key.len() + FRAMING_BYTES;
+            if self.key_bytes > REPLY_BYTES_MAX {
+                return Err(CommandError::REPLY_TOO_LARGE);
+            }
+            self.keys.push(key.clone());
+        }
+        Ok(())
+    }
+
+    /// Moves to the first listed slot at or after a cursor, or ends the walk if there is none.
+    fn seek(&mut self, from: Option<u64>) {
+        let position = from.and_then(|cursor| {
+            let mut slots = slot_of_cursor(cursor)?..SLOT_COUNT;
+            let slot = slots.find(|slot| self.slots.contains(*slot))?;
+            Some(cursor.max(cursor_of_slot(slot)))
+        });
+        if position.is_none() && core::mem::take(&mut self.may_wrap) {
+            return self.seek(Some(0));
+        }
+        self.cursor = position.unwrap_or(0);
+        self.is_done = position.is_none();
+    }
+}

@@ -1,0 +1,250 @@
+//! One row of the command table.
+
+use accounts::commands::{Access, Categories};
+use kv_core::Batch;
+use resp::Request;
+
+use crate::error::CommandError;
+use crate::flags::{Flags, Keys};
+use crate::listing::Listing;
+use crate::read::{Format, Query, Read};
+use crate::reply::Shape;
+
+/// Parses a write. Adds exactly one command to the batch, or fails and adds none.
+pub type WriteHandler = fn(&Request<'_>, &mut Batch) -> Result<Shape, CommandError>;
+
+/// Parses a read of the whole keyspace.
+pub type ListingHandler = fn(&Request<'_>) -> Result<Listing, CommandError>;
+
+/// The commands that a connection runs itself, because they change its state or may wait.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Control {
+    /// `MULTI`.
+    Multi,
+    /// `EXEC`.
+    Exec,
+    /// `DISCARD`.
+    Discard,
+    /// `WATCH`.
+    Watch,
+    /// `UNWATCH`.
+    Unwatch,
+    /// `KONTIKI.ONCE`: runs a command with an idempotency token.
+    Once,
+    /// `KONTIKI.FENCE`: runs a command with a fencing token.
+    Fence,
+    /// `KONTIKI.LOCK`.
+    Lock,
+    /// `AUTH`.
+    Auth,
+    /// `HELLO`.
+    Hello,
+    /// `ACL SETUSER`.
+    SetUser,
+    /// `ACL DELUSER`.
+    DeleteUser,
+    /// `CLUSTER MIGRATESLOTS`.
+    MigrateSlots,
+    /// `CLUSTER CANCELSLOTMIGRATIONS`.
+    CancelMigrations,
+    /// `CLUSTER MIGRATION`.
+    Migration,
+}
+
+/// The kind of a command, and the functions that implement it.
+#[derive(Clone, Copy, Debug)]
+pub enum Handler {
+    /// Reads the keys that it names.
+    Read(Read),
+    /// Reads the whole keyspace.
+    Listing(ListingHandler),
+    /// Becomes a command of the log.
+    Write(WriteHandler),
+    /// Concerns the connection or the node. The frontend supplies its function.
+    Local,
+    /// Run by the connection itself.
+    Control(Control),
+    /// The first argument names one of these subcommands.
+    Container(&'static [Spec]),
+}
+
+/// How much a write can lengthen a value, relative to the size of its request.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Growth {
+    /// The value is at most as long as it was, or as the request.
+    Replaces,
+    /// The value grows by at most the size of the request. This is the default.
+    Appends,
+    /// A short request can make a long value.
+    Unbounded,
+}
+
+/// One command.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Spec {
+    /// In lower case. A subcommand follows its container: `client|id`.
+    pub name: &'static str,
+    /// The number of arguments, the name included; if negative, the minimum.
+    pub arity: i32,
+    /// Its flags.
+    pub flags: Flags,
+    /// The positions of its keys.
+    pub keys: Keys,
+    /// Its effect on the length of values.
+    pub growth: Growth,
+    /// The group under which the documentation lists it.
+    pub group: &'static str,
+    /// The version of Redis that introduced it.
+    pub since: &'static str,
+    /// One sentence for `COMMAND DOCS`.
+    pub summary: &'static str,
+    /// Its implementation.
+    pub handler: Handler,
+    /// Returns true if the options of a write make it reveal the old value.
+    reveals_value: fn(&Request<'_>) -> bool,
+}
+
+impl Spec {
+    const fn new(name: &'static str, arity: i32, flags: Flags, handler: Handler) -> Self {
+        Self {
+            name,
+            arity,
+            flags,
+            keys: Keys::NONE,
+            growth: Growth::Appends,
+            group: "",
+            since: "1.0.0",
+            summary: "",
+            handler,
+            reveals_value: |_| false,
+        }
+    }
+
+    /// A read that runs `query` on each of its keys, and writes the results with `format`.
+    pub(crate) const fn read(name: &'static str, arity: i32, query: Query, format: Format) -> Self {
+        let handler = Handler::Read(Read { query, format });
+        Self::new(name, arity, Flags::READONLY, handler)
+    }
+
+    pub(crate) const fn listing(name: &'static str, arity: i32, parse: ListingHandler) -> Self {
+        Self::new(name, arity, Flags::READONLY, Handler::Listing(parse))
+    }
+
+    pub(crate) const fn write(name: &'static str, arity: i32, parse: WriteHandler) -> Self {
+        Self::new(name, arity, Flags::WRITE, Handler::Write(parse))
+    }
+
+    pub(crate) const fn local(name: &'static str, arity: i32) -> Self {
+        let flags = Flags::LOADING.with(Flags::STALE);
+        Self::new(name, arity, flags, Handler::Local)
+    }
+
+    pub(crate) const fn control(name: &'static str, arity: i32, control: Control) -> Self {
+        Self::new(name, arity, Flags::IMMEDIATE, Handler::Control(control))
+    }
+
+    pub(crate) const fn container(name: &'static str, subcommands: &'static [Self]) -> Self {
+        Self::new(name, -2, Flags::NONE, Handler::Container(subcommands))
+    }
+
+    pub(crate) const fn flags(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.with(flags);
+        self
+    }
+
+    /// Replaces the flags that the kind of command implies.
+    pub(crate) const fn only_flags(mut self, flags: Flags) -> Self {
+        self.flags = flags;
+        self
+    }
+
+    pub(crate) const fn keys(mut self, keys: Keys) -> Self {
+        self.keys = keys;
+        self
+    }
+
+    pub(crate) const fn growth(mut self, growth: Growth) -> Self {
+        self.growth = growth;
+        self
+    }
+
+    pub(crate) const fn reveals_value(mut self, test: fn(&Request<'_>) -> bool) -> Self {
+        self.reveals_value = test;
+        self
+    }
+
+    pub(crate) const fn docs(
+        mut self,
+        group: &'static str,
+        since: &'static str,
+        summary: &'static str,
+    ) -> Self {
+        self.group = group;
+        self.since = since;
+        self.summary = summary;
+        self
+    }
+
+    /// Returns true if the arity allows this many arguments, the name included.
+    #[must_use]
+    #[inline]
+    pub const fn accepts(&self, arguments: usize) -> bool {
+        let wanted = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 {
+            arguments >= wanted
+        } else {
+            arguments == wanted
+        }
+    }
+
+    /// The subcommands of a container.
+    #[must_use]
+    pub const fn subcommands(&self) -> &'static [Self] {
+        match self.handler {
+            Handler::Container(subcommands) => subcommands,
+            _ => &[],
+        }
+    }
+
+    /// Returns true if the command reads data and changes none.
+    #[must_use]
+    pub const fn is_read(&self) -> bool {
+        matches!(self.handler, Handler::Read(_) | Handler::Listing(_))
+    }
+
+    /// The access to its keys that the options of a request need, if that exceeds the usual one.
+    #[must_use]
+    pub fn access_by_options(&self, request: &Request<'_>) -> Option<Access> {
+        (self.reveals_value)(request).then_some(Access::BOTH)
+    }
+
+    /// The ACL categories of the command.
+    #[must_use]
+    pub fn categories(&self) -> Categories {
+        Categories::of_command(self.name).unwrap_or_else(|| self.own_categories())
+    }
+
+    /// The categories of a command that Redis does not have.
+    fn own_categories(&self) -> Categories {
+        let speed = if self.flags.has(Flags::FAST) {
+            "fast"
+        } else {
+            "slow"
+        };
+        let group = if self.group == "generic" {
+            "keyspace"
+        } else {
+            self.group
+        };
+        let flags = [
+            (Flags::WRITE, "write"),
+            (Flags::READONLY, "read"),
+            (Flags::ADMIN, "admin"),
+            (Flags::ADMIN, "dangerous"),
+            (Flags::BLOCKING, "blocking"),
+        ];
+        let flags = flags.into_iter().filter(|(flag, _)| self.flags.has(*flag));
+        Categories::of_names(flags.map(|(_, name)| name).chain([speed, group]))
+    }
+}

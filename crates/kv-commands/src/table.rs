@@ -1,0 +1,261 @@
+//! The command table, indexed by name.
+//!
+//! Dispatch, arity errors, ACL rules, `COMMAND`, `INFO commandstats` and the metrics derive from it.
+
+use accounts::catalogue::Catalogue;
+use accounts::commands::Categories;
+use resp::Request;
+
+use crate::commands;
+use crate::spec::{Handler, Spec};
+
+/// The ACL name for changing members, the leader or cluster settings through gRPC's `Admin`.
+pub const ADMINISTRATION: &str = "kontiki.admin";
+
+/// The ACL name for submitting `MapReduce` or k-means jobs, which run programs on the workers.
+pub const JOBS: &str = "kontiki.jobs";
+
+/// All commands as ACL rules name them, each at its index in the table.
+#[must_use]
+pub fn catalogue() -> Catalogue {
+    let table = CommandTable::new();
+    let commands = table
+        .all()
+        .iter()
+        .map(|spec| (spec.name, spec.categories()));
+    let others = [ADMINISTRATION, JOBS];
+    let others = others.map(|name| (name, Categories::of_names(["admin", "dangerous", "slow"])));
+    Catalogue::new(commands.chain(others))
+}
+
+/// A command and its index in the table, by which it is counted.
+#[derive(Clone, Copy, Debug)]
+pub struct Command {
+    /// The index in [`CommandTable::all`].
+    pub index: u16,
+    /// The row.
+    pub spec: &'static Spec,
+}
+
+/// The result of looking up a request's first words.
+#[derive(Clone, Copy, Debug)]
+pub enum Lookup {
+    /// A command or subcommand.
+    Known(Command),
+    /// No command has this name.
+    UnknownCommand,
+    /// The container is known, its subcommand is not.
+    UnknownSubcommand(&'static Spec),
+}
+
+/// Bytes of the longest name that can be found.
+const NAME_BYTES_MAX: usize = 15;
+/// Slots of the hash table: several times the number of commands, so that chains are short.
+const SLOTS: usize = 512;
+/// Marks an empty slot.
+const EMPTY: u16 = u16::MAX;
+
+/// All commands, found by name.
+#[derive(Debug)]
+pub struct CommandTable {
+    /// Every command, containers and their subcommands too.
+    all: Vec<&'static Spec>,
+    names: Vec<u128>,
+    /// Open addressing over the commands without container, by their packed names.
+    slots: Box<[u16; SLOTS]>,
+    /// Of each container: where its subcommands begin in `all`.
+    first_subcommand: Vec<u16>,
+}
+
+impl Default for CommandTable {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl CommandTable {
+    /// Indexes the rows.
+    #[must_use]
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "the rows are constants, and tested"
+    )]
+    pub fn new() -> Self {
+        let top: Vec<&'static Spec> = commands::ALL
+            .iter()
+            .flat_map(|group| group.iter())
+            .collect();
+        let mut table = Self {
+            all: top.clone(),
+            names: Vec::new(),
+            slots: Box::new([EMPTY; SLOTS]),
+            first_subcommand: Vec::new(),
+        };
+        for (index, spec) in top.iter().enumerate() {
+            let packed = pack(spec.name.as_bytes()).expect("names of commands are short");
+            table.names.push(packed);
+            let mut slot = hash(packed);
+            while table.slots[slot] != EMPTY {
+                slot = (slot + 1) % SLOTS;
+            }
+            table.slots[slot] = index_of(index);
+            table.first_subcommand.push(index_of(table.all.len()));
+            table.all.extend(spec.subcommands());
+        }
+        table
+    }
+
+    /// All commands; a command's index counts into this.
+    #[must_use]
+    pub fn all(&self) -> &[&'static Spec] {
+        &self.all
+    }
+
+    /// The commands that have no container.
+    #[must_use]
+    pub fn top(&self) -> &[&'static Spec] {
+        &self.all[..self.names.len()]
+    }
+
+    /// Sums the calls of each command by class: read, write and other.
+    #[must_use]
+    pub fn calls_by_class(&self, calls: &[u64]) -> [(&'static str, u64); 3] {
+        let mut classes = [("read", 0), ("write", 0), ("other", 0)];
+        for (spec, calls) in self.all.iter().zip(calls) {
+            let class = match spec.handler {
+                Handler::Read(_) | Handler::Listing(_) => 0,
+                Handler::Write(_) => 1,
+                Handler::Local | Handler::Control(_) | Handler::Container(_) => 2,
+            };
+            classes[class].1 += calls;
+        }
+        classes
+    }
+
+    /// The row at an index.
+    #[must_use]
+    pub fn spec(&self, index: u16) -> Option<&'static Spec> {
+        self.all.get(usize::from(index)).copied()
+    }
+
+    /// The command of this name that is no subcommand.
+    #[inline]
+    #[must_use]
+    pub fn find(&self, name: &[u8]) -> Option<Command> {
+        let packed = pack(name)?;
+        let mut slot = hash(packed);
+        loop {
+            let index = self.slots[slot];
+            if index == EMPTY {
+                return None;
+            }
+            if self.names[usize::from(index)] == packed {
+                return Some(Command {
+                    index,
+                    spec: self.all[usize::from(index)],
+                });
+            }
+            slot = (slot + 1) % SLOTS;
+        }
+    }
+
+    /// The command or subcommand that a request names.
+    #[inline]
+    #[must_use]
+    pub fn lookup(&self, request: &Request<'_>) -> Lookup {
+        let Some(command) = self.find(&request[0]) else {
+            return Lookup::UnknownCommand;
+        };
+        match (command.spec.handler, request.get(1)) {
+            (Handler::Container(_), Some(word)) => self
+                .find_subcommand(command, word)
+                .map_or(Lookup::UnknownSubcommand(command.spec), Lookup::Known),
+            _ => Lookup::Known(command),
+        }
+    }
+
+    fn find_subcommand(&self, container: Command, word: &[u8]) -> Option<Command> {
+        let first = self.first_subcommand[usize::from(container.index)];
+        let position = container.spec.subcommands().iter().position(|spec| {
+            spec.name
+                .split_once('|')
+                .is_some_and(|(_, name)| word.eq_ignore_ascii_case(name.as_bytes()))
+        })?;
+        let index = first + index_of(position);
+        Some(Command {
+            index,
+            spec: self.all[usize::from(index)],
+        })
+    }
+}
+
+fn index_of(position: usize) -> u16 {
+    u16::try_from(position).expect("there are a few hundred commands")
+}
+
+/// A name in lower case, and its length, as a number.
+#[inline]
+fn pack(name: &[u8]) -> Option<u128> {
+    if name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+    let mut bytes = [0; NAME_BYTES_MAX + 1];
+    for (target, byte) in bytes.iter_mut().zip(name) {
+        *target = byte.to_ascii_lowercase();
+    }
+    // So that a zero byte at the end is not the same as none.
+    bytes[NAME_BYTES_MAX] = u8::try_from(name.len()).ok()?;
+    Some(u128::from_le_bytes(bytes))
+}
+
+/// Where to look for a name first.
+#[inline]
+fn hash(packed: u128) -> usize {
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let bytes = packed.to_le_bytes();
+    let (halves, _) = bytes.as_chunks::<8>();
+    let [low, high] = [halves[0], halves[1]].map(u64::from_le_bytes);
+    let mixed = (low ^ high.rotate_left(29)).wrapping_mul(MULTIPLIER);
+    usize::try_from(mixed >> (u64::BITS - SLOTS.ilog2())).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::flags::Keys;
+
+    #[test]
+    fn every_command_is_found_under_its_own_name_only() {
+        let table = CommandTable::new();
+        for spec in table.top() {
+            let upper = spec.name.to_ascii_uppercase();
+            for name in [spec.name, upper.as_str()] {
+                let found = table.find(name.as_bytes()).expect("it is in the table");
+                assert_eq!(found.spec.name, spec.name);
+            }
+        }
+        for name in ["", "ge", "gett", "get\0", "averyveryverylongname"] {
+            assert!(table.find(name.as_bytes()).is_none(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn every_command_is_documented_and_named_once() {
+        let table = CommandTable::new();
+        let mut names: Vec<_> = table.all().iter().map(|spec| spec.name).collect();
+        for spec in table.all() {
+            assert!(!spec.summary.is_empty(), "{} lacks a summary", spec.name);
+            assert!(!spec.group.is_empty(), "{} lacks a group", spec.name);
+            assert_ne!(spec.arity, 0, "{}", spec.name);
+            if let Handler::Read(_) = spec.handler {
+                assert_ne!(spec.keys, Keys::NONE, "{}", spec.name);
+            }
+            let has_keys = spec.keys != Keys::NONE;
+            assert_eq!(has_keys, spec.keys.step > 0, "{}", spec.name);
+        }
+        names.sort_unstable();
+        let count = names.len();
+        names.dedup();
+        assert_eq!(names.len(), count, "a name is used twice");
+    }
+}

@@ -1,0 +1,31 @@
+//! Encoding of fenced commands: opcode, lock, fencing token, command.
+
+use bytes::{BufMut, BytesMut};
+
+use crate::command::Command;
+use crate::lock::{Fence, Fenced};
+use crate::opcode::{FENCED, ONCE, RESTORE};
+use crate::types::locks::{NAME, TOKEN};
+use crate::wire::{DecodeError, Field as _, put_number, put_string};
+
+/// Everything but the command.
+pub(crate) fn put_fence(buf: &mut BytesMut, fence: Fence<'_>) {
+    buf.put_u8(FENCED);
+    put_string(buf, fence.name);
+    put_number(buf, fence.token);
+}
+
+pub(super) fn take_fenced<'a>(input: &mut &'a [u8]) -> Result<Fenced<'a>, DecodeError> {
+    let fence = Fence {
+        name: NAME.take(input)?,
+        token: TOKEN.take(input)?,
+    };
+    // One level only: bytes from outside must not choose how deep this goes. And a repeated request
+    // gets its answer whatever became of the lock, so its name stands before the fence.
+    if let Some(&opcode @ (FENCED | ONCE | RESTORE)) = input.first() {
+        let (what, value) = ("opcode behind a fence", u64::from(opcode));
+        return Err(DecodeError::Unknown { what, value });
+    }
+    let command = Command::decode(input)?;
+    Ok(Fenced { fence, command })
+}

@@ -1,0 +1,195 @@
+//! The context in which a write runs, and the record operations that all data types share.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::lock::Locks;
+use crate::opcode::{Found, Records};
+use crate::options::{Condition, Deadline, Expiry};
+use crate::reply::{Reply, ReplyError};
+use crate::table::{Record, Table};
+use crate::time::ClusterTime;
+use crate::value::{Kind, Meta};
+use crate::versions::Versions;
+
+/// One command being executed.
+pub(crate) struct Execution<'t, T> {
+    pub(crate) table: &'t mut T,
+    pub(crate) time: ClusterTime,
+    pub(crate) versions: &'t mut Option<Versions>,
+    pub(crate) locks: &'t mut Arc<Locks>,
+    pub(crate) wanted: bool,
+}
+
+impl<T: Table> Execution<'_, T> {
+    /// Writes a record, or removes it if its deadline has passed; its version, 0 if it
+    /// does not exist any more.
+    pub(crate) fn store(
+        &mut self,
+        key: T::Key<'_>,
+        current: Option<Meta>,
+        deadline: NewDeadline,
+        value: &[u8],
+    ) -> Result<u64, T::Error> {
+        if deadline == NewDeadline::Past {
+            if current.is_some() {
+                self.remove(key)?;
+            }
+            return Ok(0);
+        }
+        let next = Meta {
+            kind: Kind::String,
+            version: self.next_version(key, current),
+            expires_ms: deadline.expires_ms(current),
+        };
+        self.put_record(key, next, value)?;
+        Ok(next.version)
+    }
+
+    /// The version of a key after one more write.
+    pub(crate) fn next_version(&self, key: T::Key<'_>, current: Option<Meta>) -> u64 {
+        current.map_or_else(
+            || first(self.versions.as_ref(), T::slot(key)),
+            |meta| meta.version + 1,
+        )
+    }
+
+    pub(crate) fn put_record(
+        &mut self,
+        key: T::Key<'_>,
+        meta: Meta,
+        value: &[u8],
+    ) -> Result<(), T::Error> {
+        if let Some(versions) = self.versions {
+            versions.reached(meta.version);
+        }
+        self.table.put(key, meta, value)
+    }
+
+    pub(crate) fn overwrite(&mut self, key: T::Key<'_>, value: &[u8]) -> Result<(), T::Error> {
+        overwrite(self.table, self.versions, key, value)
+    }
+
+    /// Removes a key; whether it existed.
+    pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
+        let removed = self.table.remove(key)?;
+        if let (Some(version), Some(versions)) = (removed, &mut *self.versions) {
+            versions.removed(T::slot(key), version);
+        }
+        Ok(removed.is_some())
+    }
+
+    /// What an expiry means at the entry's time.
+    pub(crate) fn resolve(&self, expiry: Expiry) -> Result<NewDeadline, ReplyError> {
+        let now_ms = self.time.now_ms();
+        let at_ms = match expiry {
+            Expiry::Keep => return Ok(NewDeadline::Same),
+            Expiry::Clear => return Ok(NewDeadline::Never),
+            Expiry::Set(Deadline::At(date_ms)) => self.time.count_at(date_ms),
+            Expiry::Set(Deadline::After(span_ms)) => i64::try_from(now_ms)
+                .ok()
+                .and_then(|now_ms| now_ms.checked_add(span_ms))
+                .ok_or(ReplyError::InvalidExpireTime)?,
+        };
+        Ok(match u64::try_from(at_ms) {
+            Ok(at_ms) if at_ms > now_ms => NewDeadline::At(at_ms),
+            _ => NewDeadline::Past,
+        })
+    }
+}
+
+impl<T: Table> Records for Execution<'_, T> {
+    type Error = T::Error;
+
+    fn time(&self) -> ClusterTime {
+        self.time
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, T::Error> {
+        let key = self.table.key(key);
+        let record = self.table.get(key)?;
+        Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
+    }
+}
+
+/// A deadline after [`Execution::resolve`].
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum NewDeadline {
+    Same,
+    Never,
+    At(u64),
+    Past,
+}
+
+impl NewDeadline {
+    /// The record's deadline after the write; 0 means never.
+    pub(crate) fn expires_ms(self, current: Option<Meta>) -> u64 {
+        match self {
+            Self::Same => current.map_or(0, |meta| meta.expires_ms),
+            // Only compared: a deadline in the past is sooner than any other.
+            Self::Never | Self::Past => 0,
+            Self::At(at_ms) => at_ms,
+        }
+    }
+
+    pub(crate) fn changes(self, current: Meta) -> bool {
+        self == Self::Past || self.expires_ms(Some(current)) != current.expires_ms
+    }
+}
+
+/// Writes a string without deadline whatever was there before.
+#[inline]
+pub(crate) fn overwrite<T: Table>(
+    table: &mut T,
+    versions: &mut Option<Versions>,
+    key: T::Key<'_>,
+    value: &[u8],
+) -> Result<(), T::Error> {
+    let version = table.overwrite(key, value, || first(versions.as_ref(), T::slot(key)))?;
+    if let Some(versions) = versions {
+        versions.reached(version);
+    }
+    Ok(())
+}
+
+/// The version with which a new key of a slot begins.
+fn first(versions: Option<&Versions>, slot: u16) -> u64 {
+    versions.map_or(1, |versions| versions.first(slot))
+}
+
+/// The reply if the condition fails.
+pub(crate) fn refuse(condition: Condition<'_>, current: Option<Record<'_>>) -> Option<Reply> {
+    let version = current.map_or(0, |record| record.meta.version);
+    let (holds, refusal) = match condition {
+        Condition::Always => (true, Reply::Nil),
+        Condition::IfAbsent => (current.is_none(), Reply::Nil),
+        Condition::IfPresent => (current.is_some(), Reply::Nil),
+        Condition::IfVersion(expected) => (
+            version == expected,
+            Reply::Error(ReplyError::VersionMismatch { current: version }),
+        ),
+        Condition::IfValue(expected) => (
+            current.is_some_and(|record| record.value == expected),
+            Reply::Error(ReplyError::ValueMismatch { current: version }),
+        ),
+        Condition::IfMatches(it) => (it.holds(current.map(|record| record.value)), Reply::Nil),
+    };
+    (!holds).then_some(refusal)
+}
+
+pub(crate) fn string(record: Record<'_>) -> Result<Record<'_>, ReplyError> {
+    match record.meta.kind {
+        Kind::String => Ok(record),
+        Kind::Answer => Err(ReplyError::WrongType),
+    }
+}
+
+pub(crate) fn copy_if(wanted: bool, bytes: &[u8]) -> Option<Bytes> {
+    wanted.then(|| Bytes::copy_from_slice(bytes))
+}
+
+pub(crate) fn integer(length: usize) -> Reply {
+    Reply::Integer(i64::try_from(length).expect("lengths and counts in memory fit 63 bits"))
+}

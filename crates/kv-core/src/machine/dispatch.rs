@@ -1,0 +1,45 @@
+//! Runs one command: composite commands here, all others by their data type.
+
+use crate::command::Command;
+use crate::execution::Execution;
+use crate::reply::{Reply, ReplyError};
+use crate::table::Table;
+use crate::types;
+
+impl<T: Table> Execution<'_, T> {
+    /// Runs a command that is a part of this one.
+    pub(super) fn run_part(
+        &mut self,
+        command: &Command<'_>,
+        wanted: bool,
+    ) -> Result<Reply, T::Error> {
+        Execution {
+            table: &mut *self.table,
+            time: self.time,
+            versions: &mut *self.versions,
+            locks: &mut *self.locks,
+            wanted,
+        }
+        .run(command)
+    }
+
+    pub(super) fn run(mut self, command: &Command<'_>) -> Result<Reply, T::Error> {
+        match command {
+            Command::Transaction(transaction) => self.transaction(transaction),
+            Command::Once(once) => self.once(once),
+            Command::Fenced(fenced) => match self.locks.check(fenced.fence) {
+                Ok(()) => self.run(&fenced.command),
+                Err(error) => Ok(Reply::Error(error)),
+            },
+            // Forwarded to a node that has not heard of the sharding yet: the sender retries.
+            Command::Read(_) => Ok(Reply::Error(ReplyError::Elsewhere)),
+            // The state machine runs these itself; the codec refuses them inside other commands.
+            Command::System(_) | Command::Shift(_) | Command::Part(_) | Command::Restore(_) => {
+                Ok(Reply::Nil)
+            }
+            // Only the replica that replies needs to read.
+            read if !self.wanted && read.is_read() => Ok(Reply::Ok),
+            data => types::execute(data, &mut self),
+        }
+    }
+}

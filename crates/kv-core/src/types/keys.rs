@@ -1,0 +1,283 @@
+//! Commands on keys of any type, and on the whole keyspace: their opcodes, and what each one does.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{Command, ExpireCondition};
+use crate::execution::{Execution, NewDeadline, integer, refuse};
+use crate::limits::LIST_ITEMS_MAX;
+use crate::listing::{ListPage, ListQuery};
+use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, opcodes};
+use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
+use crate::reply::{Reply, ReplyError, Seen};
+use crate::table::Table;
+use crate::value::Meta;
+use crate::wire::{
+    DecodeError, Field, Flag, KEY, List, Number, Tags, VALUE, put_bool, put_number, put_string,
+    take_bool, take_key, take_number,
+};
+
+const EXPIRE_CONDITION: Tags<ExpireCondition> = Tags(
+    "condition",
+    &[
+        ExpireCondition::Always,
+        ExpireCondition::IfNone,
+        ExpireCondition::IfSome,
+        ExpireCondition::IfLater,
+        ExpireCondition::IfSooner,
+        ExpireCondition::IfSomeAndSooner,
+    ],
+);
+
+opcodes! {
+    on records {
+        19 => [Command::Look { key, with_value }] (key: KEY, with_value: Flag),
+            match *with_value {
+                true => Description::reads("GET", "look").needs("get", KeyAccess::Read),
+                false => Description::reads("GET", "look").needs("exists", KeyAccess::Metadata),
+            }
+            .key(key),
+            look(records, key, *with_value);
+    }
+
+    on execution {
+        5 => [Command::Delete { keys }] (keys: List("keys", KEY)),
+            Description::frees("DEL", "delete")
+                .keys(Keys::List(keys.as_slice()))
+                .needs("del", KeyAccess::Write),
+            execution.delete(keys);
+
+        6 => [Command::DeleteIf { key, condition }] (key: KEY, condition: ConditionField),
+            Description::frees("DEL", "delete-if").key(key).needs("del", KeyAccess::ReadWrite),
+            execution.delete_if(key, *condition);
+
+        11 => [Command::Expire { key, deadline, condition }]
+            (key: KEY, deadline: DeadlineField, condition: EXPIRE_CONDITION),
+            Description::writes("EXPIRE", "expire").key(key).needs("expire", KeyAccess::Write),
+            execution.expire(key, *deadline, *condition);
+
+        12 => [Command::Persist { key }] (key: KEY),
+            Description::writes("PERSIST", "persist").key(key).needs("persist", KeyAccess::Write),
+            execution.persist(key);
+
+        14 => [Command::Rename { source, target, only_if_absent }]
+            (source: KEY, target: KEY, only_if_absent: Flag),
+            Description::writes("RENAME", "rename")
+                .keys(Keys::Transfer { source, target })
+                .value(target)
+                .needs("rename", KeyAccess::ReadWrite),
+            execution.rename(source, target, *only_if_absent);
+
+        15 => [Command::Clear] (),
+            Description::frees("FLUSHALL", "clear")
+                .keys(Keys::All)
+                .needs("flushall", KeyAccess::Write),
+            execution.clear();
+
+        16 => [Command::Tick] (),
+            Description::reads("TICK", "tick").permission(Permission::None),
+            Ok(Reply::Ok);
+
+        20 => [Command::List(query)] (query: QueryField),
+            Description::reads("LIST", "list")
+                .keys(Keys::All)
+                .shown(Shown::Word(query.prefix))
+                .permission(Permission::Prefix {
+                    prefix: query.prefix,
+                    keys_only: query.keys_only,
+                }),
+            execution.list(query);
+
+        21 => [Command::Count] (),
+            Description::reads("DBSIZE", "count")
+                .keys(Keys::All)
+                .needs("dbsize", KeyAccess::Metadata),
+            Ok(execution.count());
+
+        // Only a view answers these two. A cursor names one slot, so a scan runs in one group.
+        33 => [Command::Scan { cursor, count, pattern }]
+            (cursor: Number("a cursor"), count: Number("a count"), pattern: KEY),
+            Description::reads("SCAN", "scan"),
+            Ok(Reply::Nil);
+
+        34 => [Command::Keys { pattern }] (pattern: VALUE),
+            Description::reads("SCAN", "scan").keys(Keys::All),
+            Ok(Reply::Nil);
+    }
+}
+
+struct QueryField;
+
+impl<'a> Field<'a> for QueryField {
+    type Value = ListQuery<'a>;
+
+    fn put(&self, buf: &mut BytesMut, query: &ListQuery<'a>) {
+        put_string(buf, query.prefix);
+        put_bool(buf, query.after.is_some());
+        if let Some(after) = query.after {
+            put_string(buf, after);
+        }
+        put_number(buf, query.limit as u64);
+        put_bool(buf, query.keys_only);
+    }
+
+    fn take(&self, input: &mut &'a [u8]) -> Result<ListQuery<'a>, DecodeError> {
+        let prefix = take_key(input)?;
+        let after = if take_bool(input)? {
+            Some(take_key(input)?)
+        } else {
+            None
+        };
+        let limit = take_number(input, "a limit")?;
+        Ok(ListQuery {
+            prefix,
+            after,
+            limit: usize::try_from(limit)
+                .ok()
+                .filter(|limit| *limit <= LIST_ITEMS_MAX)
+                .ok_or(DecodeError::TooLong {
+                    what: "a listing",
+                    length: limit,
+                    length_max: LIST_ITEMS_MAX,
+                })?,
+            keys_only: take_bool(input)?,
+        })
+    }
+}
+
+fn look<R: Records + ?Sized>(
+    records: &mut R,
+    key: &[u8],
+    with_value: bool,
+) -> Result<Reply, R::Error> {
+    let time = records.time();
+    let record = records.get(key)?.map(|(meta, value)| match with_value {
+        true => (meta, Bytes::from(value.into_owned())),
+        false => (meta, Bytes::new()),
+    });
+    Ok(Reply::Seen(Box::new(Seen { time, record })))
+}
+
+impl<T: Table> Execution<'_, T> {
+    fn list(&mut self, query: &ListQuery<'_>) -> Result<Reply, T::Error> {
+        if !self.wanted {
+            return Ok(Reply::Ok);
+        }
+        let time = self.time;
+        let page = self.table.list(query)?;
+        Ok(Reply::Listing(Box::new(ListPage { time, ..page })))
+    }
+
+    fn count(&self) -> Reply {
+        let count = i64::try_from(self.table.count());
+        Reply::Integer(count.expect("the number of keys fits 63 bits"))
+    }
+
+    fn clear(&mut self) -> Result<Reply, T::Error> {
+        self.table.clear()?;
+        if let Some(versions) = self.versions {
+            versions.cleared();
+        }
+        Ok(Reply::Ok)
+    }
+
+    fn delete(&mut self, keys: &[&[u8]]) -> Result<Reply, T::Error> {
+        let mut removed = 0;
+        for key in keys {
+            let key = self.table.key(key);
+            removed += usize::from(self.remove(key)?);
+        }
+        Ok(integer(removed))
+    }
+
+    fn delete_if(&mut self, key: &[u8], condition: Condition<'_>) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let current = self.table.get(key)?;
+        if let Some(refusal) = refuse(condition, current) {
+            return Ok(match refusal {
+                Reply::Error(error) => Reply::Error(error),
+                _ => Reply::Integer(0),
+            });
+        }
+        Ok(Reply::Integer(i64::from(self.remove(key)?)))
+    }
+
+    fn expire(
+        &mut self,
+        key: &[u8],
+        deadline: Deadline,
+        condition: ExpireCondition,
+    ) -> Result<Reply, T::Error> {
+        let deadline = match self.resolve(Expiry::Set(deadline)) {
+            Ok(deadline) => deadline,
+            Err(error) => return Ok(Reply::Error(error)),
+        };
+        let key = self.table.key(key);
+        let Some(record) = self.table.get(key)? else {
+            return Ok(Reply::Integer(0));
+        };
+        let meta = record.meta;
+        let (old, new) = (meta.expires_ms, deadline.expires_ms(Some(meta)));
+        let acts = match condition {
+            ExpireCondition::Always => true,
+            ExpireCondition::IfNone => old == 0,
+            ExpireCondition::IfSome => old != 0,
+            ExpireCondition::IfLater => old != 0 && new > old,
+            ExpireCondition::IfSooner => old == 0 || new < old,
+            ExpireCondition::IfSomeAndSooner => old != 0 && new < old,
+        };
+        if !acts {
+            return Ok(Reply::Integer(0));
+        }
+        let value = record.value.to_vec();
+        self.store(key, Some(meta), deadline, &value)?;
+        Ok(Reply::Integer(1))
+    }
+
+    fn persist(&mut self, key: &[u8]) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, value) = match self.table.get(key)? {
+            Some(record) if record.meta.expires_ms != 0 => (record.meta, record.value.to_vec()),
+            _ => return Ok(Reply::Integer(0)),
+        };
+        self.store(key, Some(meta), NewDeadline::Never, &value)?;
+        Ok(Reply::Integer(1))
+    }
+
+    fn rename(
+        &mut self,
+        source: &[u8],
+        target: &[u8],
+        only_if_absent: bool,
+    ) -> Result<Reply, T::Error> {
+        let is_same = source == target;
+        let (source, target) = (self.table.key(source), self.table.key(target));
+        let (meta, value) = match self.table.get(source)? {
+            Some(record) => (record.meta, record.value.to_vec()),
+            None => return Ok(Reply::Error(ReplyError::NoSuchKey)),
+        };
+        let done = if only_if_absent {
+            Reply::Integer(1)
+        } else {
+            Reply::Ok
+        };
+        let refused = if only_if_absent {
+            Reply::Integer(0)
+        } else {
+            Reply::Ok
+        };
+        if is_same {
+            return Ok(refused);
+        }
+        let replaced = self.table.get(target)?.map(|record| record.meta);
+        if only_if_absent && replaced.is_some() {
+            return Ok(refused);
+        }
+        let next = Meta {
+            version: self.next_version(target, replaced),
+            ..meta
+        };
+        self.put_record(target, next, &value)?;
+        self.remove(source)?;
+        Ok(done)
+    }
+}

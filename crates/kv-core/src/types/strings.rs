@@ -1,0 +1,452 @@
+//! Strings: their opcodes, and what each one does.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::command::{AppendReturning, Command, Put, Returning};
+use crate::execution::{Execution, NewDeadline, copy_if, integer, refuse, string};
+use crate::extended::Extended;
+use crate::limits::VALUE_BYTES_MAX;
+use crate::matching::digest;
+use crate::number::{format_i64, parse_i64};
+use crate::opcode::{Description, KeyAccess, Keys, Records, opcodes};
+use crate::options::{Condition, ConditionField, Expiry, ExpiryField};
+use crate::reply::{Reply, ReplyError};
+use crate::table::{Record, Table};
+use crate::wire::{Flag, KEY, List, Number, Signed, Tags, VALUE, put_string};
+
+/// String commands beyond those that [`Command`] lists itself.
+///
+/// These reads run where the value is and return only their result. Nodes below feature level 3
+/// cannot decode them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum StringCommand<'a> {
+    /// The length of a value. Reply: `Integer`, or `Nil` if the key is absent.
+    Length {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// A part of a value. Reply: `Value`, which is empty if the key is absent.
+    Range {
+        /// The key.
+        key: &'a [u8],
+        /// The first byte; a negative index counts from the end.
+        start: i64,
+        /// The last byte, likewise.
+        end: i64,
+    },
+    /// The [`digest`] of a value. Reply: `Value`, in 16 hexadecimal digits.
+    Digest {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// The name of the encoding that Redis would choose for a value. Reply: `Value`.
+    Encoding {
+        /// The key.
+        key: &'a [u8],
+    },
+}
+
+/// A plain `Put` has this shorter form, which bypasses the table below: key, value.
+pub(crate) const SET: u8 = 1;
+
+/// The longest string that Redis stores in one allocation with its header.
+const EMBEDDED_BYTES_MAX: usize = 44;
+
+const RETURNING: Tags<Returning> = Tags(
+    "returning",
+    &[Returning::Status, Returning::Old, Returning::Version],
+);
+
+const APPEND_RETURNING: Tags<AppendReturning> = Tags(
+    "returning",
+    &[
+        AppendReturning::NewLength,
+        AppendReturning::OldLength,
+        AppendReturning::OldValue,
+    ],
+);
+
+opcodes! {
+    on records {
+        17 => [Command::Get { key }] (key: KEY),
+            Description::reads("GET", "get").key(key).needs("get", KeyAccess::Read),
+            get(records, key);
+
+        48 => [Command::String(StringCommand::Length { key })] (key: KEY),
+            Description::reads("STRLEN", "length").key(key).needs("strlen", KeyAccess::Metadata),
+            compute(records, key, |value| value.map_or(Reply::Nil, |it| integer(it.len())));
+
+        49 => [Command::String(StringCommand::Range { key, start, end })]
+            (key: KEY, start: Signed("an index"), end: Signed("an index")),
+            Description::reads("GETRANGE", "range").key(key).needs("getrange", KeyAccess::Read),
+            compute(records, key, |value| range(value, *start, *end));
+
+        50 => [Command::String(StringCommand::Digest { key })] (key: KEY),
+            Description::reads("DIGEST", "digest").key(key).needs("digest", KeyAccess::Read),
+            compute(records, key, |value| Reply::Value(value.map(hex_digest)));
+
+        51 => [Command::String(StringCommand::Encoding { key })] (key: KEY),
+            Description::reads("ENCODING", "encoding")
+                .key(key)
+                .needs("object|encoding", KeyAccess::Metadata),
+            compute(records, key, |value| Reply::Value(value.map(encoding)));
+    }
+
+    on execution {
+        2 => [Command::Put(Put { key, value, expiry, condition, returning })]
+            (key: KEY, value: VALUE, expiry: ExpiryField, condition: ConditionField,
+                returning: RETURNING),
+            Description::writes("SET", "put")
+                .key(key)
+                .value(value)
+                .needs("set", put_access(*condition, *returning)),
+            execution.put(&Put {
+                key,
+                value,
+                expiry: *expiry,
+                condition: *condition,
+                returning: *returning,
+            });
+
+        3 => [Command::Append { key, value, returning }]
+            (key: KEY, value: VALUE, returning: APPEND_RETURNING),
+            Description::writes("APPEND", "append")
+                .key(key)
+                .value(value)
+                .needs("append", KeyAccess::Write),
+            execution.append(key, value, *returning);
+
+        4 => [Command::SetRange { key, offset, value }]
+            (key: KEY, offset: Number("an offset"), value: VALUE),
+            Description::writes("SETRANGE", "setrange")
+                .key(key)
+                .value(value)
+                .needs("setrange", KeyAccess::Write),
+            execution.set_range(key, *offset, value);
+
+        7 => [Command::Increment { key, by }] (key: KEY, by: Signed("an increment")),
+            Description::writes("INCRBY", "increment")
+                .key(key)
+                .number(*by)
+                .needs("incrby", KeyAccess::ReadWrite),
+            execution.increment(key, *by);
+
+        8 => [Command::IncrementFloat { key, by }] (key: KEY, by: VALUE),
+            Description::writes("INCRBYFLOAT", "increment-float")
+                .key(key)
+                .value(by)
+                .needs("incrbyfloat", KeyAccess::ReadWrite),
+            execution.increment_float(key, by);
+
+        9 => [Command::GetDelete { key }] (key: KEY),
+            Description::frees("GETDEL", "get-delete")
+                .key(key)
+                .needs("getdel", KeyAccess::ReadWrite),
+            execution.get_delete(key);
+
+        10 => [Command::GetExpire { key, expiry }] (key: KEY, expiry: ExpiryField),
+            Description::writes("GETEX", "get-expire")
+                .key(key)
+                .needs("getex", KeyAccess::ReadWrite),
+            execution.get_expire(key, *expiry);
+
+        13 => [Command::MultiPut { pairs, only_if_none_exists }]
+            (only_if_none_exists: Flag, pairs: List("pairs", (KEY, VALUE))),
+            Description::writes("MSET", "multi-put")
+                .keys(Keys::Pairs(pairs.as_slice()))
+                .needs("mset", KeyAccess::Write),
+            execution.multi_put(pairs, *only_if_none_exists);
+    }
+}
+
+/// Encodes an unconditional put without expiry, the most common command, straight into a buffer.
+pub fn encode_put(buf: &mut BytesMut, key: &[u8], value: &[u8]) {
+    buf.reserve(key.len() + value.len() + 12);
+    buf.put_u8(SET);
+    put_string(buf, key);
+    put_string(buf, value);
+}
+
+/// A put reads its key if the reply depends on the old value.
+const fn put_access(condition: Condition<'_>, returning: Returning) -> KeyAccess {
+    match (condition, returning) {
+        (Condition::IfValue(_) | Condition::IfMatches(_), _) | (_, Returning::Old) => {
+            KeyAccess::ReadWrite
+        }
+        _ => KeyAccess::Write,
+    }
+}
+
+fn get<R: Records + ?Sized>(records: &mut R, key: &[u8]) -> Result<Reply, R::Error> {
+    let Some((meta, value)) = records.get(key)? else {
+        return Ok(Reply::Value(None));
+    };
+    let refusal = string(Record {
+        meta,
+        value: &value,
+    })
+    .err();
+    Ok(refusal.map_or_else(
+        || Reply::Value(Some(value.into_owned().into())),
+        Reply::Error,
+    ))
+}
+
+/// Computes a reply from a string in place.
+fn compute<R: Records + ?Sized>(
+    records: &mut R,
+    key: &[u8],
+    reply: impl FnOnce(Option<&[u8]>) -> Reply,
+) -> Result<Reply, R::Error> {
+    let Some((meta, value)) = records.get(key)? else {
+        return Ok(reply(None));
+    };
+    let record = string(Record {
+        meta,
+        value: &value,
+    });
+    Ok(record.map_or_else(Reply::Error, |record| reply(Some(record.value))))
+}
+
+fn range(value: Option<&[u8]>, start: i64, end: i64) -> Reply {
+    let part = slice(value.unwrap_or_default(), start, end);
+    Reply::Value(Some(Bytes::copy_from_slice(part)))
+}
+
+/// From `start` to `end`, both included; negative ones count from the end.
+fn slice(value: &[u8], start: i64, end: i64) -> &[u8] {
+    if start < 0 && end < 0 && start > end {
+        return &[];
+    }
+    let len = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let absolute = |index: i64| {
+        if index < 0 {
+            (len + index).max(0)
+        } else {
+            index
+        }
+    };
+    let (start, end) = (absolute(start), absolute(end).min(len - 1));
+    if start > end || len == 0 {
+        return &[];
+    }
+    let index = |at: i64| usize::try_from(at).unwrap_or(0);
+    value.get(index(start)..=index(end)).unwrap_or_default()
+}
+
+fn hex_digest(value: &[u8]) -> Bytes {
+    format!("{:016x}", digest(value)).into()
+}
+
+fn encoding(value: &[u8]) -> Bytes {
+    Bytes::from_static(match value {
+        _ if parse_i64(value).is_some() => b"int",
+        _ if value.len() <= EMBEDDED_BYTES_MAX => b"embstr",
+        _ => b"raw",
+    })
+}
+
+impl<T: Table> Execution<'_, T> {
+    fn put(&mut self, put: &Put<'_>) -> Result<Reply, T::Error> {
+        if put.is_plain() {
+            self.overwrite(self.table.key(put.key), put.value)?;
+            return Ok(Reply::Ok);
+        }
+        let deadline = match self.resolve(put.expiry) {
+            Ok(deadline) => deadline,
+            Err(error) => return Ok(Reply::Error(error)),
+        };
+        let wants_old = self.wanted && put.returning == Returning::Old;
+        let key = self.table.key(put.key);
+        let current = self.table.get(key)?;
+        if put.returning == Returning::Old
+            && let Some(Err(error)) = current.map(string)
+        {
+            return Ok(Reply::Error(error));
+        }
+        let refusal = refuse(put.condition, current);
+        let old = current.and_then(|record| copy_if(wants_old, record.value));
+        let meta = current.map(|record| record.meta);
+        if let Some(refusal) = refusal {
+            return Ok(if put.returning == Returning::Old {
+                Reply::Value(old)
+            } else {
+                refusal
+            });
+        }
+        let version = self.store(key, meta, deadline, put.value)?;
+        Ok(match put.returning {
+            Returning::Status => Reply::Ok,
+            Returning::Old => Reply::Value(old),
+            Returning::Version => Reply::Version(version),
+        })
+    }
+
+    fn get_delete(&mut self, key: &[u8]) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let value = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => copy_if(self.wanted, record.value),
+            None => None,
+        };
+        self.remove(key)?;
+        Ok(Reply::Value(value))
+    }
+
+    fn get_expire(&mut self, key: &[u8], expiry: Expiry) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, value) = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => (record.meta, record.value.to_vec()),
+            None => return Ok(Reply::Value(None)),
+        };
+        let deadline = match self.resolve(expiry) {
+            Ok(deadline) => deadline,
+            Err(error) => return Ok(Reply::Error(error)),
+        };
+        if deadline.changes(meta) {
+            self.store(key, Some(meta), deadline, &value)?;
+        }
+        Ok(Reply::Value(self.wanted.then(|| Bytes::from(value))))
+    }
+
+    fn multi_put(
+        &mut self,
+        pairs: &[(&[u8], &[u8])],
+        only_if_none_exists: bool,
+    ) -> Result<Reply, T::Error> {
+        if only_if_none_exists {
+            for (key, _) in pairs {
+                let key = self.table.key(key);
+                if self.table.get(key)?.is_some() {
+                    return Ok(Reply::Integer(0));
+                }
+            }
+        }
+        for (key, value) in pairs {
+            let key = self.table.key(key);
+            self.overwrite(key, value)?;
+        }
+        Ok(if only_if_none_exists {
+            Reply::Integer(1)
+        } else {
+            Reply::Ok
+        })
+    }
+
+    fn append(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        returning: AppendReturning,
+    ) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, mut bytes) = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => (Some(record.meta), joined(record.value, value)),
+            None => (None, Some(value.to_vec())),
+        };
+        let Some(bytes) = bytes.take() else {
+            return Ok(Reply::Error(ReplyError::TooLarge));
+        };
+        self.store(key, meta, NewDeadline::Same, &bytes)?;
+        let old_length = bytes.len() - value.len();
+        Ok(match returning {
+            AppendReturning::NewLength => integer(bytes.len()),
+            AppendReturning::OldLength => integer(old_length),
+            AppendReturning::OldValue => {
+                Reply::Value(meta.and_then(|_| copy_if(self.wanted, &bytes[..old_length])))
+            }
+        })
+    }
+
+    fn set_range(&mut self, key: &[u8], offset: u64, value: &[u8]) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, old) = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => (Some(record.meta), record.value),
+            None => (None, &[][..]),
+        };
+        if value.is_empty() {
+            return Ok(integer(old.len()));
+        }
+        let end = usize::try_from(offset).ok().and_then(|start| {
+            start
+                .checked_add(value.len())
+                .filter(|&end| end <= VALUE_BYTES_MAX)
+        });
+        let Some(end) = end else {
+            return Ok(Reply::Error(ReplyError::TooLarge));
+        };
+        let mut bytes = vec![0; end.max(old.len())];
+        bytes[..old.len()].copy_from_slice(old);
+        bytes[end - value.len()..end].copy_from_slice(value);
+        self.store(key, meta, NewDeadline::Same, &bytes)?;
+        Ok(integer(bytes.len()))
+    }
+
+    fn increment(&mut self, key: &[u8], by: i64) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, number) = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => match parse_i64(record.value) {
+                Some(number) => (Some(record.meta), number),
+                None => return Ok(Reply::Error(ReplyError::NotAnInteger)),
+            },
+            None => (None, 0),
+        };
+        let Some(sum) = number.checked_add(by) else {
+            return Ok(Reply::Error(ReplyError::Overflow));
+        };
+        self.store(key, meta, NewDeadline::Same, format_i64(sum).as_bytes())?;
+        Ok(Reply::Integer(sum))
+    }
+
+    fn increment_float(&mut self, key: &[u8], by: &[u8]) -> Result<Reply, T::Error> {
+        let key = self.table.key(key);
+        let (meta, number) = match self.table.get(key)?.map(string) {
+            Some(Err(error)) => return Ok(Reply::Error(error)),
+            Some(Ok(record)) => (Some(record.meta), Extended::parse(record.value)),
+            None => (None, Some(Extended::ZERO)),
+        };
+        let (Some(number), Some(by)) = (number, Extended::parse(by)) else {
+            return Ok(Reply::Error(ReplyError::NotAFloat));
+        };
+        let Some(text) = number.add(by).format() else {
+            return Ok(Reply::Error(ReplyError::NotFinite));
+        };
+        self.store(key, meta, NewDeadline::Same, text.as_bytes())?;
+        Ok(Reply::Float(Bytes::from(text)))
+    }
+}
+
+fn joined(front: &[u8], back: &[u8]) -> Option<Vec<u8>> {
+    (front.len() + back.len() <= VALUE_BYTES_MAX).then(|| [front, back].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_cut_as_in_redis() {
+        for (start, end, expected) in [
+            (0, 3, "This"),
+            (-3, -1, "ing"),
+            (0, -1, "This is a string"),
+            (10, 100, "string"),
+            (5, 1, ""),
+            (-1, -5, ""),
+            (-100, 3, "This"),
+            (16, 20, ""),
+            (0, i64::MAX, "This is a string"),
+            (i64::MIN, i64::MAX, "This is a string"),
+            (0, -100, "T"),
+        ] {
+            let found = slice(b"This is a string", start, end);
+            assert_eq!(found, expected.as_bytes(), "{start} {end}");
+        }
+        assert_eq!(slice(b"", 0, -1), b"");
+    }
+}
