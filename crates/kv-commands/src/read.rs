@@ -3,12 +3,12 @@
 //! A read has two halves. Its *query* makes one `kv-core` read for each key; that runs where the
 //! key is, and returns only its result. Its *format* writes the results as one reply. On a local
 //! view the format runs each query when it needs the result, and borrows values. Otherwise
-//! [`Read::push`] sends the queries ahead, and the format consumes their replies in order.
+//! the caller runs [`Read::commands`] first, and the format consumes their replies in order.
 
 use std::borrow::Cow;
 
 use kv_core::opcode::{KeyAccess, Permission, Records};
-use kv_core::{Batch, ClusterTime, Command, Kind, Meta, Reply, Seen};
+use kv_core::{ClusterTime, Command, Kind, Meta, Reply, Seen};
 use resp::{Encoder, Request};
 
 use crate::arguments::is_key;
@@ -45,7 +45,7 @@ pub enum Placement {
 pub enum Source<'s> {
     /// Records that are at hand.
     Local(&'s mut dyn Records<Error = CommandError>),
-    /// The replies to the commands of [`Read::push`].
+    /// The replies to [`Read::commands`].
     Replies(&'s [Reply]),
 }
 
@@ -93,9 +93,9 @@ impl Read {
         spec: &Spec,
         request: &Request<'a>,
         placement: Placement,
-    ) -> impl Iterator<Item = Result<Command<'a>, CommandError>> {
+    ) -> Result<Vec<Command<'a>>, CommandError> {
         let keys = spec.keys.of(request).filter(|key| is_key(key));
-        keys.map(move |key| {
+        let commands = keys.map(|key| {
             let command = (self.query)(request, key)?;
             Ok(match (placement, &command) {
                 (Placement::AtData, _) | (_, Command::Look { .. }) => command,
@@ -104,41 +104,8 @@ impl Read {
                     with_value: true,
                 },
             })
-        })
-    }
-
-    /// Adds [`Self::commands`] to a batch, and returns their number.
-    ///
-    /// # Errors
-    ///
-    /// When the arguments are invalid. The batch is then unchanged.
-    pub fn push(
-        self,
-        spec: &Spec,
-        request: &Request<'_>,
-        placement: Placement,
-        batch: &mut Batch,
-    ) -> Result<usize, CommandError> {
-        let mut own = Batch::new();
-        for command in self.commands(spec, request, placement) {
-            own.push(&command?);
-        }
-        batch.append(&own);
-        Ok(own.len())
-    }
-
-    /// The keys of a request whose replies may be as long as their values.
-    pub fn fetched_keys<'a>(
-        self,
-        spec: &Spec,
-        request: &Request<'a>,
-        placement: Placement,
-    ) -> impl Iterator<Item = &'a [u8]> {
-        let commands = self.commands(spec, request, placement).flatten();
-        commands.filter_map(|command| match command.describe()?.permission {
-            Permission::Command(_, KeyAccess::Metadata) => None,
-            _ => command.first_key(),
-        })
+        });
+        commands.collect()
     }
 
     /// Writes the reply to a request.
@@ -170,6 +137,13 @@ impl Read {
         let before = out.len();
         (self.format)(&mut results, request, out).inspect_err(|_| out.truncate(before))
     }
+}
+
+/// Returns true if the reply to one of [`Read::commands`] may be as long as the key's value.
+#[must_use]
+pub fn returns_value(command: &Command<'_>) -> bool {
+    let permission = command.describe().map(|it| it.permission);
+    !matches!(permission, Some(Permission::Command(_, KeyAccess::Metadata)))
 }
 
 /// The results of a read's queries.

@@ -3,17 +3,11 @@
 //! Dispatch, arity errors, ACL rules, `COMMAND`, `INFO commandstats` and the metrics derive from it.
 
 use accounts::catalogue::Catalogue;
-use accounts::commands::Categories;
+use accounts::commands::{ADMINISTRATION, Categories, JOBS};
 use resp::Request;
 
 use crate::commands;
 use crate::spec::{Handler, Spec};
-
-/// The ACL name for changing members, the leader or cluster settings through gRPC's `Admin`.
-pub const ADMINISTRATION: &str = "kontiki.admin";
-
-/// The ACL name for submitting `MapReduce` or k-means jobs, which run programs on the workers.
-pub const JOBS: &str = "kontiki.jobs";
 
 /// All commands as ACL rules name them, each at its index in the table.
 #[must_use]

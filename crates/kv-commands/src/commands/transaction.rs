@@ -31,7 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Lets the next transaction run only if these keys stay as they are.",
         ),
     Spec::control("unwatch", 1, Control::Unwatch)
-        .flags(CONTROL)
+        .only_flags(CONTROL)
         .docs("transactions", "2.2.0", "Forgets what was watched."),
     Spec::control("kontiki.once", -3, Control::Once)
         .flags(CONTROL.with(Flags::MOVABLE_KEYS))
