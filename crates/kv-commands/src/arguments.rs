@@ -59,6 +59,7 @@ pub fn is(argument: &[u8], word: &str) -> bool {
 }
 
 /// The arguments from `index` on.
+#[must_use]
 pub fn from<'a>(
     request: &Request<'a>,
     index: usize,

@@ -93,6 +93,12 @@ impl Listing {
         }
     }
 
+    /// Returns true for `KEYS`, whose cost grows with the keyspace by any method.
+    #[must_use]
+    pub const fn is_keys(&self) -> bool {
+        matches!(self.goal, Goal::Keys)
+    }
+
     /// Starts to list the keys of `slots`, or of the one slot that the command names. `random` is
     /// any random number.
     #[must_use]

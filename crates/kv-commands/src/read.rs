@@ -61,9 +61,17 @@ pub struct Hits {
 /// The caller's side of a run of reads.
 pub struct Context<'c> {
     /// The node's estimate of cluster time in milliseconds. Called only by reads that need it.
-    pub now_ms: &'c dyn Fn() -> u64,
+    now_ms: &'c dyn Fn() -> u64,
     /// Counted by the reads.
     pub hits: Hits,
+}
+
+impl<'c> Context<'c> {
+    /// A context that has counted nothing yet.
+    pub fn new(now_ms: &'c dyn Fn() -> u64) -> Self {
+        let hits = Hits::default();
+        Self { now_ms, hits }
+    }
 }
 
 impl core::fmt::Debug for Source<'_> {
@@ -143,7 +151,10 @@ impl Read {
 #[must_use]
 pub fn returns_value(command: &Command<'_>) -> bool {
     let permission = command.describe().map(|it| it.permission);
-    !matches!(permission, Some(Permission::Command(_, KeyAccess::Metadata)))
+    !matches!(
+        permission,
+        Some(Permission::Command(_, KeyAccess::Metadata))
+    )
 }
 
 /// The results of a read's queries.

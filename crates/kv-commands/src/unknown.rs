@@ -4,7 +4,6 @@ use resp::Request;
 
 use crate::arguments::{from, text};
 use crate::error::CommandError;
-use crate::spec::Spec;
 
 /// Bytes of the name and of all arguments that the error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -29,12 +28,12 @@ pub fn command(request: &Request<'_>) -> CommandError {
 
 /// The error for a subcommand that doesn't exist.
 #[must_use]
-pub fn subcommand(container: &Spec, request: &Request<'_>) -> CommandError {
+pub fn subcommand(container: &str, request: &Request<'_>) -> CommandError {
     let word = &request[1];
     CommandError::new(format!(
         "ERR unknown subcommand '{}'. Try {} HELP.",
         text(&word[..word.len().min(QUOTED_BYTES_MAX)]),
-        container.name.to_ascii_uppercase()
+        container.to_ascii_uppercase()
     ))
 }
 

@@ -4,7 +4,6 @@
 
 pub mod accounts;
 pub mod api;
-mod catalogue;
 mod clock;
 mod compat;
 pub mod config;

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
+use kv_core::opcode::{Description, Keys, Shown};
 use kv_core::{
     Batch, Claimant, Command, Fence, LockCommand, Operand, Relation, Stamp, Transaction,
 };
@@ -174,74 +175,54 @@ fn word(bytes: &[u8]) -> String {
     escape(bytes).replace(' ', "\\x20").replace(';', "\\x3b")
 }
 
-/// An operation as Redis calls it, without its finer points.
+/// An operation by its Redis name, without its options.
 fn operation(command: &Command<'_>) -> String {
-    let (name, value) = match command {
-        Command::Transaction(several) => return transaction(several),
+    match command {
+        Command::Transaction(several) => transaction(several),
         Command::Once(once) => {
-            return format!(
-                "ONCE {} {}",
-                word(once.name.bytes),
-                operation(&once.command)
-            );
+            let inner = operation(&once.command);
+            format!("ONCE {} {inner}", word(once.name.bytes))
         }
         Command::Fenced(fenced) => {
-            let Fence { name, token } = fenced.fence;
-            return format!(
-                "FENCE {} {token} {}",
-                word(name),
-                operation(&fenced.command)
-            );
+            let (Fence { name, token }, inner) = (fenced.fence, operation(&fenced.command));
+            format!("FENCE {} {token} {inner}", word(name))
         }
-        Command::Lock(command) => return lock(command),
-        Command::Get { .. } | Command::Look { .. } => ("GET", None),
-        Command::List(query) => return format!("LIST {}", word(query.prefix)),
-        Command::Count => ("DBSIZE", None),
-        Command::Scan { .. } | Command::Keys { .. } | Command::Read(_) => ("SCAN", None),
-        Command::Shift(shift) => return describe_shift(shift).to_uppercase(),
-        Command::Part(part) => return describe_part(part).to_uppercase(),
-        Command::Put(put) => ("SET", Some(put.value)),
-        Command::Append { value, .. } => ("APPEND", Some(*value)),
-        Command::SetRange { value, .. } => ("SETRANGE", Some(*value)),
-        Command::Delete { .. } | Command::DeleteIf { .. } => ("DEL", None),
-        Command::Increment { .. } => ("INCRBY", None),
-        Command::IncrementFloat { by, .. } => ("INCRBYFLOAT", Some(*by)),
-        Command::GetDelete { .. } => ("GETDEL", None),
-        Command::GetExpire { .. } => ("GETEX", None),
-        Command::Expire { .. } => ("EXPIRE", None),
-        Command::Persist { .. } => ("PERSIST", None),
-        Command::MultiPut { .. } => ("MSET", None),
-        Command::Rename { target, .. } => ("RENAME", Some(*target)),
-        Command::Clear => ("FLUSHALL", None),
-        // Names only: hashes of passwords are not for every eye.
-        Command::System(change) => ("SYSTEM", change.writes.first().map(|(name, _)| *name)),
-        Command::Tick => ("TICK", None),
-        Command::Restore(restore) => return describe_restore(restore).to_uppercase(),
-    };
-    let mut text = name.to_owned();
-    let mut add = |bytes: &[u8]| {
-        text.push(' ');
-        text.push_str(&word(bytes));
-    };
-    match command {
-        Command::Delete { keys } => keys.iter().for_each(|key| add(key)),
-        Command::MultiPut { pairs, .. } => {
-            for (key, value) in pairs {
-                add(key);
-                add(value);
-            }
-        }
-        _ => command.first_key().into_iter().for_each(add),
+        Command::Lock(command) => lock(command),
+        Command::Shift(shift) => describe_shift(shift).to_uppercase(),
+        Command::Part(part) => describe_part(part).to_uppercase(),
+        Command::Restore(restore) => describe_restore(restore).to_uppercase(),
+        // Names only: the records hold password hashes.
+        Command::System(change) => match change.writes.first() {
+            Some((name, _)) => format!("SYSTEM {}", value(name)),
+            None => "SYSTEM".to_owned(),
+        },
+        // Only a cross-shard read has no description.
+        other => other
+            .describe()
+            .as_ref()
+            .map_or_else(|| "SCAN".to_owned(), data_command),
     }
-    if let Command::Increment { by, .. } = command {
-        // Writing to a string can't fail.
-        let _ = write!(text, " {by}");
+}
+
+fn data_command(description: &Description<'_, '_>) -> String {
+    let mut words = vec![description.name.to_owned()];
+    match description.keys {
+        Keys::List(keys) => words.extend(keys.iter().copied().map(word)),
+        Keys::Pairs(pairs) => words.extend(pairs.iter().flat_map(|it| [word(it.0), word(it.1)])),
+        keys => words.extend(keys.first().map(word)),
     }
-    if let Some(value) = value {
-        text.push(' ');
-        text.push_str(&escape(value).replace(';', "\\x3b"));
+    match description.shown {
+        Shown::Nothing => {}
+        Shown::Value(bytes) => words.push(value(bytes)),
+        Shown::Word(bytes) => words.push(word(bytes)),
+        Shown::Number(number) => words.push(number.to_string()),
     }
-    text
+    words.join(" ")
+}
+
+/// The last argument of an operation, which may contain spaces.
+fn value(bytes: &[u8]) -> String {
+    escape(bytes).replace(';', "\\x3b")
 }
 
 fn hex(bytes: &[u8]) -> String {

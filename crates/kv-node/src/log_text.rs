@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use kv_core::batch::take_payload_header;
+use kv_core::opcode::{Description, Keys, Shown};
 use kv_core::shards::{PartStep, ShiftStep};
 use kv_core::{Claimant, Command, LockCommand, Part, Restore, RestoreStep, Shift, Transaction};
 use wal::{EntryText, PayloadText};
@@ -76,63 +77,57 @@ impl LogText {
     }
 
     fn command(self, text: &mut String, command: &Command<'_>) {
-        let (name, value) = match command {
-            Command::Transaction(transaction) => return self.transaction(text, transaction),
+        match command {
+            Command::Transaction(transaction) => self.transaction(text, transaction),
             Command::Once(once) => {
                 text.push_str("once ");
                 self.bytes(text, once.name.bytes, KEY_BYTES_SHOWN);
                 let _ = write!(text, " number {}: ", once.name.sequence);
-                return self.command(text, &once.command);
+                self.command(text, &once.command);
             }
             Command::Fenced(fenced) => {
                 text.push_str("while ");
                 self.bytes(text, fenced.fence.name, KEY_BYTES_SHOWN);
                 let _ = write!(text, " is held under {}: ", fenced.fence.token);
-                return self.command(text, &fenced.command);
+                self.command(text, &fenced.command);
             }
-            Command::Lock(command) => return self.lock(text, command),
-            Command::Get { .. } => ("get", None),
-            Command::Look { .. } => ("look", None),
-            Command::List(query) => ("list", Some(query.prefix)),
-            Command::Count => ("count", None),
-            Command::Scan { .. } | Command::Keys { .. } | Command::Read(_) => ("scan", None),
-            Command::Shift(shift) => return text.push_str(&describe_shift(shift)),
-            Command::Part(part) => return text.push_str(&describe_part(part)),
-            Command::Put(put) => ("put", Some(put.value)),
-            Command::Append { value, .. } => ("append", Some(*value)),
-            Command::SetRange { value, .. } => ("setrange", Some(*value)),
-            Command::Delete { .. } => ("delete", None),
-            Command::DeleteIf { .. } => ("delete-if", None),
-            Command::Increment { .. } => ("increment", None),
-            Command::IncrementFloat { by, .. } => ("increment-float", Some(*by)),
-            Command::GetDelete { .. } => ("get-delete", None),
-            Command::GetExpire { .. } => ("get-expire", None),
-            Command::Expire { .. } => ("expire", None),
-            Command::Persist { .. } => ("persist", None),
-            Command::MultiPut { .. } => ("multi-put", None),
-            Command::Rename { target, .. } => ("rename", Some(*target)),
-            Command::Clear => ("clear", None),
-            // Names only: hashes of passwords are not for every eye.
-            Command::System(change) => ("system", change.writes.first().map(|(name, _)| *name)),
-            Command::Tick => ("tick", None),
-            Command::Restore(restore) => return text.push_str(&describe_restore(restore)),
-        };
-        text.push_str(name);
-        if let Some(key) = command.first_key() {
+            Command::Lock(command) => self.lock(text, command),
+            Command::Shift(shift) => text.push_str(&describe_shift(shift)),
+            Command::Part(part) => text.push_str(&describe_part(part)),
+            Command::Restore(restore) => text.push_str(&describe_restore(restore)),
+            // Names only: the records hold password hashes.
+            Command::System(change) => {
+                text.push_str("system");
+                if let Some((name, _)) = change.writes.first() {
+                    text.push(' ');
+                    self.bytes(text, name, VALUE_BYTES_SHOWN);
+                }
+            }
+            other => match other.describe() {
+                Some(description) => self.data_command(text, &description),
+                // Only a cross-shard read has no description.
+                None => text.push_str("scan"),
+            },
+        }
+    }
+
+    fn data_command(self, text: &mut String, description: &Description<'_, '_>) {
+        text.push_str(description.label);
+        if let Some(key) = description.keys.first() {
             text.push(' ');
             self.bytes(text, key, KEY_BYTES_SHOWN);
         }
-        let more = match command {
-            Command::Delete { keys } => keys.len().saturating_sub(1),
-            Command::MultiPut { pairs, .. } => pairs.len().saturating_sub(1),
+        let count = match description.keys {
+            Keys::List(keys) => keys.len(),
+            Keys::Pairs(pairs) => pairs.len(),
             _ => 0,
         };
-        if more > 0 {
-            let _ = write!(text, " and {more} more keys");
+        if count > 1 {
+            let _ = write!(text, " and {} more keys", count - 1);
         }
-        if let Some(value) = value {
+        if let Shown::Value(bytes) | Shown::Word(bytes) = description.shown {
             text.push(' ');
-            self.bytes(text, value, VALUE_BYTES_SHOWN);
+            self.bytes(text, bytes, VALUE_BYTES_SHOWN);
         }
     }
 

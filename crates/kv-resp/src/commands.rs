@@ -1,4 +1,5 @@
-//! The commands, by group. Each file ends with its part of the table.
+//! The functions of the local commands, which concern a connection or the node. Their rows are in
+//! [`kv_commands`]; each file here ends with the names that it implements.
 
 mod acl;
 mod client;
@@ -6,41 +7,52 @@ pub(super) mod cluster;
 mod command;
 mod config;
 mod connection;
-mod expiry;
+mod help;
 mod info;
-pub(super) mod keys;
-pub(super) mod lock;
 pub(super) mod migrations;
-mod numbers;
-mod object;
 mod server;
-mod strings;
-mod strings_write;
-mod transaction;
-pub(super) mod unknown;
 
-use super::table::Spec;
+use kv_commands::CommandTable;
 
+use crate::session::{Handlers, LocalHandler};
 pub(super) use client::describe as describe_client;
 pub(super) use connection::{hello, hello_words};
 pub(super) use info::version;
 
-/// Every group of commands.
-pub(super) const ALL: &[&[Spec]] = &[
-    strings::SPECS,
-    strings_write::SPECS,
-    numbers::SPECS,
-    keys::SPECS,
-    expiry::SPECS,
-    object::SPECS,
-    transaction::SPECS,
-    lock::SPECS,
-    connection::SPECS,
-    acl::SPECS,
-    client::SPECS,
-    command::SPECS,
-    config::SPECS,
-    server::SPECS,
-    info::SPECS,
-    cluster::SPECS,
+const ALL: [Handlers; 9] = [
+    acl::HANDLERS,
+    client::HANDLERS,
+    cluster::HANDLERS,
+    command::HANDLERS,
+    config::HANDLERS,
+    connection::HANDLERS,
+    help::HANDLERS,
+    info::HANDLERS,
+    server::HANDLERS,
 ];
+
+/// The function of each local command, at its index in the table.
+pub(super) fn local_handlers(table: &CommandTable) -> Vec<Option<LocalHandler>> {
+    let find = |name| ALL.into_iter().flatten().find(|it| it.0 == name);
+    let specs = table.all().iter();
+    specs.map(|spec| Some(find(spec.name)?.1)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_commands::Handler;
+
+    use super::*;
+
+    #[test]
+    fn exactly_the_local_commands_have_functions() {
+        let table = CommandTable::new();
+        let handlers = local_handlers(&table);
+        for (spec, handler) in table.all().iter().zip(&handlers) {
+            let is_local = matches!(spec.handler, Handler::Local);
+            assert_eq!(handler.is_some(), is_local, "{}", spec.name);
+        }
+        let count = ALL.into_iter().flatten().count();
+        assert_eq!(handlers.iter().flatten().count(), count);
+    }
+}

@@ -3,24 +3,24 @@
 //! A pipeline is cut into segments of one kind. Consecutive writes become one batch and one
 //! proposal; consecutive reads share one view, with one check of the lease before and one after.
 //! Segments run one after the other, so replies keep their order and a read sees the writes
-//! before it. A few reads between writes go into the log with them (`mixed`): to run one segment
-//! for each would take as many rounds of the disks.
+//! before it. A few reads between writes join their batch ([`batch`]): a segment for each would
+//! cost a commit each. So do all reads of keys that this node does not have.
 //!
 //! An idle connection holds no input buffer. One that doesn't read its replies isn't read from.
 
-mod everywhere;
-mod far;
+mod batch;
+mod exec;
+mod listing;
 mod lock;
-mod mixed;
 mod once;
 mod pass;
+mod reads;
 mod redirect;
 pub(super) mod slots;
 mod traffic;
 mod transaction;
 mod watched;
 
-use core::convert::Infallible;
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::io;
@@ -28,21 +28,17 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use engine::ReadView;
-use kv_core::{Batch, Reply};
-use kv_node::node::{ReadError, Scope};
+use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
+use kv_core::Batch;
 use listen::{Held, Stream};
 use resp::{Decoder, Encoder, Protocol, Request};
 
-use self::mixed::Growth;
+use self::batch::Budget;
 use self::pass::{Denial, Pass, admit};
 use super::clients::Client;
-use super::commands::unknown;
 use super::error::CommandError;
 use super::limits;
-use super::looks::Sight;
 use super::session::{Door, Flow, Session};
-use super::table::{Command, Control, Handler, Hits, LocalHandler, Lookup, Reading, Shape, Spec};
 
 pub(super) use self::pass::{allows, explain};
 
@@ -50,13 +46,8 @@ pub(super) use self::pass::{allows, explain};
 enum Pending {
     /// From the state machine.
     Reply(Command, Shape),
-    /// From the next so many replies of the state machine, by the handler of the read that stands
-    /// here in the input.
-    Looks {
-        command: Command,
-        at: usize,
-        count: usize,
-    },
+    /// From the state machine, formatted by the read whose request is at this offset of the input.
+    Read(Command, Read, usize),
     /// Known already: the command was refused before it got into the batch.
     Error(CommandError),
 }
@@ -71,8 +62,8 @@ enum Next {
     Execute,
     /// Reads need to wait for the right to read.
     Barrier,
-    /// A read looks at the keys of several groups.
-    Everywhere,
+    /// A read of the whole keyspace must run.
+    Listing(Command, ListingHandler),
     /// What was queued must run.
     Transaction,
     /// The versions of some keys must be noted.
@@ -81,12 +72,12 @@ enum Next {
     Lock,
     /// This node must find out whether it knows the users.
     Prove,
-    /// The client says who it is.
-    SignIn(Command),
+    /// The client authenticates.
+    SignIn(Command, Control),
     /// Users are changed.
-    Users(Command),
-    /// Slots are moved.
-    Slots(Command),
+    Users(Command, Control),
+    /// Slots are migrated.
+    Slots(Control),
     /// The client asked for a pause.
     Sleep(Duration),
     /// The output is the last.
@@ -116,12 +107,9 @@ pub(super) struct Connection {
     output: BytesMut,
     batch: Batch,
     pending: Vec<Pending>,
-    /// Reads since the last write of the batch.
-    reads_behind: usize,
-    /// Bytes of values that the batch will read, about.
-    value_bytes: usize,
-    /// What the batch's writes may do to values.
-    growth: Growth,
+    budget: Budget,
+    /// This replica cannot follow the leader, so the reads of the next batch run there.
+    reads_at_leader: bool,
     /// What was queued since `MULTI`.
     transaction: Option<transaction::Queue>,
     /// On which terms the open transaction runs.
@@ -150,9 +138,8 @@ impl Connection {
             output: BytesMut::new(),
             batch: Batch::new(),
             pending: Vec::new(),
-            reads_behind: 0,
-            value_bytes: 0,
-            growth: Growth::default(),
+            budget: Budget::default(),
+            reads_at_leader: false,
             transaction: None,
             terms: once::KeptTerms::default(),
             watched: watched::Watched::default(),
@@ -178,7 +165,7 @@ impl Connection {
                 Next::Flush => self.flush().await?,
                 Next::Execute => self.execute().await,
                 Next::Barrier => self.wait_to_read().await,
-                Next::Everywhere => self.read_everywhere().await,
+                Next::Listing(command, parse) => self.list(command, parse).await,
                 Next::Transaction => {
                     let began = Instant::now();
                     self.execute_transaction().await;
@@ -193,9 +180,9 @@ impl Connection {
                     }
                 }
                 Next::Prove => self.prove_rights().await,
-                Next::SignIn(command) => self.sign_in(command).await,
-                Next::Users(command) => self.change_users(command).await,
-                Next::Slots(command) => self.change_slots(command).await,
+                Next::SignIn(command, control) => self.sign_in(command, control).await,
+                Next::Users(command, control) => self.change_users(command, control).await,
+                Next::Slots(control) => self.change_slots(control).await,
                 Next::Sleep(pause) => {
                     self.flush().await?;
                     tokio::time::sleep(pause).await;
@@ -236,7 +223,7 @@ impl Connection {
         if request.is_empty() {
             self.done += request.consumed();
             if let Some(why) = self.decoder.refused() {
-                self.refuse(CommandError::too_large(why));
+                self.refuse(CommandError::generic(why));
             }
             return None;
         }
@@ -255,8 +242,8 @@ impl Connection {
                 return None;
             }
         };
-        if self.transaction.is_some() && !transaction::acts_at_once(command.spec) {
-            self.queue(command);
+        if self.transaction.is_some() && !command.spec.flags.has(Flags::IMMEDIATE) {
+            self.queue();
             return None;
         }
         match command.spec.handler {
@@ -277,8 +264,7 @@ impl Connection {
                 self.count(command);
                 match result {
                     Ok(shape) => {
-                        self.reads_behind = 0;
-                        self.growth.note(command.spec, bytes);
+                        self.budget.add_write(command.spec.growth, bytes);
                         self.pending.push(Pending::Reply(command, shape));
                     }
                     Err(error) => self.refuse(error),
@@ -286,50 +272,50 @@ impl Connection {
                 None
             }
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
-            Handler::Read(_) if self.joins_writes() => self.read_behind_writes(command),
+            Handler::Read(read) if waiting || self.reads_remotely() => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
             Handler::Read(_) => self.read_now(),
-            Handler::Local(local) => self.run_local(command, local),
+            Handler::Listing(parse) => Some(Next::Listing(command, parse)),
+            Handler::Local => self.run_local(command),
             Handler::Control(control) => self.control(command, control),
             // Answered by `check`: a container without subcommand has the wrong arity.
             Handler::Container(_) => None,
         }
     }
 
-    /// Whether a read goes where writes go: behind those that wait, or to another group.
-    fn joins_writes(&self) -> bool {
-        !self.pending.is_empty() || self.door.handle.database().is_sharded()
+    /// Returns true if this node's own view cannot answer reads.
+    fn reads_remotely(&self) -> bool {
+        self.reads_at_leader || self.door.handle.database().is_sharded()
     }
 
     /// Runs the command that the input begins with.
-    fn run_local(&mut self, command: Command, local: LocalHandler) -> Option<Next> {
+    fn run_local(&mut self, command: Command) -> Option<Next> {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Read);
         };
         let began = Instant::now();
-        let before = self.output.len();
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
             door: &self.door,
             client: &self.client,
             protocol: &mut self.protocol,
         };
-        let result = local(&mut session, &request, &mut encoder);
+        let result = session.run(command, &request, &mut encoder);
         self.done += request.consumed();
         self.count(command);
         let stats = self.door.stats.thread(self.thread);
         stats.spend(command.index, began.elapsed());
-        if command.spec.name == "reset" {
-            self.transaction = None;
-            self.watched = watched::Watched::default();
-            self.forget_caller();
-        }
         match result {
             Ok(Flow::Continue) => None,
+            Ok(Flow::Reset) => {
+                self.transaction = None;
+                self.watched = watched::Watched::default();
+                self.forget_caller();
+                None
+            }
             Ok(Flow::Close) => Some(Next::Close),
             Ok(Flow::Sleep(pause)) => Some(Next::Sleep(pause)),
             Err(error) => {
-                self.output.truncate(before);
                 self.refuse(error);
                 None
             }
@@ -355,178 +341,6 @@ impl Connection {
         } else {
             self.pending.push(Pending::Error(error));
         }
-    }
-
-    /// Answers reads at once if this node leads and its lease is running.
-    fn read_now(&mut self) -> Option<Next> {
-        let door = Arc::clone(&self.door);
-        let Some(guard) = door.handle.database().try_read() else {
-            return self.read_without_lease(&door);
-        };
-        let (done, written) = (self.done, self.output.len());
-        self.run_reads(&Ok(&guard.view()), |_, _| true);
-        if guard.confirm() {
-            return None;
-        }
-        // The lease ended on the way: none of it counts.
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    fn read_without_lease(&mut self, door: &Door) -> Option<Next> {
-        let Some(bound) = self.tolerance() else {
-            return self.read_inherited(door);
-        };
-        let (done, written) = (self.done, self.output.len());
-        let found = door.handle.database().read_within(bound, |view| {
-            self.run_reads(&Ok(view), |_, _| true);
-            Ok::<(), Infallible>(())
-        });
-        if found == Ok(Some(())) {
-            return None;
-        }
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    /// How old the answers to this client's reads may be, if at all.
-    fn tolerance(&self) -> Option<Duration> {
-        let read_only = self.client.read_only.load(Ordering::Relaxed);
-        read_only.then_some(self.door.max_staleness)
-    }
-
-    /// Answers reads at once whose answer is settled, if this node was just elected; the next one
-    /// has to wait.
-    #[cold]
-    fn read_inherited(&mut self, door: &Door) -> Option<Next> {
-        let Some(guard) = door.handle.database().try_inherited() else {
-            return Some(Next::Barrier);
-        };
-        let (done, written) = (self.done, self.output.len());
-        {
-            let view = guard.view();
-            self.run_reads(&Ok(&view), |spec, request| {
-                let keys: Vec<&[u8]> = spec
-                    .keys
-                    .positions(request.len())
-                    .filter_map(|at| request.get(at))
-                    .collect();
-                // What names no key looks at all of them.
-                let scope = if keys.is_empty() {
-                    Scope::Prefix(b"")
-                } else {
-                    Scope::Keys(&keys)
-                };
-                guard.settles(scope, &view).unwrap_or(false)
-            });
-        }
-        if self.done > done && guard.confirm() {
-            return None;
-        }
-        self.rewind(done, written);
-        Some(Next::Barrier)
-    }
-
-    /// Forgets answers that don't count: what was asked will be read again.
-    fn rewind(&mut self, done: usize, written: usize) {
-        self.done = done;
-        self.output.truncate(written);
-        self.decoder.restart();
-    }
-
-    /// Waits for the right to read, and answers all reads that have arrived.
-    async fn wait_to_read(&mut self) {
-        let door = Arc::clone(&self.door);
-        let waited = match self.tolerance() {
-            Some(bound) => door.handle.database().wait_for_proof(bound).await,
-            None => door.handle.database().read_barrier().await,
-        };
-        match waited {
-            Ok(()) => self.run_reads(&Ok(&door.handle.database().view()), |_, _| true),
-            Err(error @ ReadError::Behind) => {
-                self.read_at_the_leader(CommandError::of_read(error)).await;
-            }
-            Err(error) => self.run_reads(&Err(CommandError::of_read(error)), |_, _| true),
-        }
-    }
-
-    /// Answers the reads that the input begins with and that `may` run, from a view or all with an
-    /// error.
-    fn run_reads(
-        &mut self,
-        view: &Result<&ReadView<'_>, CommandError>,
-        may: impl Fn(&Spec, &Request<'_>) -> bool,
-    ) {
-        // Keys may have just gone to another group. In a moment this node knows it, too.
-        if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
-            return;
-        }
-        let stats = self.door.stats.thread(self.thread);
-        let mut encoder = Encoder::new(&mut self.output, self.protocol);
-        let mut hits = Hits::default();
-        let (mut last, mut since) = (None, Instant::now());
-        for _ in 0..limits::READS_PER_VIEW_MAX {
-            if encoder.len() >= limits::OUTPUT_BYTES_MAX {
-                break;
-            }
-            let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-                break;
-            };
-            if request.is_empty() {
-                self.done += request.consumed();
-                if let Some(why) = self.decoder.refused() {
-                    encoder.error(CommandError::too_large(why).text());
-                    stats.errors.add(1);
-                }
-                continue;
-            }
-            let Ok(command) = admit(&self.door, &self.pass, &request) else {
-                break;
-            };
-            let Handler::Read(read) = command.spec.handler else {
-                break;
-            };
-            if !may(command.spec, &request) {
-                break;
-            }
-            let before = encoder.len();
-            let result = match view {
-                Ok(view) => {
-                    let mut reading = Reading {
-                        view: Sight::Whole(view),
-                        handle: &self.door.handle,
-                        user: self.pass.user(),
-                        hits,
-                    };
-                    let result = read(&mut reading, &request, &mut encoder);
-                    hits = reading.hits;
-                    result
-                }
-                Err(error) => Err(error.clone()),
-            };
-            if let Err(error) = result {
-                encoder.truncate(before);
-                encoder.error(error.text());
-                stats.errors.add(1);
-            }
-            self.done += request.consumed();
-            stats.calls[usize::from(command.index)].add(1);
-            // One reading of the clock for all that are alike.
-            if let Some(other) = last.replace(command.index)
-                && other != command.index
-            {
-                let now = Instant::now();
-                stats.spend(other, now - since);
-                since = now;
-            }
-        }
-        let Some(index) = last else { return };
-        self.client.last_command.store(index, Ordering::Relaxed);
-        stats.key_hits.add(hits.hits);
-        stats.key_misses.add(hits.misses);
-        let now = Instant::now();
-        stats.spend(index, now - since);
-        stats.reads.record(now - self.arrived);
     }
 }
 
@@ -555,30 +369,9 @@ fn check(door: &Door, request: &Request<'_>) -> Result<Command, Rejected> {
         ))),
         Lookup::UnknownCommand if unknown::is_http(&request[0]) => Err(Rejected::Hangup),
         Lookup::UnknownCommand => Err(Rejected::Error(unknown::command(request))),
-        Lookup::UnknownSubcommand(container) => {
-            Err(Rejected::Error(unknown::subcommand(container, request)))
-        }
-    }
-}
-
-/// What the state machine answered, as a client wants to hear it.
-#[inline]
-fn write_reply(reply: &Reply, spec: &Spec, shape: Shape, out: &mut Encoder<'_>) {
-    match (reply, shape) {
-        (Reply::Ok, Shape::Plain) => out.ok(),
-        (Reply::Ok, Shape::Flag) => out.integer(1),
-        (Reply::Nil, Shape::Plain) => out.null(),
-        (Reply::Nil, Shape::Flag) => out.integer(0),
-        (Reply::Integer(number), _) => out.integer(*number),
-        (Reply::Value(value), _) => out.optional_bulk(value.as_deref()),
-        (Reply::Float(text), _) => out.bulk(text),
-        (Reply::Version(version), _) => out.integer(i64::try_from(*version).unwrap_or(i64::MAX)),
-        (Reply::Error(error), _) => {
-            out.error(CommandError::of_reply(*error, spec.name).text());
-        }
-        // No write is answered with these.
-        (Reply::Seen(_) | Reply::Listing(_) | Reply::Transaction(_), _) => {
-            out.error("ERR internal error: a reply of another kind");
-        }
+        Lookup::UnknownSubcommand(container) => Err(Rejected::Error(unknown::subcommand(
+            container.name,
+            request,
+        ))),
     }
 }

@@ -1,14 +1,14 @@
 //! The body of a fuzz target, which the ordinary tests run too.
 
 use bytes::{Bytes, BytesMut};
+use kv_commands::{CommandTable, Handler, Lookup, Placement};
 use kv_core::Batch;
 use resp::Decoder;
 
 use super::limits;
-use super::table::{CommandTable, Handler, Lookup};
 
-/// Requests from anywhere: whatever a write accepts must become exactly one command, which every
-/// replica can decode. What it refuses must leave no trace.
+/// Parses arbitrary requests. An accepted write must become exactly one command, a refused one
+/// none, and a read only reads. Every replica must be able to decode them.
 ///
 /// # Panics
 ///
@@ -22,11 +22,22 @@ pub fn fuzz_commands(data: &[u8]) {
         if !request.is_empty()
             && let Lookup::Known(command) = table.lookup(&request)
             && command.spec.accepts(request.len())
-            && let Handler::Write(write) = command.spec.handler
         {
             let mut batch = Batch::new();
-            let accepted = write(&request, &mut batch).is_ok();
-            assert_eq!(batch.len(), usize::from(accepted), "{request:?}");
+            match command.spec.handler {
+                Handler::Write(write) => {
+                    let accepted = write(&request, &mut batch).is_ok();
+                    assert_eq!(batch.len(), usize::from(accepted), "{request:?}");
+                }
+                Handler::Read(read) => {
+                    let commands = read.commands(command.spec, &request, Placement::AtData);
+                    for command in commands.iter().flatten().take(limits::BATCH_COMMANDS_MAX) {
+                        assert!(command.is_read(), "{request:?}");
+                        batch.push(command);
+                    }
+                }
+                _ => {}
+            }
             let mut encoded = BytesMut::new();
             batch.encode(&mut encoded);
             let decoded = Batch::decode(Bytes::from(encoded));

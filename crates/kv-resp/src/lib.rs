@@ -4,9 +4,8 @@
 //! one of them for good, so serving it wakes no other thread. One more thread accepts, and hands
 //! each connection to whichever has the fewest.
 //!
-//! See [`connection`] for how a pipeline runs and [`table`] for the commands.
+//! See [`connection`] for how a pipeline runs and [`kv_commands`] for the commands.
 
-mod arguments;
 mod clients;
 mod commands;
 mod connection;
@@ -14,7 +13,6 @@ mod denials;
 mod error;
 mod fuzz;
 mod limits;
-mod looks;
 mod metrics;
 mod process;
 mod random;
@@ -22,7 +20,6 @@ mod scans;
 mod serve;
 mod session;
 mod stats;
-mod table;
 
 pub use fuzz::fuzz_commands;
 pub use serve::{Options, RespError, RespServer};

@@ -24,9 +24,6 @@ pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 /// read its replies isn't read from either, so this bounds what it can make the server hold.
 pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
-/// One reply. Redis has no such bound and buffers until its memory is full.
-pub(super) const REPLY_BYTES_MAX: usize = 512 << 20;
-
 /// Memory of an output buffer that an idle connection keeps.
 pub(super) const OUTPUT_BYTES_KEPT: usize = 2 << 10;
 

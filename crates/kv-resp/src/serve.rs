@@ -13,6 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use bytes::BytesMut;
+use kv_commands::CommandTable;
 use kv_node::accounts::Place;
 use kv_node::exposition::Collector;
 use kv_node::node::Handle;
@@ -28,12 +29,12 @@ use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 
 use super::clients::{Client, Clients};
+use super::commands::local_handlers;
 use super::connection::Connection;
 use super::denials::Denials;
 use super::scans::Scans;
 use super::session::Door;
 use super::stats::{Stats, Totals};
-use super::table::CommandTable;
 use super::{limits, random};
 
 /// What a client hears that doesn't encrypt and has to.
@@ -123,6 +124,7 @@ impl RespServer {
         );
         let door = Arc::new(Door {
             handle,
+            local_handlers: local_handlers(&commands),
             commands,
             clients,
             stats,

@@ -4,22 +4,24 @@ use core::time::Duration;
 use std::sync::Arc;
 use std::time::Instant;
 
+use kv_commands::{Command, CommandError, CommandTable};
 use kv_node::node::Handle;
 use kv_node::shards::Order;
 use listen::Entrance;
 use parking_lot::Mutex;
-use resp::Protocol;
+use resp::{Encoder, Protocol, Request};
 
 use super::clients::{Client, Clients};
 use super::denials::Denials;
 use super::scans::Scans;
 use super::stats::Stats;
-use super::table::CommandTable;
 
 /// What all connections of the door share.
 pub(crate) struct Door {
     pub(super) handle: Handle,
     pub(super) commands: CommandTable,
+    /// The function of each local command, at its index in the table.
+    pub(super) local_handlers: Vec<Option<LocalHandler>>,
     pub(super) clients: Clients,
     pub(super) stats: Stats,
     pub(super) denials: Denials,
@@ -49,6 +51,28 @@ pub(super) struct Session<'a> {
     pub(super) protocol: &'a mut Protocol,
 }
 
+/// The function of a local command.
+pub(super) type LocalHandler =
+    fn(&mut Session<'_>, &Request<'_>, &mut Encoder<'_>) -> Result<Flow, CommandError>;
+
+/// Local commands by name.
+pub(super) type Handlers = &'static [(&'static str, LocalHandler)];
+
+impl Session<'_> {
+    /// Runs a local command. If it fails, nothing is written.
+    pub(super) fn run(
+        &mut self,
+        command: Command,
+        request: &Request<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Result<Flow, CommandError> {
+        let handler = self.door.local_handlers[usize::from(command.index)];
+        let handler = handler.expect("a test checks that every local command has a function");
+        let before = out.len();
+        handler(self, request, out).inspect_err(|_| out.truncate(before))
+    }
+}
+
 /// What happens after a command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Flow {
@@ -56,6 +80,8 @@ pub(super) enum Flow {
     Continue,
     /// The reply is sent and the connection closed.
     Close,
+    /// The connection drops its transaction, its watched keys and its user.
+    Reset,
     /// A pause first.
     Sleep(Duration),
 }

@@ -6,6 +6,8 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
 
+use kv_commands::Hits;
+
 /// A counter with one writer.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
@@ -88,6 +90,11 @@ pub(crate) struct ThreadStats {
 }
 
 impl ThreadStats {
+    pub(crate) fn add_hits(&self, hits: Hits) {
+        self.key_hits.add(hits.hits);
+        self.key_misses.add(hits.misses);
+    }
+
     pub(crate) fn new(commands: usize) -> Self {
         Self {
             calls: (0..commands).map(|_| Counter::default()).collect(),

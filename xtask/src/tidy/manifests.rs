@@ -10,6 +10,7 @@ pub(crate) const CORES: &[&str] = &[
     "geo-sim",
     "group-core",
     "accounts",
+    "kv-commands",
     "kv-core",
     "lsp-core",
     "market-core",

@@ -1,13 +1,13 @@
 //! Permission checks for state machine commands, for frontends other than RESP.
 //!
-//! Each log command requires permission for the equivalent Redis command on the same keys. A new
-//! frontend therefore needs no checks of its own, and a new command is limited to unrestricted
-//! users until it is listed here.
+//! Each log command requires permission for the equivalent Redis command on the same keys, as its
+//! [`Description`] states. A new frontend therefore needs no checks of its own.
 
 use accounts::catalogue::Catalogue;
 use accounts::commands::Access;
 use accounts::rules::{Asked, Denied};
-use kv_core::{Batch, Command, Condition, LockCommand, Operand, Returning};
+use kv_core::opcode::{Description, KeyAccess, Keys, Permission};
+use kv_core::{Batch, Command, Operand};
 use thiserror::Error;
 
 use crate::accounts::permissions::Known;
@@ -110,11 +110,6 @@ impl Bounds<'_> {
     fn allow_command(&self, command: &Command<'_>) -> Result<(), Forbidden> {
         let one = |command, key: &[u8], access| self.allow(command, &[key], access);
         match command {
-            Command::Get { key } => one("get", key, Access::READ),
-            Command::Look { key, with_value } if *with_value => one("get", key, Access::READ),
-            Command::Look { key, .. } => one("exists", key, Access::NONE),
-            Command::List(query) => self.allow_prefix(query.prefix, query.keys_only),
-            Command::Count => self.allow("dbsize", &[], Access::NONE),
             Command::Transaction(transaction) => {
                 for compare in &transaction.compares {
                     match compare.with {
@@ -126,55 +121,40 @@ impl Bounds<'_> {
                 commands.try_for_each(|command| self.allow_command(command))
             }
             Command::Once(once) => self.allow_command(&once.command),
-            Command::Lock(LockCommand::Acquire { name, .. }) => {
-                one("kontiki.lock", name, Access::BOTH)
-            }
-            Command::Lock(LockCommand::Renew { fence, .. }) => {
-                one("kontiki.extend", fence.name, Access::BOTH)
-            }
-            Command::Lock(LockCommand::Release { name, .. }) => {
-                one("kontiki.unlock", name, Access::BOTH)
-            }
             Command::Fenced(fenced) => {
                 one("kontiki.fence", fenced.fence.name, Access::READ)?;
                 self.allow_command(&fenced.command)
             }
-            Command::Put(put) => {
-                let tells_old = put.returning == Returning::Old
-                    || matches!(
-                        put.condition,
-                        Condition::IfValue(_) | Condition::IfMatches(_)
-                    );
-                let access = if tells_old {
-                    Access::BOTH
-                } else {
-                    Access::WRITE
-                };
-                one("set", put.key, access)
-            }
-            Command::Append { key, .. } => one("append", key, Access::WRITE),
-            Command::SetRange { key, .. } => one("setrange", key, Access::WRITE),
-            Command::Delete { keys } => self.allow("del", keys, Access::WRITE),
-            Command::DeleteIf { key, .. } => one("del", key, Access::BOTH),
-            Command::Increment { key, .. } => one("incrby", key, Access::BOTH),
-            Command::IncrementFloat { key, .. } => one("incrbyfloat", key, Access::BOTH),
-            Command::GetDelete { key } => one("getdel", key, Access::BOTH),
-            Command::GetExpire { key, .. } => one("getex", key, Access::BOTH),
-            Command::Expire { key, .. } => one("expire", key, Access::WRITE),
-            Command::Persist { key } => one("persist", key, Access::WRITE),
-            Command::MultiPut { pairs, .. } => {
-                let keys: Vec<_> = pairs.iter().map(|(key, _)| *key).collect();
-                self.allow("mset", &keys, Access::WRITE)
-            }
-            Command::Rename { source, target, .. } => {
-                one("rename", source, Access::BOTH)?;
-                one("rename", target, Access::WRITE)
-            }
-            Command::Clear => self.allow("flushall", &[], Access::WRITE),
-            Command::Tick => Ok(()),
-            // Users are changed by their own service only; what is new is for those who may everything.
-            _ => Err(self.forbid("?", Denied::Command)),
+            other => match other.describe() {
+                Some(description) => self.allow_data(&description),
+                // Protocol commands come only from the node itself.
+                None => Err(self.forbid("?", Denied::Command)),
+            },
         }
+    }
+
+    fn allow_data(&self, description: &Description<'_, '_>) -> Result<(), Forbidden> {
+        let (command, access) = match description.permission {
+            Permission::None => return Ok(()),
+            Permission::Unrestricted => return Err(self.forbid("?", Denied::Command)),
+            Permission::Prefix { prefix, keys_only } => {
+                return self.allow_prefix(prefix, keys_only);
+            }
+            Permission::Lock { command, name } => {
+                return self.allow(command, &[name], Access::BOTH);
+            }
+            Permission::Command(command, KeyAccess::Metadata) => (command, Access::NONE),
+            Permission::Command(command, KeyAccess::Read) => (command, Access::READ),
+            Permission::Command(command, KeyAccess::Write) => (command, Access::WRITE),
+            Permission::Command(command, KeyAccess::ReadWrite) => (command, Access::BOTH),
+        };
+        if let Keys::Transfer { source, target } = description.keys {
+            self.allow(command, &[source], access)?;
+            return self.allow(command, &[target], Access::WRITE);
+        }
+        let mut keys = Vec::new();
+        description.keys.for_each(|key| keys.push(key));
+        self.allow(command, &keys, access)
     }
 
     fn forbid(&self, command: &'static str, denied: Denied) -> Forbidden {

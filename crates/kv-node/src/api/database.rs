@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use engine::{EngineError, ReadView};
 use kv_core::timekeeper::ASTRAY_MS;
-use kv_core::{Batch, ListQuery, Reply};
+use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
 
 use crate::clock;
@@ -213,6 +213,23 @@ impl Database {
     /// When the storage cannot be read.
     pub async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
         self.home.prepare_listing(query).await
+    }
+
+    /// Answers a read-only command from [`Self::view`]. `None` if that does not have all keys,
+    /// because the cluster is sharded or is about to be.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub async fn answer_applied(&self, read: &Command<'_>) -> Result<Option<Reply>, EngineError> {
+        if let Command::List(query) = read {
+            self.prepare_listing(query).await?;
+        }
+        let view = self.view();
+        if !view.has_all_slots() {
+            return Ok(None);
+        }
+        view.answer(read)
     }
 
     /// Runs a batch in one group, without routing.

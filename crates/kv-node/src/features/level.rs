@@ -8,6 +8,8 @@ pub enum Feature {
     ScopedRequests,
     /// Shard configurations that record how many replicas a group should get back.
     ReplicaTargets,
+    /// Reads such as `STRLEN` that run where the value is, and return only their result.
+    ComputedReads,
 }
 
 impl Feature {
@@ -15,13 +17,14 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::ScopedRequests.level();
+    pub const LEVEL_MAX: u32 = Self::ComputedReads.level();
 
     /// The feature level that introduces it.
     #[must_use]
     pub const fn level(self) -> u32 {
         match self {
             Self::ScopedRequests | Self::ReplicaTargets => 2,
+            Self::ComputedReads => 3,
         }
     }
 }

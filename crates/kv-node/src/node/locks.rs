@@ -6,7 +6,7 @@
 
 use core::time::Duration;
 
-use kv_core::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX};
+use kv_core::types::locks;
 use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Reply, ReplyError, Turn};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
@@ -14,9 +14,6 @@ use tokio::time::{sleep, timeout};
 use crate::api::database::Database;
 use crate::clock;
 use crate::error::{ExecuteError, ReadError};
-
-/// The shortest time for which a lock is taken: a few rounds of slow disks.
-const TTL_MIN: Duration = Duration::from_millis(100);
 
 /// How long a place in a queue outlives the last sign of its owner, and how often the node gives one.
 const PLACE_KEPT: Duration = Duration::from_secs(10);
@@ -176,20 +173,15 @@ impl Database {
 ///
 /// When the name is empty or too long.
 pub fn check_name(name: &[u8]) -> Result<(), LockError> {
-    check_length("the name of a lock", name, LOCK_NAME_BYTES_MAX)
+    locks::check_name(name).map_err(invalid)
 }
 
 fn check_owner(owner: &[u8]) -> Result<(), LockError> {
-    check_length("the owner of a lock", owner, LOCK_OWNER_BYTES_MAX)
+    locks::check_owner(owner).map_err(invalid)
 }
 
-fn check_length(what: &str, bytes: &[u8], bytes_max: usize) -> Result<(), LockError> {
-    if (1..=bytes_max).contains(&bytes.len()) {
-        return Ok(());
-    }
-    let length = bytes.len();
-    let what = format!("{what} has 1 to {bytes_max} bytes, not {length}").into();
-    Err(LockError::Invalid { what })
+fn invalid(what: String) -> LockError {
+    LockError::Invalid { what: what.into() }
 }
 
 /// The time in milliseconds, if a lock can be held for so long at once.
@@ -199,11 +191,8 @@ fn check_length(what: &str, bytes: &[u8], bytes_max: usize) -> Result<(), LockEr
 /// When it is under 100 ms or over 24 hours.
 pub fn check_ttl(ttl: Duration) -> Result<u64, LockError> {
     let ttl_ms = millis(ttl);
-    if ttl >= TTL_MIN && ttl_ms <= LOCK_TTL_MS_MAX {
-        return Ok(ttl_ms);
-    }
-    let what = "a lock is taken for 100 ms to 24 hours, and renewed for longer".into();
-    Err(LockError::Invalid { what })
+    locks::check_ttl(ttl_ms).map_err(invalid)?;
+    Ok(ttl_ms)
 }
 
 fn millis(span: Duration) -> u64 {

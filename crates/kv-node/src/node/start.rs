@@ -335,8 +335,7 @@ impl Assembly {
         } = self;
         let Recovery { log, home, others } = recovery;
         let trace = open_trace(&config, &data)?;
-        let permissions =
-            Permissions::new(crate::catalogue::catalogue(), home.engine.view().system());
+        let permissions = Permissions::new(kv_commands::catalogue(), home.engine.view().system());
         let node = Arc::new(share(config, identity, features, permissions, trace));
         let mut groups = vec![assemble(&node, home)];
         groups.extend(others.into_iter().map(|other| assemble(&node, other)));

@@ -1,15 +1,15 @@
 //! `ACL`: users and what they may do. What changes users takes a while, and is in `connection::pass`.
 
 use accounts::commands::Categories;
+use kv_commands::arguments::{is, text};
+use kv_commands::{Lookup, Spec};
 use kv_node::accounts::{Known, random_hex};
 use resp::{Encoder, Request, parse_i64};
 
-use super::object::write_help;
-use crate::arguments::{is, text};
+use super::help::write_help;
 use crate::connection::{allows, explain};
 use crate::error::CommandError;
-use crate::session::{Door, Flow, Session};
-use crate::table::{Control, Flags, Lookup, Spec};
+use crate::session::{Door, Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -240,70 +240,16 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-const QUIET: Flags = Flags::NOSCRIPT;
-const ADMIN: Flags = Flags::NOSCRIPT.with(Flags::ADMIN);
-
-const ACL: &[Spec] = &[
-    Spec::local("acl|cat", -2, cat).flags(QUIET).docs(
-        "server",
-        "6.0.0",
-        "The categories, or the commands of one.",
-    ),
-    Spec::control("acl|deluser", -3, Control::Users)
-        .flags(ADMIN)
-        .docs(
-            "server",
-            "6.0.0",
-            "Removes users, and ends their connections.",
-        ),
-    Spec::local("acl|dryrun", -4, dryrun).flags(ADMIN).docs(
-        "server",
-        "7.0.0",
-        "Whether a user may run a command.",
-    ),
-    Spec::local("acl|genpass", -2, genpass).flags(QUIET).docs(
-        "server",
-        "6.0.0",
-        "A password that nobody can guess.",
-    ),
-    Spec::local("acl|getuser", 3, getuser).flags(ADMIN).docs(
-        "server",
-        "6.0.0",
-        "The rules of a user.",
-    ),
-    Spec::local("acl|list", 2, list)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "All users, as rules."),
-    Spec::local("acl|load", 2, file).flags(ADMIN).docs(
-        "server",
-        "6.0.0",
-        "Fails: the cluster keeps the users.",
-    ),
-    Spec::local("acl|log", -2, log).flags(ADMIN).docs(
-        "server",
-        "6.0.0",
-        "What clients of this node were not allowed to do.",
-    ),
-    Spec::local("acl|save", 2, file).flags(ADMIN).docs(
-        "server",
-        "6.0.0",
-        "Fails: the cluster keeps the users.",
-    ),
-    Spec::control("acl|setuser", -3, Control::Users)
-        .flags(ADMIN)
-        .docs("server", "6.0.0", "Makes or changes a user."),
-    Spec::local("acl|users", 2, users).flags(ADMIN).docs(
-        "server",
-        "6.0.0",
-        "The names of all users.",
-    ),
-    Spec::local("acl|whoami", 2, whoami).flags(QUIET).docs(
-        "server",
-        "6.0.0",
-        "The user of this connection.",
-    ),
-    Spec::local("acl|help", 2, help).docs("server", "6.0.0", "The subcommands."),
+pub(super) const HANDLERS: Handlers = &[
+    ("acl|cat", cat),
+    ("acl|dryrun", dryrun),
+    ("acl|genpass", genpass),
+    ("acl|getuser", getuser),
+    ("acl|list", list),
+    ("acl|load", file),
+    ("acl|log", log),
+    ("acl|save", file),
+    ("acl|users", users),
+    ("acl|whoami", whoami),
+    ("acl|help", help),
 ];
-
-pub(super) const SPECS: &[Spec] =
-    &[Spec::container("acl", ACL).docs("server", "6.0.0", "Users, and what they may do.")];

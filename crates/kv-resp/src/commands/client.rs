@@ -5,16 +5,15 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use kv_commands::arguments::{from, integer, is, text};
 use kv_node::visitors::{self, Entry};
 use resp::{Encoder, Request, parse_i64};
 
-use super::object::write_help;
-use crate::arguments::{from, integer, is, text};
+use super::help::write_help;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::limits::LABEL_BYTES_MAX;
-use crate::session::{Door, Flow, Session};
-use crate::table::{Flags, Spec};
+use crate::session::{Door, Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -426,71 +425,20 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-const QUIET: Flags = Flags::NOSCRIPT;
-
-const CLIENT: &[Spec] = &[
-    Spec::local("client|id", 2, id).flags(QUIET).docs(
-        "connection",
-        "5.0.0",
-        "The connection's number.",
-    ),
-    Spec::local("client|setname", 3, setname).flags(QUIET).docs(
-        "connection",
-        "2.6.9",
-        "Names the connection.",
-    ),
-    Spec::local("client|getname", 2, getname).flags(QUIET).docs(
-        "connection",
-        "2.6.9",
-        "The connection's name.",
-    ),
-    Spec::local("client|setinfo", 4, setinfo).flags(QUIET).docs(
-        "connection",
-        "7.2.0",
-        "Notes which library the client uses.",
-    ),
-    Spec::local("client|info", 2, info).flags(QUIET).docs(
-        "connection",
-        "6.2.0",
-        "What is known about the connection.",
-    ),
-    Spec::local("client|list", -2, list)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs(
-            "connection",
-            "2.4.0",
-            "What is known about all connections.",
-        ),
-    Spec::local("client|kill", -3, kill)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs("connection", "2.4.0", "Ends connections."),
-    Spec::local("client|no-evict", 3, no_evict)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs(
-            "connection",
-            "7.0.0",
-            "Accepted: no connection is ever evicted.",
-        ),
-    Spec::local("client|no-touch", 3, no_touch)
-        .flags(QUIET)
-        .docs("connection", "7.2.0", "Accepted: reads leave no trace."),
-    Spec::local("client|reply", 3, reply)
-        .flags(QUIET)
-        .docs("connection", "3.2.0", "Accepts ON."),
-    Spec::local("client|tracking", -3, tracking)
-        .flags(QUIET)
-        .docs("connection", "6.0.0", "Accepts OFF."),
-    Spec::local("client|trackinginfo", 2, trackinginfo)
-        .flags(QUIET)
-        .docs("connection", "6.2.0", "Reports that tracking is off."),
-    Spec::local("client|getredir", 2, getredir)
-        .flags(QUIET)
-        .docs("connection", "6.0.0", "Reports that tracking is off."),
-    Spec::local("client|unblock", -3, unblock)
-        .flags(QUIET.with(Flags::ADMIN))
-        .docs("connection", "5.0.0", "Reports that nobody is blocked."),
-    Spec::local("client|help", 2, help).docs("connection", "5.0.0", "The subcommands."),
+pub(super) const HANDLERS: Handlers = &[
+    ("client|id", id),
+    ("client|setname", setname),
+    ("client|getname", getname),
+    ("client|setinfo", setinfo),
+    ("client|info", info),
+    ("client|list", list),
+    ("client|kill", kill),
+    ("client|no-evict", no_evict),
+    ("client|no-touch", no_touch),
+    ("client|reply", reply),
+    ("client|tracking", tracking),
+    ("client|trackinginfo", trackinginfo),
+    ("client|getredir", getredir),
+    ("client|unblock", unblock),
+    ("client|help", help),
 ];
-
-pub(super) const SPECS: &[Spec] =
-    &[Spec::container("client", CLIENT).docs("connection", "2.4.0", "About connections.")];

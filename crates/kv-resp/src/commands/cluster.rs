@@ -8,12 +8,10 @@ use kv_node::shards::topology::{Place, Topology};
 use resp::{Encoder, Request};
 use stdx::NodeId;
 
-use super::keys::{count_keys_in_slot, keys_in_slot};
+use super::help::write_help;
 use super::migrations::slot_migrations;
-use super::object::write_help;
 use crate::error::CommandError;
-use crate::session::{Flow, Session};
-use crate::table::{Control, Flags, Spec};
+use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -240,65 +238,16 @@ fn leader(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
     Ok(Flow::Continue)
 }
 
-const CLUSTER: &[Spec] = &[
-    Spec::local("cluster|info", 2, info).docs("cluster", "3.0.0", "The state of the cluster."),
-    Spec::local("cluster|nodes", 2, nodes).docs("cluster", "3.0.0", "This node."),
-    Spec::local("cluster|slots", 2, slots).docs("cluster", "3.0.0", "Who leads which slots."),
-    Spec::local("cluster|shards", 2, shards).docs("cluster", "7.0.0", "Who leads which slots."),
-    Spec::local("cluster|myid", 2, myid).docs("cluster", "3.0.0", "This node's name."),
-    Spec::local("cluster|keyslot", 3, keyslot).docs("cluster", "3.0.0", "The slot of a key."),
-    Spec::read("cluster|countkeysinslot", 3, count_keys_in_slot).docs(
-        "cluster",
-        "3.0.0",
-        "The number of keys in a slot.",
-    ),
-    Spec::read("cluster|getkeysinslot", 4, keys_in_slot).docs(
-        "cluster",
-        "3.0.0",
-        "Some keys of a slot.",
-    ),
-    Spec::local("cluster|replicas", 3, nobody).docs(
-        "cluster",
-        "5.0.0",
-        "None: every node serves everything.",
-    ),
-    Spec::local("cluster|slaves", 3, nobody).docs(
-        "cluster",
-        "3.0.0",
-        "None: every node serves everything.",
-    ),
-    Spec::local("cluster|leader", 2, leader).docs(
-        "cluster",
-        "7.2.0",
-        "The number of the leader; not in Redis.",
-    ),
-    Spec::control("cluster|migrateslots", -7, Control::Slots)
-        .flags(Flags::ADMIN)
-        .docs(
-            "cluster",
-            "9.0.0",
-            "Gives slots to the group that a node leads.",
-        ),
-    Spec::control("cluster|cancelslotmigrations", 2, Control::Slots)
-        .flags(Flags::ADMIN)
-        .docs("cluster", "9.0.0", "Leaves all slots where they are."),
-    Spec::local("cluster|getslotmigrations", 2, slot_migrations).docs(
-        "cluster",
-        "9.0.0",
-        "The slots that are on their way.",
-    ),
-    Spec::control("cluster|migration", -3, Control::Slots)
-        .flags(Flags::ADMIN)
-        .docs(
-            "cluster",
-            "8.4.0",
-            "IMPORT: slots come to a group that this node leads; STATUS; CANCEL.",
-        ),
-    Spec::local("cluster|help", 2, help).docs("cluster", "5.0.0", "The subcommands."),
+pub(super) const HANDLERS: Handlers = &[
+    ("cluster|info", info),
+    ("cluster|nodes", nodes),
+    ("cluster|slots", slots),
+    ("cluster|shards", shards),
+    ("cluster|myid", myid),
+    ("cluster|keyslot", keyslot),
+    ("cluster|replicas", nobody),
+    ("cluster|slaves", nobody),
+    ("cluster|leader", leader),
+    ("cluster|getslotmigrations", slot_migrations),
+    ("cluster|help", help),
 ];
-
-pub(super) const SPECS: &[Spec] = &[Spec::container("cluster", CLUSTER).flags(Flags::NONE).docs(
-    "cluster",
-    "3.0.0",
-    "To cluster clients this looks like a cluster of one node.",
-)];

@@ -1,13 +1,15 @@
 //! `COMMAND`: the table itself, by which clients route.
 
+use core::ops::RangeInclusive;
+
+use kv_commands::arguments::{from, is};
+use kv_commands::{CommandTable, Flags, Handler, Keys, Spec, unknown};
 use kv_core::glob_match;
 use resp::{Encoder, Request};
 
-use super::object::write_help;
-use crate::arguments::{from, is};
+use super::help::write_help;
 use crate::error::CommandError;
-use crate::session::{Flow, Session};
-use crate::table::{CommandTable, Flags, Handler, Keys, Spec};
+use crate::session::{Flow, Handlers, LocalHandler, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -235,17 +237,14 @@ fn command(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
         all(session, out);
         return Ok(Flow::Continue);
     }
-    let Some(spec) = COMMAND.iter().find(|spec| {
-        spec.name
-            .split_once('|')
-            .is_some_and(|(_, name)| is(&request[1], name))
-    }) else {
-        return Err(super::unknown::subcommand(&SPECS[0], request));
+    let mut subcommands = SUBCOMMANDS.iter();
+    let Some((name, arity, run)) = subcommands.find(|(name, ..)| is(&request[1], name)) else {
+        return Err(unknown::subcommand("command", request));
     };
-    match (spec.accepts(request.len()), spec.handler) {
-        (true, Handler::Local(local)) => local(session, request, out),
-        _ => Err(CommandError::wrong_arity(spec.name)),
+    if !arity.contains(&request.len()) {
+        return Err(CommandError::wrong_arity(&format!("command|{name}")));
     }
+    run(session, request, out)
 }
 
 fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -267,18 +266,14 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-const COMMAND: &[Spec] = &[
-    Spec::local("command|count", 2, count).docs("server", "2.8.13", "The number of commands."),
-    Spec::local("command|info", -2, info).docs("server", "2.8.13", "Entries of the table."),
-    Spec::local("command|docs", -2, docs).docs("server", "7.0.0", "Documentation of commands."),
-    Spec::local("command|list", -2, list).docs("server", "7.0.0", "The names of commands."),
-    Spec::local("command|getkeys", -3, getkeys).docs(
-        "server",
-        "2.8.13",
-        "The keys of a command line.",
-    ),
-    Spec::local("command|help", 2, help).docs("server", "5.0.0", "The subcommands."),
+/// Each with its numbers of arguments. They have no rows, because `COMMAND` alone is a command.
+static SUBCOMMANDS: [(&str, RangeInclusive<usize>, LocalHandler); 6] = [
+    ("count", 2..=2, count),
+    ("info", 2..=usize::MAX, info),
+    ("docs", 2..=usize::MAX, docs),
+    ("list", 2..=usize::MAX, list),
+    ("getkeys", 3..=usize::MAX, getkeys),
+    ("help", 2..=2, help),
 ];
 
-pub(super) const SPECS: &[Spec] =
-    &[Spec::local("command", -1, command).docs("server", "2.8.13", "The table of commands.")];
+pub(super) const HANDLERS: Handlers = &[("command", command)];

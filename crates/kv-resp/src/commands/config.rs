@@ -1,15 +1,14 @@
 //! `CONFIG`: the few parameters that clients and benchmarks look at.
 
+use kv_commands::arguments::{from, is, text};
 use kv_core::glob_match;
 use kv_core::limits::VALUE_BYTES_MAX;
 use listen::KEEPALIVE;
 use resp::{Encoder, Request};
 
-use super::object::write_help;
-use crate::arguments::{from, is, text};
+use super::help::write_help;
 use crate::error::CommandError;
-use crate::session::{Door, Flow, Session};
-use crate::table::{Flags, Spec};
+use crate::session::{Door, Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -134,27 +133,10 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
-
-const CONFIG: &[Spec] = &[
-    Spec::local("config|get", -3, get).flags(OPERATOR).docs(
-        "server",
-        "2.0.0",
-        "Parameters and their values.",
-    ),
-    Spec::local("config|set", -4, set).flags(OPERATOR).docs(
-        "server",
-        "2.0.0",
-        "Changes maxclients.",
-    ),
-    Spec::local("config|resetstat", 2, resetstat)
-        .flags(OPERATOR)
-        .docs("server", "2.0.0", "Starts the statistics from zero."),
-    Spec::local("config|rewrite", 2, rewrite)
-        .flags(OPERATOR)
-        .docs("server", "2.8.0", "Fails: there is no configuration file."),
-    Spec::local("config|help", 2, help).docs("server", "5.0.0", "The subcommands."),
+pub(super) const HANDLERS: Handlers = &[
+    ("config|get", get),
+    ("config|set", set),
+    ("config|resetstat", resetstat),
+    ("config|rewrite", rewrite),
+    ("config|help", help),
 ];
-
-pub(super) const SPECS: &[Spec] =
-    &[Spec::container("config", CONFIG).docs("server", "2.0.0", "Parameters of the server.")];

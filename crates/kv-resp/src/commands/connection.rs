@@ -2,14 +2,13 @@
 
 use core::sync::atomic::Ordering;
 
+use kv_commands::arguments::{integer, is, text};
 use resp::{Encoder, Protocol, Request, parse_i64};
 
 use super::info::version;
-use crate::arguments::{integer, is, text};
 use crate::clients::Labels;
 use crate::error::CommandError;
-use crate::session::{Flow, Session};
-use crate::table::{Control, Flags, Spec};
+use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -46,7 +45,7 @@ fn reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         ..core::mem::take(&mut *labels)
     };
     out.simple("RESET");
-    Ok(Flow::Continue)
+    Ok(Flow::Reset)
 }
 
 fn select(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -136,46 +135,10 @@ pub(crate) fn hello(session: &mut Session<'_>, words: &HelloWords<'_>, out: &mut
     out.array(0);
 }
 
-const CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::FAST);
-const SIGN_IN: Flags = CONNECTION
-    .with(Flags::LOADING)
-    .with(Flags::STALE)
-    .with(Flags::NO_AUTH);
-
-pub(super) const SPECS: &[Spec] = &[
-    Spec::local("ping", -1, ping).flags(Flags::FAST).docs(
-        "connection",
-        "1.0.0",
-        "Answers, so the connection works.",
-    ),
-    Spec::local("echo", 2, echo).flags(Flags::FAST).docs(
-        "connection",
-        "1.0.0",
-        "Answers with its argument.",
-    ),
-    Spec::local("quit", -1, quit)
-        .flags(CONNECTION.with(Flags::NO_AUTH))
-        .docs("connection", "1.0.0", "Closes the connection."),
-    Spec::local("reset", 1, reset)
-        .flags(CONNECTION.with(Flags::NO_AUTH))
-        .docs("connection", "6.2.0", "Makes the connection like new."),
-    Spec::local("select", 2, select).flags(Flags::FAST).docs(
-        "connection",
-        "1.0.0",
-        "Chooses a database; there is only number 0.",
-    ),
-    Spec::control("auth", -2, Control::SignIn)
-        .flags(SIGN_IN)
-        .docs(
-            "connection",
-            "1.0.0",
-            "Says who the client is, with a password.",
-        ),
-    Spec::control("hello", -1, Control::SignIn)
-        .flags(SIGN_IN)
-        .docs(
-            "connection",
-            "6.0.0",
-            "Chooses the version of the protocol.",
-        ),
+pub(super) const HANDLERS: Handlers = &[
+    ("ping", ping),
+    ("echo", echo),
+    ("quit", quit),
+    ("reset", reset),
+    ("select", select),
 ];

@@ -4,14 +4,13 @@ use core::fmt::{self, Display, Write as _};
 use std::process;
 use std::time::Instant;
 
+use kv_commands::arguments::from;
 use kv_node::node::NodeStatus;
 use resp::{Encoder, Request};
 
-use crate::arguments::from;
 use crate::error::CommandError;
 use crate::process::{Memory, Processor};
-use crate::session::{Door, Flow, Session};
-use crate::table::Spec;
+use crate::session::{Door, Flow, Handlers, Session};
 
 /// Versions that are told to clients.
 pub(crate) mod version {
@@ -262,5 +261,4 @@ fn commandstats(door: &Door, text: &mut Text) {
     }
 }
 
-pub(super) const SPECS: &[Spec] =
-    &[Spec::local("info", -1, info).docs("server", "1.0.0", "What the server does, as text.")];
+pub(super) const HANDLERS: Handlers = &[("info", info)];

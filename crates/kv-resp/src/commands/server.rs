@@ -3,14 +3,13 @@
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
+use kv_commands::arguments::{integer, is};
 use resp::{Encoder, Request};
 
-use super::object::write_help;
-use crate::arguments::{integer, is};
+use super::help::write_help;
 use crate::error::CommandError;
 use crate::limits::SLEEP_MAX;
-use crate::session::{Flow, Session};
-use crate::table::{Flags, Spec};
+use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -134,76 +133,20 @@ fn lolwut(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
     Ok(Flow::Continue)
 }
 
-const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
-
-const DEBUG: &[Spec] = &[
-    Spec::local("debug|sleep", 3, debug_sleep)
-        .flags(OPERATOR)
-        .docs("server", "1.0.0", "Stops this connection for some seconds."),
-    Spec::local("debug|help", 2, debug_help).docs("server", "1.0.0", "The subcommands."),
-];
-
-const SLOWLOG: &[Spec] = &[
-    Spec::local("slowlog|get", -2, slowlog_get)
-        .flags(Flags::ADMIN)
-        .docs("server", "2.2.12", "Nothing: slow commands are not logged."),
-    Spec::local("slowlog|len", 2, zero)
-        .flags(Flags::ADMIN)
-        .docs("server", "2.2.12", "Zero: slow commands are not logged."),
-    Spec::local("slowlog|reset", 2, slowlog_reset)
-        .flags(Flags::ADMIN)
-        .docs("server", "2.2.12", "Does nothing."),
-    Spec::local("slowlog|help", 2, slowlog_help).docs("server", "6.2.0", "The subcommands."),
-];
-
-const LATENCY: &[Spec] = &[
-    Spec::local("latency|latest", 2, nothing)
-        .flags(OPERATOR)
-        .docs("server", "2.8.13", "Nothing: see the metrics."),
-    Spec::local("latency|history", 3, nothing)
-        .flags(OPERATOR)
-        .docs("server", "2.8.13", "Nothing: see the metrics."),
-    Spec::local("latency|reset", -2, zero).flags(OPERATOR).docs(
-        "server",
-        "2.8.13",
-        "Does nothing.",
-    ),
-    Spec::local("latency|help", 2, latency_help).docs("server", "2.8.13", "The subcommands."),
-];
-
-pub(super) const SPECS: &[Spec] = &[
-    Spec::local("time", 1, time).flags(Flags::FAST).docs(
-        "server",
-        "2.6.0",
-        "The time of this node.",
-    ),
-    Spec::local("wait", 3, wait)
-        .only_flags(Flags::NOSCRIPT)
-        .docs(
-            "generic",
-            "3.0.0",
-            "How many other nodes have every acknowledged write.",
-        ),
-    Spec::local("readonly", 1, readonly)
-        .flags(Flags::FAST)
-        .docs(
-            "cluster",
-            "3.0.0",
-            "Lets reads of this connection be a little old.",
-        ),
-    Spec::local("readwrite", 1, readwrite)
-        .flags(Flags::FAST)
-        .docs(
-            "cluster",
-            "3.0.0",
-            "Makes reads of this connection linearizable again.",
-        ),
-    Spec::local("lolwut", -1, lolwut)
-        .only_flags(Flags::READONLY.with(Flags::FAST))
-        .docs("server", "5.0.0", "The version."),
-    Spec::container("debug", DEBUG)
-        .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
-        .docs("server", "1.0.0", "For testing clients."),
-    Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands: not logged."),
-    Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latencies: see the metrics."),
+pub(super) const HANDLERS: Handlers = &[
+    ("debug|sleep", debug_sleep),
+    ("debug|help", debug_help),
+    ("slowlog|get", slowlog_get),
+    ("slowlog|len", zero),
+    ("slowlog|reset", slowlog_reset),
+    ("slowlog|help", slowlog_help),
+    ("latency|latest", nothing),
+    ("latency|history", nothing),
+    ("latency|reset", zero),
+    ("latency|help", latency_help),
+    ("time", time),
+    ("wait", wait),
+    ("readonly", readonly),
+    ("readwrite", readwrite),
+    ("lolwut", lolwut),
 ];

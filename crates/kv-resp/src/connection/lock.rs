@@ -5,12 +5,12 @@ use core::time::Duration;
 use std::io;
 
 use accounts::commands::Access;
+use kv_commands::arguments::unsigned;
 use kv_node::accounts::{Bounds, Caller, Permissions};
 use resp::Encoder;
 
 use super::Connection;
-use crate::commands::lock::span;
-use crate::error::CommandError;
+use crate::error::{CommandError, FromNode as _};
 use crate::limits;
 
 /// Arguments with the longest form of the command.
@@ -88,11 +88,12 @@ impl Connection {
         if request.len() > ARGUMENTS_MAX {
             return Err(CommandError::SYNTAX);
         }
+        let millis = |text| unsigned(text).map(Duration::from_millis);
         Ok(Wanted {
             name: request[1].to_vec(),
             owner: request[2].to_vec(),
-            ttl: span(&request[3])?,
-            wait: request.get(4).map_or(Ok(Duration::ZERO), span)?,
+            ttl: millis(&request[3])?,
+            wait: request.get(4).map_or(Ok(Duration::ZERO), millis)?,
         })
     }
 }

@@ -1,19 +1,18 @@
 //! Commands on terms: `KONTIKI.ONCE token command ..` may be sent again when its outcome is unknown,
 //! `KONTIKI.FENCE lock token command ..` runs only while the lock is held. Both may stand before one command.
 
+use kv_commands::arguments::{lock_name, unsigned};
+use kv_commands::{Command, Control, Handler};
 use kv_core::{Batch, Fence, RequestName};
 use kv_node::accounts::scope_tokens;
 use kv_node::api::ANSWER_KEPT;
-use kv_node::node::locks::check_name;
 use resp::Request;
 
 use super::pass::Pass;
 use super::{Connection, Next, Pending, Rejected, admit};
-use crate::commands::lock;
 use crate::error::CommandError;
 use crate::limits;
 use crate::session::Door;
-use crate::table::{Command, Control, Handler};
 
 /// On which terms a command runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -49,9 +48,8 @@ impl<'a> Terms<'a> {
                     2
                 }
                 Handler::Control(Control::Fence) if terms.fence.is_none() => {
-                    let name = request.get(1).unwrap_or_default();
-                    check_name(name).map_err(CommandError::of_lock)?;
-                    let token = lock::token(request.get(2).unwrap_or_default())?;
+                    let name = lock_name(request.get(1).unwrap_or_default())?;
+                    let token = unsigned(request.get(2).unwrap_or_default())?;
                     terms.fence = Some(Fence { name, token });
                     3
                 }
@@ -167,8 +165,7 @@ impl Connection {
             Ok((command, shape)) => {
                 let batch = scope_tokens(&self.door.handle, self.pass.user(), batch);
                 self.batch.append(&batch);
-                self.reads_behind = 0;
-                self.growth.note(command.spec, bytes);
+                self.budget.add_write(command.spec.growth, bytes);
                 self.count(command);
                 self.pending.push(Pending::Reply(command, shape));
             }

@@ -3,18 +3,19 @@
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use accounts::commands::{Access, Categories};
+use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
+use kv_commands::arguments::text;
+use kv_commands::{Command, Control, Flags, Handler, Spec};
 use kv_node::accounts::{Caller, Known, Scope, UserError, users};
 use resp::{Encoder, Request};
 
+use super::transaction::NOT_IN_TRANSACTION;
 use super::{Connection, Next, Rejected, check};
-use crate::arguments::{is, text};
 use crate::commands::{hello, hello_words};
 use crate::denials::Reason;
-use crate::error::CommandError;
+use crate::error::{CommandError, FromNode as _};
 use crate::session::{Door, Session};
-use crate::table::{Command, Flags, Handler, Spec};
 
 /// A client's rights, as far as they were looked at.
 pub(super) struct Pass {
@@ -104,7 +105,7 @@ fn runs_without_proof(door: &Door, spec: &Spec) -> bool {
     let is_in = |name| spec.categories().meet(Categories::of_names([name]));
     // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
     let is_harmless = is_in("connection") && !is_in("admin");
-    matches!(spec.handler, Handler::Local(_))
+    matches!(spec.handler, Handler::Local)
         && (is_harmless || door.handle.admission().permissions().are_unheard_of())
 }
 
@@ -118,18 +119,11 @@ pub(crate) fn allows(
     let catalogue = &door.handle.admission().permissions().catalogue;
     let index = usize::from(command.index);
     let spec = command.spec;
-    // Its options decide whether something of the old value is told.
-    let telling = ["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"];
-    let tells_old = |word: &[u8]| telling.iter().any(|it| is(word, it));
-    let tells_old = spec.name == "set" && request.iter().skip(3).any(tells_old);
+    let by_options = spec.access_by_options(request);
     let positions = spec.keys.positions(request.len()).enumerate();
     let keys: Vec<_> = positions
         .filter_map(|(nth, at)| {
-            let access = if tells_old {
-                Access::BOTH
-            } else {
-                catalogue.access(index, nth)
-            };
+            let access = by_options.unwrap_or_else(|| catalogue.access(index, nth));
             Some((at, request.get(at)?, access))
         })
         .collect();
@@ -256,13 +250,11 @@ impl Connection {
     }
 
     /// Runs the `AUTH` or `HELLO` that the input begins with.
-    pub(super) async fn sign_in(&mut self, command: Command) {
+    pub(super) async fn sign_in(&mut self, command: Command, control: Control) {
         let words = self.take_secret_request(command);
         let result = if self.transaction.is_some() {
-            Err(CommandError::fixed(
-                "ERR Command not allowed inside a transaction",
-            ))
-        } else if command.spec.name == "hello" {
+            Err(NOT_IN_TRANSACTION)
+        } else if control == Control::Hello {
             self.run_hello(&words).await
         } else {
             self.run_auth(&words).await
@@ -347,16 +339,14 @@ impl Connection {
     }
 
     /// Runs the `ACL SETUSER` or `ACL DELUSER` that the input begins with.
-    pub(super) async fn change_users(&mut self, command: Command) {
+    pub(super) async fn change_users(&mut self, command: Command, control: Control) {
         let words = self.take_secret_request(command);
         let result = if self.transaction.is_some() {
-            Err(CommandError::fixed(
-                "ERR Command not allowed inside a transaction",
-            ))
+            Err(NOT_IN_TRANSACTION)
         } else {
             // Whoever changes its own password goes on.
             self.client.is_changing.store(true, Ordering::Release);
-            let changed = self.run_change(command, words).await;
+            let changed = self.run_change(control, words).await;
             self.client.is_changing.store(false, Ordering::Release);
             changed
         };
@@ -367,11 +357,11 @@ impl Connection {
 
     async fn run_change(
         &mut self,
-        command: Command,
+        control: Control,
         mut words: Vec<Vec<u8>>,
     ) -> Result<(), CommandError> {
         let door = Arc::clone(&self.door);
-        if command.spec.name == "acl|deluser" {
+        if control == Control::DeleteUser {
             let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
             let removed = users::remove(&door.handle, &names)
                 .await

@@ -4,6 +4,7 @@
 
 use core::sync::atomic::Ordering;
 
+use kv_commands::Command;
 use kv_core::hash_slot;
 use resp::Request;
 
@@ -12,7 +13,6 @@ use super::pass::{Pass, admit};
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::session::Door;
-use crate::table::{Command, Handler};
 
 /// As [`admit`], unless the client should go to another node.
 #[inline]
@@ -39,9 +39,9 @@ fn elsewhere(
     request: &Request<'_>,
 ) -> Option<CommandError> {
     let spec = command.spec;
-    let key = request.get(spec.keys.positions(request.len()).next()?)?;
+    let key = spec.keys.of(request).next()?;
     // Who is content with old values may read them here.
-    if matches!(spec.handler, Handler::Read(_)) && client.read_only.load(Ordering::Relaxed) {
+    if spec.is_read() && client.read_only.load(Ordering::Relaxed) {
         return None;
     }
     let slot = hash_slot(key);

@@ -3,6 +3,8 @@
 //!
 //! Both mean nodes; here groups have slots. So a node stands for a group that it leads.
 
+use kv_commands::Control;
+use kv_commands::arguments::is;
 use kv_core::SlotSet;
 use kv_node::node::Handle;
 use kv_node::shards::{Configuration, ShardError};
@@ -10,11 +12,10 @@ use resp::Encoder;
 use stdx::{GroupId, NodeId};
 
 use super::Connection;
-use crate::arguments::is;
+use super::transaction::NOT_IN_TRANSACTION;
 use crate::commands::migrations::migration_status;
-use crate::error::CommandError;
+use crate::error::{CommandError, FromNode as _};
 use crate::session::Session;
-use crate::table::Command;
 
 /// What is to happen.
 enum Wish {
@@ -24,12 +25,15 @@ enum Wish {
 
 impl Connection {
     /// Runs the command about slots that the input begins with.
-    pub(super) async fn change_slots(&mut self, command: Command) {
+    pub(super) async fn change_slots(&mut self, control: Control) {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return;
         };
-        let name = command.spec.name;
-        if name == "cluster|migration" && is(&request[2], "STATUS") {
+        if self.transaction.is_some() {
+            self.done += request.consumed();
+            return self.refuse(NOT_IN_TRANSACTION);
+        }
+        if control == Control::Migration && is(&request[2], "STATUS") {
             let session = Session {
                 door: &self.door,
                 client: &self.client,
@@ -43,14 +47,14 @@ impl Connection {
         }
         let words: Vec<Vec<u8>> = request.iter().map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
-        let result = match wish(&self.door.handle, name, &words) {
+        let result = match wish(&self.door.handle, control, &words) {
             Ok(wish) => change(&self.door.handle, wish).await,
             Err(error) => Err(error),
         };
         let mut out = Encoder::new(&mut self.output, self.protocol);
         match result {
             // Redis names the task, to be asked for by that name.
-            Ok(number) if name == "cluster|migration" && is(&words[2], "IMPORT") => {
+            Ok(number) if control == Control::Migration && is(&words[2], "IMPORT") => {
                 out.bulk(task(number).as_bytes());
             }
             Ok(_) => out.ok(),
@@ -64,11 +68,11 @@ pub(crate) fn task(number: u64) -> String {
     format!("{number:040x}")
 }
 
-fn wish(handle: &Handle, name: &str, words: &[Vec<u8>]) -> Result<Wish, CommandError> {
-    if name == "cluster|cancelslotmigrations" {
+fn wish(handle: &Handle, control: Control, words: &[Vec<u8>]) -> Result<Wish, CommandError> {
+    if control == Control::CancelMigrations {
         return Ok(Wish::Stay);
     }
-    if name == "cluster|migration" {
+    if control == Control::Migration {
         return match &words[2] {
             word if is(word, "CANCEL") => Ok(Wish::Stay),
             word if is(word, "IMPORT") => {

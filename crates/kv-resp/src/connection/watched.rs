@@ -1,10 +1,12 @@
 //! `WATCH`: the versions of keys, to be compared when the transaction runs.
 
 use engine::ReadView;
+use kv_commands::arguments::{from, is_key};
 use kv_core::{Batch, Command, Compare, Reply};
+use resp::Request;
 
 use super::Connection;
-use crate::error::CommandError;
+use crate::error::{CommandError, FromNode as _};
 use crate::limits;
 
 /// Keys that a transaction depends on, each with the version that it had; 0 if it didn't exist.
@@ -55,7 +57,13 @@ impl Watched {
 }
 
 fn version_of(view: &ReadView<'_>, key: &[u8]) -> Result<u64, CommandError> {
-    Ok(view.meta(key)?.map_or(0, |meta| meta.version))
+    let meta = view.meta(key).map_err(CommandError::storage)?;
+    Ok(meta.map_or(0, |meta| meta.version))
+}
+
+/// The keys of a `WATCH`. One that is too long never changes, and no replica could decode it.
+fn watchable<'a>(request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
+    from(request, 1).filter(|key| is_key(key))
 }
 
 impl Connection {
@@ -83,7 +91,7 @@ impl Connection {
         };
         self.done += request.consumed();
         let view = self.door.handle.database().view();
-        for key in request.iter().skip(1) {
+        for key in watchable(&request) {
             self.watched.add(key, || version_of(&view, key))?;
         }
         Ok(())
@@ -94,7 +102,7 @@ impl Connection {
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Ok(());
         };
-        let keys: Vec<Vec<u8>> = request.iter().skip(1).map(<[u8]>::to_vec).collect();
+        let keys: Vec<Vec<u8>> = watchable(&request).map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
         let mut looks = Batch::new();
         for key in &keys {
@@ -107,7 +115,7 @@ impl Connection {
             self.watched.add(key, || match reply {
                 Reply::Seen(seen) => Ok(seen.record.map_or(0, |(meta, _)| meta.version)),
                 Reply::Error(error) => Err(CommandError::of_reply(error, "watch")),
-                _ => Err(CommandError::fixed("ERR internal error: no reply")),
+                _ => Err(CommandError::NO_REPLY),
             })?;
         }
         Ok(())

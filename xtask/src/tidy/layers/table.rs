@@ -72,6 +72,11 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: &["expect-test", "stdx"],
     },
     Layer {
+        name: "kv-commands",
+        uses: &["accounts", "bytes", "kv-core", "resp"],
+        tests_use: &["stdx"],
+    },
+    Layer {
         name: "raft-sim",
         uses: &[
             "bytes",
@@ -276,6 +281,7 @@ pub(super) const LAYERS: &[Layer] = &[
             "engine",
             "files",
             "group-core",
+            "kv-commands",
             "kv-core",
             "libc",
             "listen",
@@ -301,12 +307,12 @@ pub(super) const LAYERS: &[Layer] = &[
             "accounts",
             "bytes",
             "engine",
+            "kv-commands",
             "kv-core",
             "kv-node",
             "listen",
             "parking_lot",
             "resp",
-            "shard-core",
             "stdx",
             "thiserror",
             "tokio",

@@ -1,0 +1,235 @@
+//! A batch of pipelined writes, and of the reads that run with them.
+//!
+//! A read joins the batch if writes are waiting before it, or if its keys may be elsewhere. It then
+//! runs where they are: at its position in the log, at the leader, or on the shards that own them.
+
+use std::time::Instant;
+
+use kv_commands::{Command, Context, Growth, Placement, Read, Source, returns_value, write_reply};
+use kv_core::limits::BATCH_COMMANDS_MAX;
+use kv_core::{Reply, Transaction};
+use kv_node::api::Database;
+use kv_node::node::{Feature, ReadError};
+use resp::{Decoder, Encoder};
+
+use super::reads::Applied;
+use super::{Connection, Next, Pending};
+use crate::error::{CommandError, FromNode as _};
+use crate::limits;
+
+/// Bounds the reads of a batch, whose replies stay in memory until all of it is answered.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Budget {
+    /// Reads since the last write.
+    reads: usize,
+    /// An upper estimate of the bytes of values in the replies.
+    value_bytes: usize,
+    /// The longest write that replaces a value.
+    replaced: usize,
+    /// The most that other writes may have added to one value.
+    added: usize,
+}
+
+impl Budget {
+    /// Counts a write whose request has this many bytes.
+    pub(super) fn add_write(&mut self, growth: Growth, bytes: usize) {
+        self.reads = 0;
+        match growth {
+            Growth::Replaces => self.replaced = self.replaced.max(bytes),
+            Growth::Appends => self.added = self.added.saturating_add(bytes),
+            Growth::Unbounded => self.added = usize::MAX,
+        }
+    }
+
+    /// Counts the values that reads return, and returns false if they exceed the limit.
+    fn add_values(&mut self, database: &Database, reads: &[kv_core::Command<'_>]) -> bool {
+        let growth = self.replaced.saturating_add(self.added);
+        let reads = reads.iter().filter(|read| returns_value(read));
+        for key in reads.filter_map(kv_core::Command::first_key) {
+            // A storage error is reported by the read itself.
+            let view = database.view();
+            let length = view.get(key).ok().flatten().map_or(0, |it| it.value.len());
+            self.value_bytes = self
+                .value_bytes
+                .saturating_add(growth.saturating_add(length));
+        }
+        self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
+    }
+}
+
+/// Reads are computed at the data once every node knows their opcodes.
+pub(super) fn placement(database: &Database) -> Placement {
+    if database.supports(Feature::ComputedReads) {
+        Placement::AtData
+    } else {
+        Placement::AtCaller
+    }
+}
+
+impl Connection {
+    /// Adds the read that the input begins with to the batch, unless the batch must run first.
+    pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
+        let is_remote = self.reads_remotely();
+        let database = self.door.handle.database();
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Some(Next::Execute);
+        };
+        // Many reads in a row are cheaper from a view, which takes no space in the log.
+        let is_small = self.budget.reads < limits::READS_BEHIND_WRITES_MAX
+            && request.len() <= limits::KEYS_BEHIND_WRITES_MAX
+            && self.batch.len() < limits::BATCH_COMMANDS_MAX;
+        let joins = if is_remote {
+            is_small || self.pending.is_empty()
+        } else {
+            is_small && database.logs_reads()
+        };
+        if !joins {
+            return Some(Next::Execute);
+        }
+        let (at, bytes) = (self.done, request.consumed());
+        let reads = if request.len() - 1 > BATCH_COMMANDS_MAX {
+            Err(CommandError::TOO_MANY_KEYS)
+        } else {
+            read.commands(command.spec, &request, placement(database))
+        };
+        match reads {
+            Ok(reads) if !is_remote && !self.budget.add_values(database, &reads) => {
+                return Some(Next::Execute);
+            }
+            Ok(reads) => {
+                match &reads[..] {
+                    [one] => self.batch.push(one),
+                    // Its keys may be in several groups, and must be read at one instant.
+                    _ => self
+                        .batch
+                        .push(&kv_core::Command::Transaction(Box::new(Transaction {
+                            then: reads,
+                            ..Transaction::default()
+                        }))),
+                }
+                self.pending.push(Pending::Read(command, read, at));
+                self.budget.reads = if is_small {
+                    self.budget.reads + 1
+                } else {
+                    limits::READS_BEHIND_WRITES_MAX
+                };
+            }
+            Err(error) => self.refuse(error),
+        }
+        self.done += bytes;
+        self.count(command);
+        None
+    }
+
+    /// Runs the batch and answers its commands.
+    pub(super) async fn execute(&mut self) {
+        let began = Instant::now();
+        let batch = core::mem::take(&mut self.batch);
+        self.budget = Budget::default();
+        self.reads_at_leader = false;
+        let outcome = if batch.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.door
+                .handle
+                .database()
+                .execute_ordered(batch, self.door.order)
+                .await
+        };
+        let stats = self.door.stats.thread(self.thread);
+        let spent = began.elapsed();
+        stats.writes.record(spent);
+        // They ran together: each gets its share.
+        let share = spent / u32::try_from(self.pending.len().max(1)).unwrap_or(u32::MAX);
+        for pending in &self.pending {
+            if let Pending::Reply(command, _) | Pending::Read(command, ..) = pending {
+                stats.spend(command.index, share);
+            }
+        }
+        match outcome {
+            Ok(replies) => self.answer(&replies),
+            Err(error) => self.answer_failure(&CommandError::of_execute(error)).await,
+        }
+    }
+
+    fn answer(&mut self, replies: &[Reply]) {
+        let stats = self.door.stats.thread(self.thread);
+        let mut decoder = Decoder::new(limits::REQUEST);
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let now_ms = || self.door.handle.database().now_ms();
+        let mut context = Context::new(&now_ms);
+        let mut replies = replies.iter();
+        for pending in self.pending.drain(..) {
+            match pending {
+                Pending::Error(error) => out.error(error.text()),
+                Pending::Reply(command, shape) => match replies.next() {
+                    Some(reply) => write_reply(reply, command.spec.name, shape, &mut out),
+                    None => out.error(CommandError::NO_REPLY.text()),
+                },
+                Pending::Read(command, read, at) => {
+                    let source = Source::Replies(replies.next().map_or(&[], parts_of));
+                    let result = match decoder.decode(&self.input[at..]) {
+                        Ok(Some(request)) => {
+                            read.answer(command.spec, &request, source, &mut context, &mut out)
+                        }
+                        _ => Err(CommandError::NO_REPLY),
+                    };
+                    if let Err(error) = result {
+                        out.error(error.text());
+                    }
+                }
+            }
+        }
+        stats.add_hits(context.hits);
+    }
+
+    /// Answers a batch that failed. Its reads may still succeed from this node's view.
+    async fn answer_failure(&mut self, failure: &CommandError) {
+        let database = self.door.handle.database();
+        let has_reads = self
+            .pending
+            .iter()
+            .any(|it| matches!(it, Pending::Read(..)));
+        let no_leader = ReadError::NoLeader { leader: None };
+        let barrier = if has_reads && !database.is_sharded() {
+            database.read_barrier().await
+        } else {
+            Err(no_leader)
+        };
+        let view = barrier.map(|()| database.view());
+        let view = view.and_then(|view| view.has_all_slots().then_some(view).ok_or(no_leader));
+        let stats = self.door.stats.thread(self.thread);
+        let mut decoder = Decoder::new(limits::REQUEST);
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let now_ms = || database.now_ms();
+        let mut context = Context::new(&now_ms);
+        for pending in self.pending.drain(..) {
+            let result = match pending {
+                Pending::Error(error) => Err(error),
+                Pending::Reply(..) => Err(failure.clone()),
+                Pending::Read(command, read, at) => {
+                    match (&view, decoder.decode(&self.input[at..])) {
+                        (Ok(view), Ok(Some(request))) => {
+                            let source = Source::Local(&mut Applied(view));
+                            read.answer(command.spec, &request, source, &mut context, &mut out)
+                        }
+                        (Err(error), _) => Err(CommandError::of_read(*error)),
+                        (Ok(_), _) => Err(failure.clone()),
+                    }
+                }
+            };
+            if let Err(error) = result {
+                out.error(error.text());
+                stats.errors.add(1);
+            }
+        }
+    }
+}
+
+/// The replies for the keys of one read.
+fn parts_of(reply: &Reply) -> &[Reply] {
+    match reply {
+        Reply::Transaction(done) => &done.replies,
+        reply => core::slice::from_ref(reply),
+    }
+}

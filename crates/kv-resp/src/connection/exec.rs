@@ -1,0 +1,265 @@
+//! `EXEC`: runs a transaction's commands at one instant, and compares what `WATCH` noted with it.
+//!
+//! The commands become one `Transaction`. If it writes, that is one command of the log, and its
+//! reads run there; of the listings only `DBSIZE` can. If it only reads, it runs on one snapshot.
+//! On a single group that is a view, from which the replies are written without a copy.
+
+use std::sync::Arc;
+
+use engine::ReadView;
+use kv_commands::{
+    Command, Context, Control, Handler, Listing, Method, Read, Shape, Source, Walk, write_reply,
+};
+use kv_core::limits::BATCH_COMMANDS_MAX;
+use kv_core::{Batch, Reply, SlotSet};
+use kv_node::accounts::scope_tokens;
+use resp::{Encoder, Request};
+
+use super::batch::placement;
+use super::once::KeptTerms;
+use super::reads::Applied;
+use super::transaction::{NOT_IN_TRANSACTION, Queue};
+use super::watched::Watched;
+use super::{Connection, check, listing};
+use crate::error::{CommandError, FromNode as _};
+use crate::random;
+use crate::session::{Door, Session};
+
+/// A transaction as commands of the state machine.
+#[derive(Default)]
+struct Plan {
+    /// One for each queued request.
+    parts: Vec<Part>,
+    commands: Batch,
+    writes: bool,
+    /// The name of a listing that cannot run in the log.
+    listing: Option<&'static str>,
+    /// It contains `KEYS`, which must not run under a view: that would block writes.
+    has_keys: bool,
+}
+
+enum Part {
+    /// The next command.
+    Write(Command, Shape),
+    /// The next so many commands.
+    Read(Command, Read, usize),
+    /// The next command.
+    Listing(Command, Listing),
+    /// It runs when its reply is written.
+    Local(Command),
+    /// It has no effect: the transaction ends the watch in any case.
+    Unwatch,
+    /// Its arguments are invalid. The other commands run, as in Redis.
+    Refused(CommandError),
+}
+
+/// The source of a transaction's results.
+enum Results<'a, 'v> {
+    View(&'a ReadView<'v>),
+    Replies(&'a [Reply]),
+}
+
+impl Plan {
+    fn of(door: &Door, queue: &Queue) -> Self {
+        let mut plan = Self::default();
+        queue.for_each(|request| {
+            let part = plan.add(door, request);
+            plan.parts.push(part.unwrap_or_else(Part::Refused));
+        });
+        plan
+    }
+
+    fn add(&mut self, door: &Door, request: &Request<'_>) -> Result<Part, CommandError> {
+        // It was checked when it was queued.
+        let command = check(door, request).map_err(|_| CommandError::SYNTAX)?;
+        Ok(match command.spec.handler {
+            Handler::Write(write) => {
+                self.writes = true;
+                Part::Write(command, write(request, &mut self.commands)?)
+            }
+            Handler::Read(read) => {
+                let placement = placement(door.handle.database());
+                let reads = read.commands(command.spec, request, placement)?;
+                reads.iter().for_each(|read| self.commands.push(read));
+                Part::Read(command, read, reads.len())
+            }
+            Handler::Listing(parse) => {
+                let listing = parse(request)?;
+                let walk = walk(&listing, Method::OneRead);
+                let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
+                self.commands.push(&read);
+                if read != kv_core::Command::Count {
+                    self.listing = Some(command.spec.name);
+                }
+                self.has_keys |= listing.is_keys();
+                Part::Listing(command, listing)
+            }
+            Handler::Local => Part::Local(command),
+            Handler::Control(Control::Unwatch) => Part::Unwatch,
+            Handler::Control(_) | Handler::Container(_) => {
+                return Err(NOT_IN_TRANSACTION);
+            }
+        })
+    }
+}
+
+impl Connection {
+    /// Runs the queued commands and writes their replies.
+    pub(super) async fn execute_queue(
+        &mut self,
+        queue: &Queue,
+        watched: &Watched,
+        terms: &KeptTerms,
+    ) -> Result<(), CommandError> {
+        let door = Arc::clone(&self.door);
+        let database = door.handle.database();
+        let plan = Plan::of(&door, queue);
+        let writes = plan.writes || terms.has_fence();
+        let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
+        if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
+            return Ok(());
+        }
+        if let Some(name) = plan.listing.filter(|_| writes) {
+            return Err(CommandError::new(format!(
+                "EXECABORT Transaction discarded: '{name}' reads the whole keyspace and is not \
+                 supported in a transaction that writes"
+            )));
+        }
+        // A read becomes one command per key, and no replica could decode more than this.
+        if plan.commands.len() > BATCH_COMMANDS_MAX {
+            return Err(CommandError::TOO_MANY_KEYS);
+        }
+        let mut transaction = Batch::new();
+        transaction.push_transaction(&watched.compares(), &plan.commands, &Batch::new());
+        let reply = if writes {
+            let mut batch = Batch::new();
+            terms.push(&transaction, &mut batch);
+            let batch = scope_tokens(&door.handle, self.pass.user(), batch);
+            let replies = database.execute(batch).await;
+            replies.map_err(CommandError::of_execute)?.pop()
+        } else {
+            let first = transaction.each().next();
+            let (command, _) = first.ok_or(CommandError::NO_REPLY)?;
+            Some(listing::read(database, &command, None).await?)
+        };
+        match reply {
+            Some(Reply::Transaction(done)) if done.succeeded => {
+                self.write_replies(queue, &plan, Results::Replies(&done.replies));
+            }
+            Some(Reply::Transaction(_)) => {
+                Encoder::new(&mut self.output, self.protocol).null_array();
+            }
+            Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
+            _ => return Err(CommandError::NO_REPLY),
+        }
+        Ok(())
+    }
+
+    /// Answers a read-only transaction from one view. False if slots have just left this group.
+    async fn answer_from_a_view(
+        &mut self,
+        queue: &Queue,
+        plan: &Plan,
+        watched: &Watched,
+    ) -> Result<bool, CommandError> {
+        let door = Arc::clone(&self.door);
+        let database = door.handle.database();
+        // Any view after the barrier is linearizable. Under a lease this does not wait.
+        let barrier = database.read_barrier().await;
+        barrier.map_err(CommandError::of_read)?;
+        let view = database.view();
+        if !view.has_all_slots() {
+            return Ok(false);
+        }
+        if watched.holds(&view)? {
+            self.write_replies(queue, plan, Results::View(&view));
+        } else {
+            Encoder::new(&mut self.output, self.protocol).null_array();
+        }
+        Ok(true)
+    }
+
+    fn write_replies(&mut self, queue: &Queue, plan: &Plan, mut results: Results<'_, '_>) {
+        let (door, user) = (&*self.door, self.pass.user());
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        let mut session = Session {
+            door,
+            client: &self.client,
+            protocol: &mut self.protocol,
+        };
+        let now_ms = || door.handle.database().now_ms();
+        let mut context = Context::new(&now_ms);
+        let mut parts = plan.parts.iter();
+        out.array(parts.len());
+        queue.for_each(|request| {
+            let out = &mut out;
+            let result = match parts.next() {
+                Some(Part::Write(command, shape)) => results.take(1).map(|replies| {
+                    write_reply(&replies[0], command.spec.name, *shape, out);
+                }),
+                Some(Part::Read(command, read, count)) => match results {
+                    Results::View(view) => {
+                        let source = Source::Local(&mut Applied(view));
+                        read.answer(command.spec, request, source, &mut context, out)
+                    }
+                    Results::Replies(_) => results.take(*count).and_then(|replies| {
+                        let source = Source::Replies(replies);
+                        read.answer(command.spec, request, source, &mut context, out)
+                    }),
+                },
+                Some(Part::Listing(command, listing)) => {
+                    let permissions = door.handle.admission().permissions();
+                    let is_visible = permissions.listable(user, command.spec.name);
+                    results.list(listing, &is_visible).map(|it| it.write(out))
+                }
+                // A local command cannot close or pause the connection from here.
+                Some(Part::Local(command)) => session.run(*command, request, out).map(drop),
+                Some(Part::Unwatch) => {
+                    out.ok();
+                    Ok(())
+                }
+                Some(Part::Refused(error)) => Err(error.clone()),
+                None => Ok(()),
+            };
+            if let Err(error) = result {
+                out.error(error.text());
+            }
+        });
+        door.stats.thread(self.thread).add_hits(context.hits);
+    }
+}
+
+impl<'a> Results<'a, '_> {
+    /// Takes the next replies. A saved reply may have fewer, if its token was reused by mistake.
+    fn take(&mut self, count: usize) -> Result<&'a [Reply], CommandError> {
+        match self {
+            Self::Replies(replies) => replies.split_off(..count).ok_or(CommandError::NO_REPLY),
+            Self::View(_) => Err(CommandError::NO_REPLY),
+        }
+    }
+
+    /// Completes a listing.
+    fn list(
+        &mut self,
+        listing: &Listing,
+        is_visible: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Walk, CommandError> {
+        let Self::View(view) = self else {
+            let mut walk = walk(listing, Method::OneRead);
+            walk.feed(&self.take(1)?[0], is_visible)?;
+            return Ok(walk);
+        };
+        let mut walk = walk(listing, Method::Any);
+        while let Some(reply) = walk.next_read().map(|read| view.answer(&read)) {
+            let reply = reply.map_err(CommandError::storage)?;
+            walk.feed(&reply.ok_or(CommandError::NO_REPLY)?, is_visible)?;
+        }
+        Ok(walk)
+    }
+}
+
+fn walk(listing: &Listing, method: Method) -> Walk {
+    listing
+        .clone()
+        .walk(SlotSet::all(), method, random::number())
+}

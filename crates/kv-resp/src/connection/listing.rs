@@ -1,0 +1,146 @@
+//! Drives the reads of the whole keyspace: `SCAN`, `KEYS`, `DBSIZE` and the like.
+
+use core::convert::Infallible;
+use core::time::Duration;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use kv_commands::{Command, Listing, ListingHandler, Method, Walk};
+use kv_core::{Batch, Reply, SlotSet};
+use kv_node::accounts::Known;
+use kv_node::api::Database;
+use kv_node::node::Feature;
+use resp::{Encoder, Protocol};
+
+use super::Connection;
+use crate::error::{CommandError, FromNode as _};
+use crate::random;
+use crate::session::Door;
+
+/// A client's listing. It borrows nothing from the connection.
+struct Job {
+    listing: Listing,
+    name: &'static str,
+    protocol: Protocol,
+    /// The staleness that the client accepts.
+    tolerance: Option<Duration>,
+}
+
+impl Connection {
+    /// Runs the listing that the input begins with.
+    pub(super) async fn list(&mut self, command: Command, parse: ListingHandler) {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return;
+        };
+        let (began, listing) = (Instant::now(), parse(&request));
+        self.done += request.consumed();
+        self.count(command);
+        let job = listing.map(|listing| Job {
+            listing,
+            name: command.spec.name,
+            protocol: self.protocol,
+            tolerance: self.tolerance(),
+        });
+        let reply = match job {
+            Ok(job) => job.run(&self.door, self.pass.user()).await,
+            Err(error) => Err(error),
+        };
+        match reply {
+            Ok(reply) => self.output.unsplit(reply),
+            Err(error) => self.refuse(error),
+        }
+        let (stats, now) = (self.door.stats.thread(self.thread), Instant::now());
+        stats.spend(command.index, now - began);
+        stats.reads.record(now - self.arrived);
+    }
+}
+
+impl Job {
+    /// Returns the encoded reply.
+    async fn run(self, door: &Door, user: Option<&Known>) -> Result<BytesMut, CommandError> {
+        let (database, monitor) = (door.handle.database(), door.handle.monitor());
+        let is_sharded = database.is_sharded();
+        // Cluster clients ask every node, so each lists only the slots that it leads.
+        let is_partial = is_sharded && door.shows_leaders;
+        let cursor = self.listing.cursor().filter(|_| is_partial);
+        let slots = match cursor {
+            Some(0) => monitor.scanned_slots(),
+            Some(cursor) => door.scans.resume(cursor),
+            None if is_partial => monitor.led_slots(),
+            None => SlotSet::all(),
+        };
+        let iteration = cursor.map(|cursor| (cursor, slots.clone()));
+        let method = if is_sharded && !database.supports(Feature::ScopedRequests) {
+            Method::Scans
+        } else {
+            Method::Any
+        };
+        let mut walk = self.listing.walk(slots, method, random::number());
+        let is_visible = door
+            .handle
+            .admission()
+            .permissions()
+            .listable(user, self.name);
+        let outcome = complete(&mut walk, database, self.tolerance, is_visible).await;
+        if let Some((cursor, slots)) = iteration {
+            let next = if outcome.is_ok() {
+                walk.cursor()
+            } else {
+                cursor
+            };
+            if next != 0 {
+                door.scans.pause(next, &slots, Instant::now());
+            }
+        }
+        outcome?;
+        let mut reply = BytesMut::new();
+        walk.write(&mut Encoder::new(&mut reply, self.protocol));
+        Ok(reply)
+    }
+}
+
+async fn complete(
+    walk: &mut Walk,
+    database: &Database,
+    tolerance: Option<Duration>,
+    is_visible: impl Fn(&[u8]) -> bool,
+) -> Result<(), CommandError> {
+    loop {
+        let reply = match walk.next_read() {
+            Some(command) => read(database, &command, tolerance).await?,
+            None => return Ok(()),
+        };
+        walk.feed(&reply, &is_visible)?;
+    }
+}
+
+/// Runs a read-only command outside the log: through the router, or against this node's view.
+pub(super) async fn read(
+    database: &Database,
+    command: &kv_core::Command<'_>,
+    tolerance: Option<Duration>,
+) -> Result<Reply, CommandError> {
+    while !database.is_sharded() {
+        let is_current = |bound| database.read_within(bound, |_| Ok::<_, Infallible>(()));
+        let waited = match tolerance {
+            Some(bound) if is_current(bound) == Ok(Some(())) => Ok(()),
+            Some(bound) => database.wait_for_proof(bound).await,
+            None => database.read_barrier().await,
+        };
+        waited.map_err(CommandError::of_read)?;
+        let reply = database.answer_applied(command).await;
+        if let Some(reply) = reply.map_err(CommandError::storage)? {
+            return Ok(reply);
+        }
+        // Slots have just left this group, and the node is about to learn of the sharding.
+        let sharded = tokio::time::timeout(database.execute_timeout(), database.until_sharded());
+        if sharded.await.is_err() || !database.is_sharded() {
+            return Err(CommandError::NO_LEADER);
+        }
+    }
+    let mut batch = Batch::new();
+    batch.push(command);
+    let replies = database.execute(batch).await;
+    let reply = replies.map_err(CommandError::of_execute)?.pop();
+    reply.ok_or(CommandError::NO_REPLY)
+}

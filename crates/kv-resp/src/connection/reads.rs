@@ -1,0 +1,191 @@
+//! Reads from this node's own view: under the leader's lease, within a staleness bound, under an
+//! inherited lease, or after a read barrier.
+
+use core::convert::Infallible;
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+use std::sync::Arc;
+use std::time::Instant;
+
+use engine::ReadView;
+use kv_commands::{Context, Handler, Source, Spec};
+use kv_core::ClusterTime;
+use kv_core::opcode::{Found, Records};
+use kv_node::node::{ReadError, Scope};
+use resp::{Encoder, Request};
+
+use super::pass::admit;
+use super::{Connection, Next};
+use crate::error::{CommandError, FromNode as _};
+use crate::limits;
+use crate::session::Door;
+
+/// A view of the storage engine, as the command layer reads it.
+pub(super) struct Applied<'a, 'v>(pub(super) &'a ReadView<'v>);
+
+impl Records for Applied<'_, '_> {
+    type Error = CommandError;
+
+    fn time(&self) -> ClusterTime {
+        self.0.time()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, CommandError> {
+        let found = self.0.get(key).map_err(CommandError::storage)?;
+        Ok(found.map(|found| (found.meta, found.value)))
+    }
+}
+
+impl Connection {
+    /// Answers reads at once if this node leads and its lease is running.
+    pub(super) fn read_now(&mut self) -> Option<Next> {
+        let door = Arc::clone(&self.door);
+        let Some(guard) = door.handle.database().try_read() else {
+            return self.read_without_lease(&door);
+        };
+        let (done, written) = (self.done, self.output.len());
+        self.run_reads(&Ok(&guard.view()), |_, _| true);
+        if guard.confirm() {
+            return None;
+        }
+        // The lease ended on the way: none of it counts.
+        self.rewind(done, written);
+        Some(Next::Barrier)
+    }
+
+    fn read_without_lease(&mut self, door: &Door) -> Option<Next> {
+        let Some(bound) = self.tolerance() else {
+            return self.read_inherited(door);
+        };
+        let (done, written) = (self.done, self.output.len());
+        let found = door.handle.database().read_within(bound, |view| {
+            self.run_reads(&Ok(view), |_, _| true);
+            Ok::<(), Infallible>(())
+        });
+        if found == Ok(Some(())) {
+            return None;
+        }
+        self.rewind(done, written);
+        Some(Next::Barrier)
+    }
+
+    /// How old the answers to this client's reads may be, if at all.
+    pub(super) fn tolerance(&self) -> Option<Duration> {
+        let read_only = self.client.read_only.load(Ordering::Relaxed);
+        read_only.then_some(self.door.max_staleness)
+    }
+
+    /// Answers reads at once whose answer is settled, if this node was just elected; the next one
+    /// has to wait.
+    #[cold]
+    fn read_inherited(&mut self, door: &Door) -> Option<Next> {
+        let Some(guard) = door.handle.database().try_inherited() else {
+            return Some(Next::Barrier);
+        };
+        let (done, written) = (self.done, self.output.len());
+        {
+            let view = guard.view();
+            self.run_reads(&Ok(&view), |spec, request| {
+                let keys: Vec<&[u8]> = spec.keys.of(request).collect();
+                guard.settles(Scope::Keys(&keys), &view).unwrap_or(false)
+            });
+        }
+        if self.done > done && guard.confirm() {
+            return None;
+        }
+        self.rewind(done, written);
+        Some(Next::Barrier)
+    }
+
+    /// Forgets answers that don't count: what was asked will be read again.
+    fn rewind(&mut self, done: usize, written: usize) {
+        self.done = done;
+        self.output.truncate(written);
+        self.decoder.restart();
+    }
+
+    /// Waits for the right to read, and answers all reads that have arrived.
+    pub(super) async fn wait_to_read(&mut self) {
+        let door = Arc::clone(&self.door);
+        let waited = match self.tolerance() {
+            Some(bound) => door.handle.database().wait_for_proof(bound).await,
+            None => door.handle.database().read_barrier().await,
+        };
+        match waited {
+            Ok(()) => self.run_reads(&Ok(&door.handle.database().view()), |_, _| true),
+            // Its disk is full or stalled. Writes are forwarded and succeed, so reads must, too.
+            Err(ReadError::Behind) => self.reads_at_leader = true,
+            Err(error) => self.run_reads(&Err(CommandError::of_read(error)), |_, _| true),
+        }
+    }
+
+    /// Answers the reads that the input begins with and that `may` run, from a view or all with an
+    /// error.
+    fn run_reads(
+        &mut self,
+        view: &Result<&ReadView<'_>, CommandError>,
+        may: impl Fn(&Spec, &Request<'_>) -> bool,
+    ) {
+        // Keys may have just gone to another group. In a moment this node knows it, too.
+        if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
+            return;
+        }
+        let stats = self.door.stats.thread(self.thread);
+        let mut encoder = Encoder::new(&mut self.output, self.protocol);
+        let now_ms = || self.door.handle.database().now_ms();
+        let mut context = Context::new(&now_ms);
+        let (mut last, mut since) = (None, Instant::now());
+        for _ in 0..limits::READS_PER_VIEW_MAX {
+            if encoder.len() >= limits::OUTPUT_BYTES_MAX {
+                break;
+            }
+            let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+                break;
+            };
+            if request.is_empty() {
+                self.done += request.consumed();
+                if let Some(why) = self.decoder.refused() {
+                    encoder.error(CommandError::generic(why).text());
+                    stats.errors.add(1);
+                }
+                continue;
+            }
+            let Ok(command) = admit(&self.door, &self.pass, &request) else {
+                break;
+            };
+            let Handler::Read(read) = command.spec.handler else {
+                break;
+            };
+            if !may(command.spec, &request) {
+                break;
+            }
+            let result = match view {
+                Ok(view) => {
+                    let source = Source::Local(&mut Applied(view));
+                    read.answer(command.spec, &request, source, &mut context, &mut encoder)
+                }
+                Err(error) => Err(error.clone()),
+            };
+            if let Err(error) = result {
+                encoder.error(error.text());
+                stats.errors.add(1);
+            }
+            self.done += request.consumed();
+            stats.calls[usize::from(command.index)].add(1);
+            // One reading of the clock for all that are alike.
+            if let Some(other) = last.replace(command.index)
+                && other != command.index
+            {
+                let now = Instant::now();
+                stats.spend(other, now - since);
+                since = now;
+            }
+        }
+        let Some(index) = last else { return };
+        self.client.last_command.store(index, Ordering::Relaxed);
+        stats.add_hits(context.hits);
+        let now = Instant::now();
+        stats.spend(index, now - since);
+        stats.reads.record(now - self.arrived);
+    }
+}
