@@ -5,7 +5,7 @@ use kv_core::{
     AppendReturning, ApplyError, Batch, Claimant, Command, Compare, Condition, Deadline,
     ExpireCondition, Expiry, Fence, Fenced, ListQuery, LockCommand, MapTable, Match, Once, Put,
     Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead, StateMachine,
-    Transaction, begin_payload, decode_replies, encode_replies,
+    StringCommand, Transaction, begin_payload, decode_replies, encode_replies,
 };
 
 /// A forwarded batch: whatever reads writes as the same bytes, command by command too.
@@ -131,6 +131,12 @@ fn reads() -> Vec<Command<'static>> {
             key,
             with_value: true,
         },
+        Command::String(StringCommand::Length { key }),
+        Command::String(StringCommand::Range {
+            key,
+            start: -3,
+            end: 7,
+        }),
         Command::List(ListQuery::new(b"k", Some(key), 3)),
         Command::Count,
         Command::Read(Box::new(ShardRead {

@@ -8,8 +8,8 @@ use kv_core::{
     AppendReturning, Batch, Claimant, ClusterTime, Command, Compare, Condition, Deadline,
     DecodeError, ExpireCondition, Expiry, Fence, Fenced, Kind, ListItem, ListPage, ListQuery,
     LockCommand, Match, Meta, Once, Operand, Part, Put, Relation, Reply, ReplyError, RequestName,
-    Restore, RestoreStep, Returning, Seen, ShardRead, Shift, SlotSet, StateMachine, SystemChange,
-    Transaction, TransactionReply, decode_replies, encode_put, encode_replies,
+    Restore, RestoreStep, Returning, Seen, ShardRead, Shift, SlotSet, StateMachine, StringCommand,
+    SystemChange, Transaction, TransactionReply, decode_replies, encode_put, encode_replies,
 };
 use stdx::Prng;
 
@@ -83,6 +83,14 @@ fn reads(key: &'static [u8], value: &'static [u8]) -> Vec<Command<'static>> {
             keys_only: true,
             ..ListQuery::default()
         }),
+        Command::String(StringCommand::Length { key }),
+        Command::String(StringCommand::Range {
+            key,
+            start: -3,
+            end: i64::MAX,
+        }),
+        Command::String(StringCommand::Digest { key }),
+        Command::String(StringCommand::Encoding { key }),
         Command::Count,
         Command::Keys { pattern: b"k*" },
         Command::Read(Box::new(ShardRead {

@@ -27,6 +27,7 @@ mod repairs;
 mod resp_atomic;
 mod resp_clients;
 mod resp_raw;
+mod resp_reads;
 mod resp_transcript;
 mod security;
 mod shard_backups;

@@ -104,9 +104,10 @@ async fn a_follower_whose_log_is_full_answers_reads_and_passes_writes_on() {
     assert_eq!(client.line("MGET k missing k"), "*3 $3 new _ $3 new");
     assert_eq!(client.line("STRLEN k"), ":3");
     assert_eq!(client.line("EXISTS k k missing"), ":2");
-    let refused = client.line("TTL k");
+    assert_eq!(client.line("TTL k"), ":-1");
+    let refused = client.line("KEYS *");
     assert!(refused.contains("its disk is full"), "{refused}");
-    client.send(b"GET k\r\nTTL k\r\nGET k\r\n");
+    client.send(b"GET k\r\nKEYS *\r\nGET k\r\n");
     let replies = [(); 3].map(|()| crate::doors::show(&client.receive()));
     assert_eq!([&replies[0], &replies[2]], ["$3 new"; 2]);
     assert_eq!(replies[1], refused);
@@ -115,7 +116,7 @@ async fn a_follower_whose_log_is_full_answers_reads_and_passes_writes_on() {
     cluster
         .until("no trouble", |all| all.iter().all(|it| !it.disk.full))
         .await;
-    assert_eq!(client.line("TTL k"), ":-1");
+    assert_eq!(client.line("KEYS k"), "*1 $1 k");
     within("the door's end", door.shutdown()).await;
     cluster.assert_agreement().await;
     ledger.check(&handle).await;

@@ -1,0 +1,157 @@
+//! Reads run where their data is, and transactions list keys on every topology.
+
+use kv::node::Feature;
+use kv::resp_server::Options;
+use kv_core::limits::KEY_BYTES_MAX;
+use resp::Value;
+use tokio::task::spawn_blocking;
+
+use crate::cluster::{TestCluster, n};
+use crate::doors::{Client, show};
+use crate::shards::{change, group};
+use crate::topology::{listen, three_groups};
+
+/// Runs a blocking client against node 1.
+async fn with_client(cluster: &TestCluster, run: impl FnOnce(&mut Client) + Send + 'static) {
+    let server = listen(cluster.handle(n(1)), Options::default());
+    let mut client = Client::connect(server.local_addr());
+    spawn_blocking(move || run(&mut client)).await.unwrap();
+}
+
+fn transaction(client: &mut Client, commands: &[&str]) -> Vec<Value> {
+    assert_eq!(client.line("MULTI"), "+OK");
+    for command in commands {
+        assert_eq!(client.line(command), "+QUEUED", "{command}");
+    }
+    match client.call(&["EXEC"]) {
+        Value::Array(replies) => replies,
+        other => panic!("{commands:?}: {}", show(&other)),
+    }
+}
+
+fn shown(replies: &[Value]) -> Vec<String> {
+    replies.iter().map(show).collect()
+}
+
+fn sorted(keys: &Value) -> String {
+    let Value::Array(keys) = keys else {
+        panic!("{keys:?}");
+    };
+    let mut keys = shown(keys);
+    keys.sort();
+    keys.join(" ")
+}
+
+/// A transaction may return 32 MiB, so these fit only if no value leaves its group.
+fn read_parts_of_large_values(client: &mut Client) {
+    let mut reads = Vec::new();
+    let mut expected = Vec::new();
+    // One key in each of three groups.
+    for key in ["a", "b", "c"] {
+        let reply = client.line(&format!("SETRANGE {key} 1999999 x"));
+        assert_eq!(reply, ":2000000");
+        for _ in 0..20 {
+            reads.extend([format!("STRLEN {key}"), format!("GETRANGE {key} -1 -1")]);
+            reads.push(format!("OBJECT ENCODING {key}"));
+            expected.extend([":2000000", "$1 x", "$3 raw"]);
+        }
+    }
+    let mut reads: Vec<_> = reads.iter().map(String::as_str).collect();
+    assert_eq!(shown(&transaction(client, &reads)), expected);
+    reads.extend(["APPEND a y", "GETRANGE a -2 -1"]);
+    expected.extend([":2000001", "$2 xy"]);
+    assert_eq!(shown(&transaction(client, &reads)), expected);
+}
+
+fn list_in_transactions(client: &mut Client) {
+    assert_eq!(client.line("FLUSHALL"), "+OK");
+    assert_eq!(shown(&transaction(client, &["RANDOMKEY"])), ["_"]);
+    assert_eq!(client.line("MSET a 1 b 2 c 3 dd 4"), "+OK");
+    for first in ["KEYS dd", "CLUSTER GETKEYSINSLOT 0 1"] {
+        let scan = "SCAN 0 MATCH ? COUNT 100";
+        let replies = transaction(client, &[first, scan, "RANDOMKEY", "GET b", "DBSIZE"]);
+        let is_keys = first.starts_with("KEYS");
+        assert_eq!(sorted(&replies[0]), if is_keys { "$2 dd" } else { "" });
+        let Value::Array(page) = &replies[1] else {
+            panic!("{replies:?}");
+        };
+        assert_eq!(
+            [show(&page[0]), sorted(&page[1])],
+            ["$1 0", "$1 a $1 b $1 c"]
+        );
+        assert!(["$1 a", "$1 b", "$1 c", "$2 dd"].contains(&&*show(&replies[2])));
+        assert_eq!(shown(&replies[3..]), ["$1 2", ":4"]);
+    }
+    for line in ["WATCH c", "SET c 0", "MULTI", "KEYS *"] {
+        assert!(client.line(line).starts_with('+'), "{line}");
+    }
+    assert_eq!(client.line("EXEC"), "_");
+}
+
+fn control_transactions(client: &mut Client) {
+    // No replica could decode a comparison of this key.
+    let too_long = "k".repeat(KEY_BYTES_MAX + 1);
+    assert_eq!(show(&client.call(&["WATCH", &too_long, "a"])), "+OK");
+    let replies = transaction(client, &["SET a 1", "UNWATCH", "GET a"]);
+    assert_eq!(shown(&replies), ["+OK", "+OK", "$1 1"]);
+
+    // A queued `UNWATCH` does not lift the watch.
+    for line in ["WATCH a", "SET a 2", "MULTI", "UNWATCH", "SET a 3"] {
+        assert!(client.line(line).starts_with('+'), "{line}");
+    }
+    assert_eq!(client.line("EXEC"), "_");
+
+    assert_eq!(client.line("MULTI"), "+OK");
+    let refused = client.line("CLUSTER CANCELSLOTMIGRATIONS");
+    assert_eq!(refused, "-ERR Command not allowed inside a transaction");
+    assert!(client.line("EXEC").starts_with("-EXECABORT"));
+}
+
+async fn check_all(cluster: &TestCluster) {
+    with_client(cluster, |client| {
+        read_parts_of_large_values(client);
+        list_in_transactions(client);
+        control_transactions(client);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_reads_in_place_and_lists_in_transactions() {
+    check_all(&TestCluster::started(1).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_groups_read_in_place_and_list_in_transactions() {
+    // Node 1 has no replica of group 3.
+    check_all(&three_groups(&[2, 3]).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn below_its_feature_level_a_read_fetches_the_value() {
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.feature_level_max = Feature::LEVEL_MIN;
+    cluster.start(n(1)).await;
+    cluster.leader().await;
+    change(&cluster.handle(n(1)), |it| it.join(group(2), vec![n(1)])).await;
+    with_client(&cluster, |client| {
+        assert_eq!(client.line("MSET a 12 b text"), "+OK");
+        let commands = ["INCR a", "STRLEN a", "GETRANGE b 1 2", "OBJECT ENCODING a"];
+        let replies = transaction(client, &commands);
+        assert_eq!(shown(&replies), [":13", ":2", "$2 ex", "$3 int"]);
+        assert_eq!(client.line("STRLEN b"), ":4");
+        assert_eq!(client.line("DBSIZE"), ":2");
+        assert_eq!(sorted(&client.call(&["KEYS", "*"])), "$1 a $1 b");
+        assert_eq!(
+            [client.line("MULTI"), client.line("KEYS *")],
+            ["+OK", "+QUEUED"]
+        );
+        assert!(client.line("EXEC").starts_with("-CROSSSLOT"));
+
+        assert_eq!(client.line("SETRANGE a 1999999 x"), ":2000000");
+        let replies = shown(&transaction(client, &["STRLEN a"; 17]));
+        assert_eq!(replies[15], ":2000000");
+        assert!(replies[16].contains("exceed 32 MiB"), "{}", replies[16]);
+    })
+    .await;
+}
