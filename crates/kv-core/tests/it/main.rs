@@ -11,6 +11,7 @@ mod codec;
 mod lock_world;
 mod locks;
 mod once;
+mod opcodes;
 mod restore;
 mod semantics;
 mod several;
