@@ -1,6 +1,7 @@
 //! The command table, indexed by name.
 //!
-//! Dispatch, arity errors, ACL rules, `COMMAND`, `INFO commandstats` and the metrics derive from it.
+//! Dispatch, arity errors, ACL rules, `COMMAND`, `INFO commandstats` and the metrics derive from
+//! it.
 
 use accounts::catalogue::Catalogue;
 use accounts::commands::{ADMINISTRATION, Categories, JOBS};

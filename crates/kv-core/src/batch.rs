@@ -185,8 +185,8 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Lets the only command of another batch run only while a lock is held. If it is to have a name as
-    /// well, that comes second: [`Self::push_once`] of the result.
+    /// Lets the only command of another batch run only while a lock is held. If it is to have a
+    /// name as well, that comes second: [`Self::push_once`] of the result.
     ///
     /// # Panics
     ///

@@ -26,36 +26,35 @@ pub enum Command<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// Looks at all that is known of a key. Reply: `Seen`.
+    /// Reads a key's record. Reply: `Seen`.
     Look {
         /// The key.
         key: &'a [u8],
-        /// Whether the value is wanted, too.
+        /// Includes the value.
         with_value: bool,
     },
     /// Lists records by prefix. Reply: `Listing`.
     List(ListQuery<'a>),
     /// Counts all keys. Reply: `Integer`.
     Count,
-    /// Some of the keys, in the order of hash slots: never through the log. Reply: `Transaction` of
-    /// `Version`, the cursor at which to go on (0 at the end), and `Listing`, keys alone.
+    /// One step of a scan in slot order; answered only from a view. Reply: `Transaction` of
+    /// `Version`, the next cursor (0 at the end), and `Listing`, keys only.
     Scan {
-        /// Where to begin; 0 at first.
+        /// The position to start at; 0 at first.
         cursor: u64,
-        /// About how many keys are looked at.
+        /// The approximate number of keys to examine.
         count: u64,
         /// The pattern that keys must match, see [`crate::glob_match`]; empty: none.
         pattern: &'a [u8],
     },
     /// Runs several commands as one. Reply: `Transaction`.
     Transaction(Box<Transaction<'a>>),
-    /// Runs a command unless the same request was run before. Reply: what the command answers, or
-    /// answered then.
+    /// An idempotent request. Reply: the command's, or the one that was saved for its key.
     Once(Box<Once<'a>>),
     /// Takes, renews or frees a lock. Reply: see [`LockCommand`].
     Lock(LockCommand<'a>),
-    /// Runs a command if a lock is held under a token. Reply: what the command answers, or why the
-    /// token is worth nothing.
+    /// Runs a command if a lock is held under a token. Reply: the command's, or an error for
+    /// a stale fencing token.
     Fenced(Box<Fenced<'a>>),
     /// Writes a value if a condition holds.
     ///
@@ -67,9 +66,9 @@ pub enum Command<'a> {
     Append {
         /// The key.
         key: &'a [u8],
-        /// What to append.
+        /// The bytes to append.
         value: &'a [u8],
-        /// What to answer.
+        /// The form of the reply.
         returning: AppendReturning,
     },
     /// Overwrites part of a value, padding with zero bytes. Reply: `Integer`, the new
@@ -77,9 +76,9 @@ pub enum Command<'a> {
     SetRange {
         /// The key.
         key: &'a [u8],
-        /// Where to write.
+        /// The position of the first byte.
         offset: u64,
-        /// What to write; nothing changes if it is empty.
+        /// The bytes to write; nothing changes if there are none.
         value: &'a [u8],
     },
     /// Removes keys. Reply: `Integer`, how many existed.
@@ -156,16 +155,16 @@ pub enum Command<'a> {
     },
     /// Removes every key. Reply: `Ok`.
     Clear,
-    /// Changes records of the system, by itself only: not in a transaction, nor with a name. Reply: `Version`, or
-    /// an error with the version of a record that is not as expected.
+    /// Changes system records; not allowed in a transaction or an idempotent request. Reply:
+    /// `Version`, or an error with the version of a record that is not as expected.
     System(Box<SystemChange<'a>>),
-    /// Moves slots to or from this group. Reply: see [`crate::shards::ShiftStep`].
+    /// A step of a slot migration. Reply: see [`crate::shards::ShiftStep`].
     Shift(Box<Shift<'a>>),
-    /// Goes on with a command on keys of several groups. Reply: see [`crate::shards::PartStep`].
+    /// A step of two-phase commit. Reply: see [`crate::shards::PartStep`].
     Part(Box<Part<'a>>),
     /// Does nothing but carry the entry's time, so that keys expire. Reply: `Ok`.
     Tick,
-    /// Goes on with filling an empty cluster. Reply: see [`crate::RestoreStep`].
+    /// A step of restoring a backup. Reply: see [`crate::RestoreStep`].
     Restore(Restore<'a>),
     /// All keys that match a pattern; answered only from a view. Reply: `Listing`, keys only.
     Keys {
@@ -195,7 +194,7 @@ pub struct ShardRead<'a> {
     pub validates: Option<u64>,
 }
 
-/// What a command may change.
+/// The keys that a command may change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Changes<'a> {
     /// These keys; perhaps none.
@@ -211,11 +210,11 @@ pub struct Put<'a> {
     pub key: &'a [u8],
     /// The value.
     pub value: &'a [u8],
-    /// What becomes of the key's expiry.
+    /// The effect on the key's expiry.
     pub expiry: Expiry,
-    /// When to write.
+    /// The condition for writing.
     pub condition: Condition<'a>,
-    /// What to answer.
+    /// The form of the reply.
     pub returning: Returning,
 }
 
@@ -232,7 +231,7 @@ impl<'a> Put<'a> {
         }
     }
 
-    /// Whether this is what [`Self::new`] makes.
+    /// Returns true for a put as [`Self::new`] makes it.
     #[inline]
     #[must_use]
     pub const fn is_plain(&self) -> bool {
@@ -248,7 +247,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// What a put answers.
+/// The reply of a put.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Returning {
     /// `Ok`.
@@ -259,7 +258,7 @@ pub enum Returning {
     Version,
 }
 
-/// What an append answers.
+/// The reply of an append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum AppendReturning {
     /// `Integer`: the length after it.
@@ -270,7 +269,7 @@ pub enum AppendReturning {
     OldValue,
 }
 
-/// When `Expire` acts, given that the key exists.
+/// The condition of an `Expire` on a key that exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExpireCondition {
     /// Always.

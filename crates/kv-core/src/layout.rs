@@ -94,8 +94,8 @@ pub fn split_value(stored: &[u8]) -> Option<(Meta, &[u8])> {
     ))
 }
 
-/// Appends a record as snapshots hold them: the key's length u32 LE, the stored value's length u32 LE, key,
-/// stored value.
+/// Appends a record as snapshots hold them: the key's length u32 LE, the stored value's length u32
+/// LE, key, stored value.
 ///
 /// # Panics
 ///
@@ -109,8 +109,8 @@ pub fn put_record(buf: &mut impl BufMut, key: &[u8], meta: Meta, value: &[u8]) {
     buf.put_slice(value);
 }
 
-/// Takes a record that [`put_record`] wrote off the front of several. `None` at the end, and where they are
-/// malformed.
+/// Takes a record that [`put_record`] wrote off the front of several. `None` at the end, and where
+/// they are malformed.
 #[must_use]
 pub fn take_record<'a>(input: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (key_len, rest) = input.split_first_chunk::<4>()?;

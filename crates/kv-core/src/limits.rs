@@ -31,11 +31,10 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// another node forwarded, may read.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
-/// The longest name of a request that may be repeated.
+/// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 
-/// Answers that are kept for repeated requests, and their bytes. A request that would exceed them
-/// is refused.
+/// Saved replies of idempotent requests, and their bytes. A request beyond them is refused.
 pub const ANSWERS_MAX: u64 = 1 << 20;
 /// See [`ANSWERS_MAX`].
 pub const ANSWERS_BYTES_MAX: u64 = 256 << 20;
@@ -54,14 +53,14 @@ pub const SYSTEM_BYTES_MAX: usize = 8 << 20;
 /// The longest name of a lock.
 pub const LOCK_NAME_BYTES_MAX: usize = 1_024;
 
-/// The longest name of whoever wants a lock.
+/// The longest name of a lock's owner.
 pub const LOCK_OWNER_BYTES_MAX: usize = 256;
 
-/// Those who wait for one lock.
+/// Waiters for one lock.
 pub const LOCK_WAITERS_MAX: usize = 10_000;
 
-/// Bytes of all locks that are held and of all who wait: names, owners, and 48 for each. They are all
-/// in memory, and written with every checkpoint.
+/// Bytes of all locks that are held and of all who wait: names, owners, and 48 for each. They are
+/// all in memory, and written with every checkpoint.
 pub const LOCKS_BYTES_MAX: usize = 8 << 20;
 
 /// The shortest time for which a lock is taken or renewed, in milliseconds.
@@ -70,10 +69,10 @@ pub const LOCK_TTL_MS_MIN: u64 = 100;
 /// The longest time for which a lock is taken or renewed, in milliseconds.
 pub const LOCK_TTL_MS_MAX: u64 = 24 * 3_600 * 1_000;
 
-/// The longest name of a command in several parts.
+/// The longest id of a cross-shard transaction.
 pub const PART_NAME_BYTES_MAX: usize = 512;
 
-/// Bytes of the parts whose keys a group holds.
+/// Bytes of the prepared transactions of one group.
 pub const PARTS_BYTES_MAX: usize = 64 << 20;
 
 /// The longest text of a number that is parsed as a float.

@@ -79,8 +79,8 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// A state machine that has only seen entries of [`Rules::First`]: its count is `now_ms`, and its
-    /// calendar the same.
+    /// A state machine that has only seen entries of [`Rules::First`]: its count is `now_ms`, and
+    /// its calendar the same.
     #[must_use]
     pub fn new(now_ms: u64) -> Self {
         Self {
@@ -89,10 +89,11 @@ impl StateMachine {
         }
     }
 
-    /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are versions
-    /// u8, versions; from version 2 on the records of the system, from 3 on the locks, in version 4
-    /// the restore that is under way, in version 5 what the group knows of its slots, in version 6 that and what
-    /// all groups do together at the moment, in version 7 also the slot locks.
+    /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are
+    /// versions u8, versions; from version 2 on the records of the system, from 3 on the locks, in
+    /// version 4 the restore that is under way, in version 5 what the group knows of its slots, in
+    /// version 6 that and what all groups do together at the moment, in version 7 also the slot
+    /// locks.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
@@ -262,8 +263,8 @@ impl StateMachine {
         Ok(commands)
     }
 
-    /// Ends the locks whose time is over, and drops up to `count_max` records that have expired; how many
-    /// records.
+    /// Ends the locks whose time is over, and drops up to `count_max` records that have expired;
+    /// how many records.
     ///
     /// # Errors
     ///

@@ -16,19 +16,19 @@ use smallvec::SmallVec;
 use crate::command::Command;
 use crate::slot::{SLOT_COUNT, tag_of};
 
-/// A request with a name.
+/// An idempotent request.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Once<'a> {
-    /// Its name.
+    /// Its idempotency key.
     pub name: RequestName<'a>,
-    /// What is asked for. It can't have a name itself.
+    /// The command, which cannot be another idempotent request.
     pub command: Command<'a>,
 }
 
-/// What tells a repeated request from a new one.
+/// An idempotency key, which tells a retry from a new request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RequestName<'a> {
-    /// The token or session: any bytes that nobody else uses.
+    /// The token or session: any bytes that no other client uses.
     pub bytes: &'a [u8],
     /// The number of the request within its session, from 1; 0 for a token.
     pub sequence: u64,

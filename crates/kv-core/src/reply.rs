@@ -21,29 +21,29 @@ pub enum Reply {
     Float(Bytes),
     /// A key's version after a write.
     Version(u64),
-    /// All that is known of a key.
+    /// A key's record.
     Seen(Box<Seen>),
     /// A page of records.
     Listing(Box<ListPage>),
-    /// What a transaction did.
+    /// The result of a transaction.
     Transaction(Box<TransactionReply>),
     /// Refused; nothing was changed.
     Error(ReplyError),
 }
 
-/// A look at a key.
+/// The result of a `Look`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Seen {
-    /// The replicated time of the look.
+    /// The replicated time of the read.
     pub time: ClusterTime,
-    /// What the key held, if it existed. The value is empty unless it was wanted.
+    /// The record, if the key exists. Its value is empty unless it was requested.
     pub record: Option<(Meta, Bytes)>,
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct TransactionReply {
-    /// Whether all compares held, so that `then` ran; else `otherwise` did.
+    /// True if all compares held and `then` ran; false if `otherwise` ran.
     pub succeeded: bool,
     /// One reply for each command of the list that ran.
     pub replies: Vec<Reply>,
@@ -110,19 +110,20 @@ pub enum ReplyError {
     /// The deadline does not fit the clock.
     #[error("invalid expire time")]
     InvalidExpireTime,
-    /// A session has sent later requests than this one: its answer isn't kept any more.
+    /// The session has sent a later request, so the reply to this one is no longer saved.
     #[error("the session has gone on to request {latest}")]
     Outdated {
         /// The latest request that was executed.
         latest: u64,
     },
-    /// As many answers are kept as may be, see [`crate::limits::ANSWERS_MAX`].
+    /// The limit of saved replies is reached: see [`crate::limits::ANSWERS_MAX`].
     #[error("too many replies are saved for idempotent requests: try again later")]
     TooManyAnswers,
-    /// The request was executed before, and its answer was too long to keep, or was lost with the node that ran it in several groups.
+    /// The request ran before. Its reply was too large to save, or was lost with the coordinator of
+    /// a cross-shard transaction.
     #[error("the request was executed before; its reply was too large to save, or was lost")]
     AnswerNotKept,
-    /// The lock isn't held under this token any more, so its holder can't write.
+    /// The fencing token is stale.
     #[error("stale fencing token: {}", holder(*current))]
     Fenced {
         /// The token under which the lock is held now; 0 if it is free.
@@ -131,18 +132,18 @@ pub enum ReplyError {
     /// No lock was ever given under this token.
     #[error("no lock was ever held under this token")]
     UnknownToken,
-    /// As much is held or waited for as may be, see [`crate::limits::LOCKS_BYTES_MAX`] and
+    /// The limit of locks or waiters is reached: see [`crate::limits::LOCKS_BYTES_MAX`] and
     /// [`crate::limits::LOCK_WAITERS_MAX`].
     #[error("too many locks are held or waited for: try again later")]
     TooManyLocks,
-    /// What was read is too much for one answer, see [`crate::limits::ANSWER_BYTES_MAX`].
+    /// The reads exceed the limit of one reply: see [`crate::limits::ANSWER_BYTES_MAX`].
     /// The command's neighbours were executed all the same.
     #[error("the answer exceeds 32 MiB: read less at once")]
     AnswerTooLarge,
     /// The group doesn't have the slot of the key (any more, or yet).
     #[error("the key is moving to another group: try again")]
     Elsewhere,
-    /// A command on keys of several groups holds the key for a moment.
+    /// A cross-shard transaction has locked the key.
     #[error("a transaction holds the key: try again")]
     Held,
     /// The command needs slot locks, which some node of the cluster does not support yet.
@@ -151,7 +152,7 @@ pub enum ReplyError {
     /// The group that has the key could not be asked: nothing was changed.
     #[error("the key's group has no leader at the moment: nothing was changed")]
     NotReached,
-    /// Nobody knows whether the command took effect.
+    /// The command may or may not have taken effect.
     #[error("the outcome is unknown: the key's group did not answer")]
     Undecided,
     /// A backup is being restored, see [`crate::restore`]. The command was not executed.

@@ -48,8 +48,8 @@ pub enum RestoreStep<'a> {
         /// What [`crate::StateMachine::encode`] wrote when the backup was made.
         state: &'a [u8],
     },
-    /// Brings records. Reply: `Ok`, or `Nil` if this restore is not under way (any more); `Elsewhere` if the group
-    /// doesn't have the slot of each.
+    /// Brings records. Reply: `Ok`, or `Nil` if this restore is not under way (any more);
+    /// `Elsewhere` if the group doesn't have the slot of each.
     Records {
         /// Records for [`crate::layout::take_record`].
         records: &'a [u8],
@@ -62,8 +62,8 @@ pub enum RestoreStep<'a> {
     },
     /// Gives up and leaves the cluster empty. Reply: `Ok`, or `Nil` as above.
     Abandon,
-    /// Begins in one of several groups. Reply: as `Begin`; or `Nil` while slots or commands in several groups are on
-    /// their way, or another restore is sealed.
+    /// Begins in one of several groups. Reply: as `Begin`; or `Nil` while slots or commands in
+    /// several groups are on their way, or another restore is sealed.
     Join {
         /// As in `Begin`.
         state: &'a [u8],

@@ -34,16 +34,17 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::transaction::Transaction;
 
-/// A step of a shift.
+/// A step of a slot migration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Shift<'a> {
-    /// Which shift. A later one of the same slots has a greater number.
+    /// The migration. A later one of the same slots has a greater number.
     pub id: u64,
     /// What to do.
     pub step: ShiftStep<'a>,
 }
 
-/// What a step does. Reply, unless it says otherwise: `Ok`, or `Nil` where the step makes no sense (any more).
+/// What a step does. Reply, unless it says otherwise: `Ok`, or `Nil` where the step makes no sense
+/// (any more).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ShiftStep<'a> {
     /// The group is new and has no slots. A group that wasn't told so has all.
@@ -55,9 +56,11 @@ pub enum ShiftStep<'a> {
     },
     /// Brings records of these slots, and names those that are gone.
     Records {
-        /// Counts on where later records may replace earlier ones: what comes behind its successors changes nothing.
+        /// Counts on where later records may replace earlier ones: what comes behind its successors
+        /// changes nothing.
         round: u64,
-        /// The replicated time of the group that they come from, which their deadlines are measured by.
+        /// The replicated time of the group that they come from, which their deadlines are measured
+        /// by.
         now_ms: u64,
         /// Records for [`crate::layout::take_record`].
         records: &'a [u8],
@@ -71,24 +74,26 @@ pub enum ShiftStep<'a> {
     },
     /// The slots belong to this group.
     Take,
-    /// The slots are served no more. Reply: `Integer` 0 while some of their keys are held: try again.
+    /// The slots are served no more. Reply: `Integer` 0 while some of their keys are held: try
+    /// again.
     Freeze {
         /// Which ones.
         slots: SlotSet,
     },
     /// The slots stay.
     Thaw,
-    /// The slots belong to another group: their records go. Reply: `Integer`, how many went, if there are more.
+    /// The slots belong to another group: their records go. Reply: `Integer`, how many went, if
+    /// there are more.
     Drop {
         /// At most so many in this step.
         count_max: u64,
     },
 }
 
-/// A step of a command whose keys are in several groups.
+/// A step of two-phase commit, or of the write barrier.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Part<'a> {
-    /// The name of the command: bytes that nobody else uses.
+    /// The unique id of the transaction or barrier.
     pub id: &'a [u8],
     /// What to do.
     pub step: PartStep<'a>,
@@ -97,7 +102,8 @@ pub struct Part<'a> {
 /// What a step does.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum PartStep<'a> {
-    /// Holds the keys. Reply: `Integer` 1 if the part's compares hold, else 0; or, if it ran before, `Nil`.
+    /// Prepares: locks the keys. Reply: `Integer` 1 if the part's compares hold, else 0; or, if it
+    /// ran before, `Nil`.
     Hold {
         /// The slot that remembers the decision.
         decider: u16,
@@ -111,9 +117,10 @@ pub enum PartStep<'a> {
         /// What to decide if nothing is decided yet.
         decision: Decision,
     },
-    /// The same for an attempt at a request with a name, of which one at most may run. If this is the one, the request gets
-    /// `answer` in the same step, where [`crate::Once`] looks for it. Reply: as of `Decide`; or `Value` with the answer that the
-    /// request has already, and then nothing of this attempt runs.
+    /// The same for an attempt at a request with a name, of which one at most may run. If this is
+    /// the one, the request gets `answer` in the same step, where [`crate::Once`] looks for it.
+    /// Reply: as of `Decide`; or `Value` with the answer that the request has already, and then
+    /// nothing of this attempt runs.
     Claim {
         /// The slot of the request's first key.
         slot: u16,
@@ -124,7 +131,8 @@ pub enum PartStep<'a> {
         /// An encoded reply, and behind it whatever a later attempt should know.
         answer: &'a [u8],
     },
-    /// Gives a request its answer in place of [`crate::ReplyError::AnswerNotKept`], now that all parts have replied. Reply: `Ok`.
+    /// Gives a request its answer in place of [`crate::ReplyError::AnswerNotKept`], now that all
+    /// parts have replied. Reply: `Ok`.
     Answer {
         /// The slot of the request's first key.
         slot: u16,
@@ -133,8 +141,8 @@ pub enum PartStep<'a> {
         /// An encoded reply.
         answer: &'a [u8],
     },
-    /// Does what was decided, and lets go of the keys. Reply: `Transaction` with the replies of what ran, also when
-    /// it ran before; `Nil` if nothing did.
+    /// Does what was decided, and lets go of the keys. Reply: `Transaction` with the replies of
+    /// what ran, also when it ran before; `Nil` if nothing did.
     Finish {
         /// The slot of the part's first key: the answer is kept there for a while.
         slot: u16,
@@ -143,23 +151,24 @@ pub enum PartStep<'a> {
         /// For how long, in milliseconds.
         keep_ms: u64,
     },
-    /// All parts are finished: nobody asks for the decision any more. Reply: `Ok`.
+    /// All parts have finished, so the decision is no longer needed. Reply: `Ok`.
     Forget {
         /// The slot that remembers it.
         slot: u16,
     },
-    /// A halt is about to come: no part begins here for a while, unless it did already. Reply: `Integer`, how many
-    /// aren't finished; `Held` during another halt.
+    /// Begins a write barrier: no new part is prepared here for a while. Reply: `Integer`, how many
+    /// aren't finished; `Held` during another barrier.
     Settle {
         /// For how long at most, in milliseconds.
         for_ms: u64,
     },
-    /// Nothing is written here for a while. Reply: `Ok`, or `Nil` if the group is not settled (any more).
+    /// Nothing is written here for a while. Reply: `Ok`, or `Nil` if the group is not settled (any
+    /// more).
     Stand {
         /// For how long at most, in milliseconds.
         for_ms: u64,
     },
-    /// The halt is over. Reply: `Ok` if the group stood still until now, else `Nil`.
+    /// Ends the write barrier. Reply: `Ok` if it lasted until now, else `Nil`.
     Resume,
     /// As `Hold`, for a part that may contain commands without keys. It also locks `slots`, and
     /// its keyspace-wide commands cover exactly those. While other transactions have key locks
@@ -183,7 +192,7 @@ pub fn reply_slot(part: &Transaction<'_>, slots: Option<&SlotSet>) -> u16 {
     part.first_key().map(hash_slot).or_else(locked).unwrap_or(0)
 }
 
-/// What becomes of a command in several parts.
+/// The decision of two-phase commit.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Decision {
@@ -208,7 +217,7 @@ impl Decision {
     }
 }
 
-/// A command in parts whose keys are held by a group.
+/// A cross-shard transaction that a group has prepared.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HeldPart {
     /// The command's name.
@@ -221,7 +230,7 @@ pub struct HeldPart {
     pub since_ms: u64,
 }
 
-/// A shift that a group is in the middle of.
+/// A slot migration that is in flight at a group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Underway {
     /// Its number.
@@ -232,7 +241,7 @@ pub struct Underway {
     pub phase: Phase,
 }
 
-/// How far a shift is at one of its groups.
+/// The phase of a slot migration at one of its groups.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum Phase {

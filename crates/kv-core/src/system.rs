@@ -15,8 +15,8 @@ use crate::limits::{SYSTEM_BYTES_MAX, SYSTEM_NAME_BYTES_MAX, SYSTEM_VALUE_BYTES_
 use crate::reply::{Reply, ReplyError};
 use crate::wire::{DecodeError, put_number, put_string, take_number, take_string};
 
-/// What the names of records begin with that are about this cluster and none that is made from its backup: which group
-/// has which slots,
+/// What the names of records begin with that are about this cluster and none that is made from its
+/// backup: which group has which slots,
 pub const SHARDS: &[u8] = b"shards";
 /// where nodes are reached,
 pub const DOORS: &[u8] = b"doors/";
@@ -120,8 +120,8 @@ impl SystemRecords {
         self.0.revision == 0
     }
 
-    /// Changes records if all have the expected versions. Reply: `Version`, the revision of the change; or the
-    /// version that was found instead.
+    /// Changes records if all have the expected versions. Reply: `Version`, the revision of the
+    /// change; or the version that was found instead.
     pub(crate) fn change(&mut self, change: &SystemChange<'_>) -> Reply {
         for (name, version) in &change.expected {
             let current = self.get(name).map_or(0, |record| record.version);
@@ -184,8 +184,8 @@ impl SystemRecords {
     }
 }
 
-/// Everything of a change: a count, name and version of each record that must be as expected; a count, name, and
-/// the value behind 1 or nothing behind 0 of each that is written.
+/// Everything of a change: a count, name and version of each record that must be as expected; a
+/// count, name, and the value behind 1 or nothing behind 0 of each that is written.
 pub(crate) fn put_change(buf: &mut BytesMut, change: &SystemChange<'_>) {
     put_number(buf, change.expected.len() as u64);
     for (name, version) in &change.expected {

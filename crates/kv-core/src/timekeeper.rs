@@ -194,7 +194,8 @@ impl Timekeeper {
         self.applied(now, applied);
         if !self.in_step {
             let agreed = self.agreed(now, date_ms, voters);
-            // Nodes of versions that don't tell their time leave it to the leader, as they always did.
+            // Nodes of versions that don't tell their time leave it to the leader, as they always
+            // did.
             let date_ms = agreed.map_or_else(|| signed(date_ms), |agreed| agreed.reached_ms);
             let count_ms = applied.count_at(date_ms);
             self.ahead_ms = self.ahead_ms.max(count_ms.saturating_sub(millis(now)));

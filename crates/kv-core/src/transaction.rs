@@ -9,16 +9,16 @@ use std::cmp::Ordering;
 use crate::command::{Changes, Command};
 use crate::value::Meta;
 
-/// What a transaction compares, and what it does then.
+/// A transaction's comparisons and its two branches.
 ///
 /// Commands that begin another transaction can't stand in it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Transaction<'a> {
-    /// What must hold for `then` to run; with nothing to compare it runs.
+    /// The conditions for `then`, which also runs if there are none.
     pub compares: Vec<Compare<'a>>,
-    /// What to do if all compares hold.
+    /// The commands that run if all compares hold.
     pub then: Vec<Command<'a>>,
-    /// What to do if one doesn't.
+    /// The commands that run otherwise.
     pub otherwise: Vec<Command<'a>>,
 }
 

@@ -5,18 +5,18 @@
 pub enum Kind {
     /// A byte string.
     String = 1,
-    /// The answer to a request that may be repeated, see [`crate::once`]. Not a user's record: it has
-    /// version 0, and nobody sees it.
+    /// The saved reply of an idempotent request: see [`crate::once`]. It has version 0, and clients
+    /// do not see it.
     Answer = 2,
 }
 
-/// What is known of a key besides its value.
+/// A record's metadata.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Meta {
     /// The type of the value.
     pub kind: Kind,
-    /// Counts the key's writes, from 1, and on if the key is removed and made anew. Whatever
-    /// changes the key's value or deadline counts as a write.
+    /// Counts the changes of the key's value or deadline, from 1. The count continues if the key is
+    /// deleted and recreated.
     pub version: u64,
     /// When the key expires, by the count of [`crate::ClusterTime`]; 0 means never.
     pub expires_ms: u64,

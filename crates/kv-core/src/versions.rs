@@ -75,8 +75,8 @@ impl Versions {
         self.peak.max(self.base).max(removed)
     }
 
-    /// What is known when all records are those of a backup, which knew `backup`. Their versions were
-    /// raised by `above`, and reach up to `peak`.
+    /// What is known when all records are those of a backup, which knew `backup`. Their versions
+    /// were raised by `above`, and reach up to `peak`.
     pub(crate) fn restored(self, backup: Option<Self>, above: u64, peak: u64) -> Self {
         let mut restored = backup.unwrap_or_default();
         restored.base += above;

@@ -1,4 +1,4 @@
-//! Who is connected: for `CLIENT LIST`, `CLIENT KILL`, the limit and the shutdown.
+//! The connected clients: for `CLIENT LIST`, `CLIENT KILL`, the limit and the shutdown.
 
 use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use core::task::{Poll, Waker};
@@ -24,7 +24,7 @@ pub(super) struct Labels {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: u64,
-    _visit: Registration,
+    _registration: Registration,
     pub(super) peer: SocketAddr,
     pub(super) local: SocketAddr,
     pub(super) since: Instant,
@@ -38,7 +38,7 @@ pub(super) struct Client {
     pub(super) resp3: AtomicBool,
     pub(super) no_evict: AtomicBool,
     pub(super) no_touch: AtomicBool,
-    /// Reads may be as old as the door's options say.
+    /// Reads may be as stale as the frontend's options allow.
     pub(super) read_only: AtomicBool,
     /// The last command, by its index in the table.
     pub(super) last_command: AtomicU16,
@@ -75,7 +75,8 @@ impl Client {
         }
     }
 
-    /// The host under which the client reaches this node: what its certificate is for, or else the address.
+    /// The host under which the client reaches this node: what its certificate is for, or else the
+    /// address.
     pub(super) fn host(&self) -> String {
         let name = self.server_name.get();
         name.map_or_else(
@@ -93,20 +94,20 @@ impl Client {
 #[derive(Debug)]
 pub(super) struct Clients {
     limit: AtomicUsize,
-    visitors: Connections,
+    connections: Connections,
     refused: AtomicU64,
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
-    /// Nobody is taken in any more.
+    /// No more clients are accepted.
     closed: AtomicBool,
-    /// Rings when the last one left.
+    /// Notified when the last one leaves.
     empty: Notify,
 }
 
 impl Clients {
-    pub(super) fn new(limit: usize, visitors: Connections) -> Self {
+    pub(super) fn new(limit: usize, connections: Connections) -> Self {
         Self {
             limit: AtomicUsize::new(limit),
-            visitors,
+            connections,
             refused: AtomicU64::new(0),
             connected: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -114,7 +115,7 @@ impl Clients {
         }
     }
 
-    /// Takes a client in; `None` if there are too many.
+    /// Registers a client; `None` if there are too many.
     pub(super) fn enter(
         &self,
         peer: SocketAddr,
@@ -129,10 +130,10 @@ impl Clients {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return None;
         }
-        let visit = self.visitors.enter(Door::Redis, Some(peer), Some(local));
+        let registration = self.connections.enter(Door::Redis, Some(peer), Some(local));
         let client = Arc::new(Client {
-            id: visit.id,
-            _visit: visit,
+            id: registration.id,
+            _registration: registration,
             peer,
             local,
             since: Instant::now(),
@@ -153,7 +154,7 @@ impl Clients {
         Some(client)
     }
 
-    /// Lets a client go.
+    /// Unregisters a client.
     pub(super) fn leave(&self, id: u64) {
         let mut connected = self.connected.lock();
         connected.remove(&id);
@@ -183,14 +184,14 @@ impl Clients {
         self.limit.store(limit, Ordering::Relaxed);
     }
 
-    /// Takes nobody in from now on.
+    /// Accepts no more clients.
     pub(super) fn close(&self) {
         let connected = self.connected.lock();
         self.closed.store(true, Ordering::Relaxed);
         drop(connected);
     }
 
-    /// Whether nobody is taken in any more.
+    /// Returns true if no more clients are accepted.
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
@@ -209,7 +210,7 @@ impl Clients {
         }
     }
 
-    /// Tells everybody to end, and waits until they have.
+    /// Tells all connections to end, and waits until they have.
     pub(super) async fn stop_all(&self) {
         loop {
             let empty = self.empty.notified();

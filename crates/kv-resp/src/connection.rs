@@ -8,12 +8,12 @@
 //!
 //! An idle connection holds no input buffer. One that doesn't read its replies isn't read from.
 
+mod auth;
 mod batch;
 mod exec;
 mod listing;
 mod lock;
 mod once;
-mod pass;
 mod reads;
 mod redirect;
 pub(super) mod slots;
@@ -33,14 +33,14 @@ use kv_core::Batch;
 use listen::{Held, Stream};
 use resp::{Decoder, Encoder, Protocol, Request};
 
+use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
-use self::pass::{Denial, Pass, admit};
 use super::clients::Client;
 use super::error::CommandError;
 use super::limits;
-use super::session::{Door, Flow, Session};
+use super::session::{Flow, Frontend, Session};
 
-pub(super) use self::pass::{allows, explain};
+pub(super) use self::auth::{allows, explain};
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -60,7 +60,7 @@ enum Next {
     Flush,
     /// The batch must run before anything else can.
     Execute,
-    /// Reads need to wait for the right to read.
+    /// Reads must wait for a read barrier.
     Barrier,
     /// A read of the whole keyspace must run.
     Listing(Command, ListingHandler),
@@ -86,9 +86,9 @@ enum Next {
 
 /// A client's connection.
 pub(super) struct Connection {
-    door: Arc<Door>,
+    frontend: Arc<Frontend>,
     client: Arc<Client>,
-    pass: Pass,
+    auth: Auth,
     /// Which thread this runs on, and so which counters are its own.
     thread: usize,
     stream: Stream,
@@ -118,14 +118,19 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(door: Arc<Door>, client: Arc<Client>, thread: usize, stream: Stream) -> Self {
-        let pass = Pass::new(client.caller.lock().clone());
-        let guests = door.handle.admission().quotas();
-        let held = guests.and_then(|guests| guests.hold(client.peer));
+    pub(super) fn new(
+        frontend: Arc<Frontend>,
+        client: Arc<Client>,
+        thread: usize,
+        stream: Stream,
+    ) -> Self {
+        let auth = Auth::new(client.caller.lock().clone());
+        let quotas = frontend.handle.admission().quotas();
+        let held = quotas.and_then(|quotas| quotas.hold(client.peer));
         Self {
-            door,
+            frontend,
             client,
-            pass,
+            auth,
             thread,
             stream,
             held,
@@ -170,7 +175,7 @@ impl Connection {
                     let began = Instant::now();
                     self.execute_transaction().await;
                     let exec = self.client.last_command.load(Ordering::Relaxed);
-                    let stats = self.door.stats.thread(self.thread);
+                    let stats = self.frontend.stats.thread(self.thread);
                     stats.spend(exec, began.elapsed());
                 }
                 Next::Watch => self.watch().await,
@@ -179,7 +184,7 @@ impl Connection {
                         return Ok(());
                     }
                 }
-                Next::Prove => self.prove_rights().await,
+                Next::Prove => self.confirm_users().await,
                 Next::SignIn(command, control) => self.sign_in(command, control).await,
                 Next::Users(command, control) => self.change_users(command, control).await,
                 Next::Slots(control) => self.change_slots(control).await,
@@ -194,7 +199,7 @@ impl Connection {
 
     /// Runs requests until something has to be waited for.
     fn process(&mut self) -> Next {
-        if let Some(next) = self.look_at_rights() {
+        if let Some(next) = self.check_permissions() {
             return next;
         }
         loop {
@@ -227,7 +232,8 @@ impl Connection {
             }
             return None;
         }
-        let command = match redirect::admit_here(&self.door, &self.client, &self.pass, &request) {
+        let command = match redirect::admit_here(&self.frontend, &self.client, &self.auth, &request)
+        {
             Ok(command) => command,
             Err(Rejected::Denied(denial)) => {
                 self.done += request.consumed();
@@ -285,7 +291,7 @@ impl Connection {
 
     /// Returns true if this node's own view cannot answer reads.
     fn reads_remotely(&self) -> bool {
-        self.reads_at_leader || self.door.handle.database().is_sharded()
+        self.reads_at_leader || self.frontend.handle.database().is_sharded()
     }
 
     /// Runs the command that the input begins with.
@@ -296,14 +302,14 @@ impl Connection {
         let began = Instant::now();
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
-            door: &self.door,
+            frontend: &self.frontend,
             client: &self.client,
             protocol: &mut self.protocol,
         };
         let result = session.run(command, &request, &mut encoder);
         self.done += request.consumed();
         self.count(command);
-        let stats = self.door.stats.thread(self.thread);
+        let stats = self.frontend.stats.thread(self.thread);
         stats.spend(command.index, began.elapsed());
         match result {
             Ok(Flow::Continue) => None,
@@ -325,7 +331,7 @@ impl Connection {
     /// Notes that a command ran.
     #[inline]
     fn count(&self, command: Command) {
-        self.door.stats.thread(self.thread).calls[usize::from(command.index)].add(1);
+        self.frontend.stats.thread(self.thread).calls[usize::from(command.index)].add(1);
         self.client
             .last_command
             .store(command.index, Ordering::Relaxed);
@@ -335,7 +341,7 @@ impl Connection {
     #[cold]
     fn refuse(&mut self, error: CommandError) {
         self.spoil_transaction();
-        self.door.stats.thread(self.thread).errors.add(1);
+        self.frontend.stats.thread(self.thread).errors.add(1);
         if self.pending.is_empty() {
             Encoder::new(&mut self.output, self.protocol).error(error.text());
         } else {
@@ -346,7 +352,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.door.clients.leave(self.client.id);
+        self.frontend.clients.leave(self.client.id);
     }
 }
 
@@ -361,8 +367,8 @@ enum Rejected {
 
 /// The command that a request names, if it is known and gets as many arguments as it wants.
 #[inline]
-fn check(door: &Door, request: &Request<'_>) -> Result<Command, Rejected> {
-    match door.commands.lookup(request) {
+fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
+    match frontend.commands.lookup(request) {
         Lookup::Known(command) if command.spec.accepts(request.len()) => Ok(command),
         Lookup::Known(command) => Err(Rejected::Error(CommandError::wrong_arity(
             command.spec.name,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::clients::Client;
 use super::commands::describe_client;
-use super::session::Door;
+use super::session::Frontend;
 
 /// Entries that are kept.
 const KEPT_MAX: usize = 128;
@@ -73,8 +73,8 @@ impl Denials {
     }
 }
 
-impl Door {
-    /// Notes that somebody was not allowed to do something.
+impl Frontend {
+    /// Records a denied command or a failed authentication.
     pub(super) fn note_denial(
         &self,
         client: &Client,

@@ -1,8 +1,8 @@
-//! The door for Redis clients: RESP2 and RESP3 over TCP.
+//! The frontend for Redis clients: RESP2 and RESP3 over TCP.
 //!
-//! The door has threads of its own, each with a single-threaded runtime: a connection lives on
-//! one of them for good, so serving it wakes no other thread. One more thread accepts, and hands
-//! each connection to whichever has the fewest.
+//! It has its own threads, each with a single-threaded runtime. A connection stays on one of them,
+//! so serving it wakes no other thread. One more thread accepts connections, and assigns each to
+//! the thread that has the fewest.
 //!
 //! See [`connection`] for how a pipeline runs and [`kv_commands`] for the commands.
 

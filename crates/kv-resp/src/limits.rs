@@ -1,4 +1,4 @@
-//! Every bound of the RESP door, by name.
+//! The limits of the RESP frontend.
 
 use core::time::Duration;
 
@@ -8,8 +8,8 @@ use resp::Limits;
 /// Bytes that one read asks for at least.
 pub(super) const READ_BYTES: usize = 16 << 10;
 
-/// Bytes that one read asks for at most, a large argument excepted. A client that sends more than is
-/// asked for is asked for more: what arrives together runs together, in one round of the disks.
+/// Bytes that one read asks for at most, a large argument excepted. A client that sends more than
+/// is asked for is asked for more: what arrives together runs together, in one round of the disks.
 pub(super) const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Bytes that one read asks for before authentication. This also bounds the error replies that an
@@ -20,8 +20,8 @@ pub(super) const UNAUTHENTICATED_READ_BYTES: usize = 1 << 10;
 /// client can't make the server reserve what it never sends.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
-/// Replies that gather before they are sent, a single large one excepted. A client that doesn't
-/// read its replies isn't read from either, so this bounds what it can make the server hold.
+/// Bytes of replies that are buffered, a single large one excepted. A client that does not read
+/// its replies gets backpressure, so this bounds its memory.
 pub(super) const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// Memory of an output buffer that an idle connection keeps.
@@ -67,6 +67,6 @@ pub(super) const REQUEST: Limits = Limits {
     arguments_max: 1 << 20,
     line_bytes_max: 64 << 10,
     request_bytes_max: 64 << 20,
-    // As much as Redis takes in one value: whoever comes from there gets an answer.
+    // As much as Redis takes in one value: its clients get an error, not a hangup.
     refused_bytes_max: 512 << 20,
 };

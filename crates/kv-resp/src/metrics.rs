@@ -2,21 +2,21 @@
 
 use kv_node::exposition::{Collector, Exposition};
 
-use super::session::Door;
+use super::session::Frontend;
 use super::stats::{BUCKETS, HistogramTotals};
 
-impl Collector for Door {
+impl Collector for Frontend {
     fn collect(&self, text: &mut Exposition) {
         collect(self, text);
     }
 }
 
-fn collect(door: &Door, text: &mut Exposition) {
-    let totals = door.totals();
-    let (connected, refused) = door.connections();
+fn collect(frontend: &Frontend, text: &mut Exposition) {
+    let totals = frontend.totals();
+    let (connected, refused) = frontend.connections();
     let name = "kontiki_resp_commands_total";
     text.head(name, "counter", "Commands of Redis clients by class.");
-    for (class, calls) in door.calls_by_class(&totals) {
+    for (class, calls) in frontend.calls_by_class(&totals) {
         text.sample(name, &format!("class=\"{class}\""), calls);
     }
     for (name, kind, help, value) in [

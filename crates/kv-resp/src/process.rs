@@ -1,9 +1,9 @@
-//! What this process uses of the machine, as the kernel counts it. Nothing where there is no `/proc`.
+//! The process's memory and CPU time, as the kernel counts them. Zero without `/proc`.
 
 use core::time::Duration;
 use std::fs;
 
-/// Units of processor time in `/proc`: the kernel promises programs 100 a second, whatever it does itself.
+/// Units of CPU time in `/proc`: always 100 a second, whatever the kernel uses internally.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Memory that the process occupies, in bytes.
@@ -31,14 +31,14 @@ impl Memory {
     }
 }
 
-/// Processor time of all threads.
+/// CPU time of all threads.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Processor {
+pub(super) struct CpuTime {
     pub(super) user: Duration,
     pub(super) system: Duration,
 }
 
-impl Processor {
+impl CpuTime {
     pub(super) fn read() -> Option<Self> {
         Self::parse(&fs::read_to_string("/proc/self/stat").ok()?)
     }
@@ -73,11 +73,11 @@ mod tests {
     #[test]
     fn processor_time_is_found_behind_any_name() {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 100 0 0 0 250 31 0 0 20 0 9 0 100 1 2";
-        let expected = Processor {
+        let expected = CpuTime {
             user: Duration::from_millis(2_500),
             system: Duration::from_millis(310),
         };
-        assert_eq!(Processor::parse(stat), Some(expected));
-        assert_eq!(Processor::parse("7 (kontiki) S 1"), None);
+        assert_eq!(CpuTime::parse(stat), Some(expected));
+        assert_eq!(CpuTime::parse("7 (kontiki) S 1"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Starting and stopping the door, and taking connections in.
+//! Starts and stops the frontend, and accepts connections.
 
 use core::future::poll_fn;
 use core::num::NonZeroUsize;
@@ -33,14 +33,14 @@ use super::commands::local_handlers;
 use super::connection::Connection;
 use super::denials::Denials;
 use super::scans::Scans;
-use super::session::Door;
+use super::session::Frontend;
 use super::stats::{Stats, Totals};
 use super::{limits, random};
 
-/// What a client hears that doesn't encrypt and has to.
+/// The reply to a plaintext client on a TLS port.
 const NOT_ENCRYPTED: &str = "-ERR this port speaks TLS only: redis-cli wants --tls\r\n";
 
-/// What can be chosen about the door.
+/// The frontend's settings.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Where to listen, `host:port`; port 0 takes a free one. Default `127.0.0.1:6379`.
@@ -49,16 +49,17 @@ pub struct Options {
     pub reach: Reach,
     /// Clients at once; more are refused. `CONFIG SET maxclients` changes it. Default 10,000.
     pub clients_max: usize,
-    /// Threads that serve clients. Default: half of the processors, at least 1.
+    /// Threads that serve clients. Default: half of the CPUs, at least 1.
     pub threads: NonZeroUsize,
-    /// Whether clients begin as after `READONLY`: with reads that may be a little old. Default no.
+    /// Starts every connection as after `READONLY`, with bounded-staleness reads. Default false.
     pub read_only: bool,
-    /// How old reads may be after `READONLY`. Default 1 s.
+    /// The staleness bound of reads after `READONLY`. Default 1 s.
     pub max_staleness: Duration,
-    /// Whether clients for clusters hear who leads which slots, and `DBSIZE` and its like are of the groups that this
-    /// node leads, since such clients ask all. Default no: this node has everything.
+    /// Tells cluster clients which node leads which slots. Listings such as `DBSIZE` then cover
+    /// only the groups that this node leads, because such clients ask every node. Default false.
     pub shows_leaders: bool,
-    /// Whether a client hears `MOVED` when another node leads the slots of its keys. Default no: this node asks the other.
+    /// Replies `MOVED` if another node leads the slot of a key, instead of forwarding. Default
+    /// false.
     pub redirects: bool,
     /// Which pipelined commands keep their order across shards. Default: those that share a key.
     pub pipeline_order: Order,
@@ -66,12 +67,12 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        let processors = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let cpus = thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
             listen: "127.0.0.1:6379".to_owned(),
             reach: Reach::ThisMachine,
             clients_max: CLIENTS_MAX,
-            threads: NonZeroUsize::new(processors / 2).unwrap_or(NonZeroUsize::MIN),
+            threads: NonZeroUsize::new(cpus / 2).unwrap_or(NonZeroUsize::MIN),
             read_only: false,
             max_staleness: Duration::from_secs(1),
             shows_leaders: false,
@@ -81,10 +82,10 @@ impl Default for Options {
     }
 }
 
-/// Why the door could not be opened.
+/// The frontend could not start.
 #[derive(Debug, Error)]
 pub enum RespError {
-    /// The port can't be had.
+    /// The address cannot be bound.
     #[error("no port for Redis clients")]
     Listen(#[source] listen::Error),
     /// A thread or its runtime could not be made.
@@ -92,17 +93,17 @@ pub enum RespError {
     Thread(#[source] io::Error),
 }
 
-/// The open door. Dropping it closes it without waiting for anybody.
+/// A running frontend. Dropping it stops it without waiting for its clients.
 #[derive(Debug)]
 pub struct RespServer {
-    door: Arc<Door>,
+    frontend: Arc<Frontend>,
     local: SocketAddr,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl RespServer {
-    /// Opens the door of a node.
+    /// Starts the frontend of a node.
     ///
     /// # Errors
     ///
@@ -110,7 +111,7 @@ impl RespServer {
     pub fn start(handle: Handle, options: &Options) -> Result<Self, RespError> {
         let socket = listen::bind(&options.listen, options.reach).map_err(RespError::Listen)?;
         let local = socket.local_addr();
-        // A node has one such door; of several the first is told to others.
+        // If a node has several of these frontends, it advertises the first.
         handle.admission().announce_resp(local);
         let commands = CommandTable::new();
         let stats = Stats::new(options.threads.get(), commands.all().len());
@@ -122,7 +123,7 @@ impl RespServer {
             options.clients_max,
             handle.admission().connections().clone(),
         );
-        let door = Arc::new(Door {
+        let frontend = Arc::new(Frontend {
             handle,
             local_handlers: local_handlers(&commands),
             commands,
@@ -142,7 +143,7 @@ impl RespServer {
         });
         let (stop, stopping) = watch::channel(false);
         let mut server = Self {
-            door: Arc::clone(&door),
+            frontend: Arc::clone(&frontend),
             local,
             stop,
             threads: Vec::new(),
@@ -155,7 +156,7 @@ impl RespServer {
             let (sender, receiver) = mpsc::channel(limits::HANDOFF_MAX);
             senders.push(sender);
             let thread = Thread {
-                door: Arc::clone(&door),
+                frontend: Arc::clone(&frontend),
                 index,
                 load: Arc::clone(&load),
                 receiver,
@@ -163,7 +164,7 @@ impl RespServer {
             server.spawn(index, stopping.clone(), thread.run())?;
         }
         let acceptor = Acceptor {
-            door,
+            frontend,
             load,
             senders,
             reach: options.reach,
@@ -172,7 +173,7 @@ impl RespServer {
         Ok(server)
     }
 
-    /// Runs a future on a thread of its own until it ends or the door closes.
+    /// Runs a future on a thread of its own until it ends or the frontend stops.
     fn spawn(
         &mut self,
         index: usize,
@@ -200,17 +201,16 @@ impl RespServer {
         Ok(())
     }
 
-    /// Where the door is, with the port that the system chose.
+    /// The listening address, with the port that the system chose.
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Closes the door: nobody new comes in, pipelines under way are answered, then every
-    /// connection is closed.
+    /// Stops accepting, answers the pipelines in flight, and then closes every connection.
     pub async fn shutdown(self) {
-        self.door.clients.close();
-        self.door.clients.stop_all().await;
+        self.frontend.clients.close();
+        self.frontend.clients.stop_all().await;
         self.stop.send_replace(true);
         for thread in self.threads {
             // They end at once now; a panic was reported by the thread itself.
@@ -221,11 +221,11 @@ impl RespServer {
     /// The frontend's counters, for `/metrics`.
     #[must_use]
     pub fn metrics(&self) -> Arc<dyn Collector> {
-        Arc::<Door>::clone(&self.door)
+        Arc::<Frontend>::clone(&self.frontend)
     }
 }
 
-impl Door {
+impl Frontend {
     /// The counters added up.
     pub(crate) fn totals(&self) -> Totals {
         self.stats.totals()
@@ -242,24 +242,24 @@ impl Door {
     }
 }
 
-impl core::fmt::Debug for Door {
+impl core::fmt::Debug for Frontend {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.debug_struct("Door")
+        f.debug_struct("Frontend")
             .field("clients", &self.clients.len())
             .finish_non_exhaustive()
     }
 }
 
-/// Takes connections in.
+/// Accepts connections.
 struct Acceptor {
-    door: Arc<Door>,
+    frontend: Arc<Frontend>,
     /// Connections of each thread.
     load: Arc<[AtomicUsize]>,
     senders: Vec<mpsc::Sender<Arrival>>,
     reach: Reach,
 }
 
-/// A connection on its way to its thread.
+/// An accepted connection, sent to its thread.
 struct Arrival {
     stream: std::net::TcpStream,
     client: Arc<Client>,
@@ -270,17 +270,17 @@ impl Acceptor {
         let mut listener = match socket.listener() {
             Ok(listener) => listener,
             Err(error) => {
-                tracing::error!("the door for Redis clients can't be watched: {error}");
+                tracing::error!("the listener for Redis clients cannot be polled: {error}");
                 return;
             }
         };
-        let permissions = self.door.handle.admission().permissions();
+        let permissions = self.frontend.handle.admission().permissions();
         let mut users = permissions.watch();
         loop {
             tokio::select! {
                 arrived = listener.accept() => self.take(arrived.stream, arrived.peer).await,
-                // An error would mean that the node is gone, which keeps the rights.
-                Ok(()) = users.changed() => self.door.clients.expel(permissions),
+                // An error would mean that the node is gone, which owns the permissions.
+                Ok(()) = users.changed() => self.frontend.clients.expel(permissions),
             }
         }
     }
@@ -290,11 +290,11 @@ impl Acceptor {
         let Ok(local) = stream.local_addr() else {
             return;
         };
-        let permissions = self.door.handle.admission().permissions();
+        let permissions = self.frontend.handle.admission().permissions();
         let caller = permissions.anonymous(Place::of(peer, Some(local), self.reach));
-        let read_only = self.door.read_only;
-        let Some(client) = self.door.clients.enter(peer, local, read_only, caller) else {
-            if !self.door.clients.is_closed() {
+        let read_only = self.frontend.read_only;
+        let Some(client) = self.frontend.clients.enter(peer, local, read_only, caller) else {
+            if !self.frontend.clients.is_closed() {
                 tracing::info!("Redis client {peer} was refused: there are too many");
                 refuse(stream).await;
             }
@@ -314,7 +314,7 @@ impl Acceptor {
         };
         if !arrived {
             self.load[index].fetch_sub(1, Ordering::Relaxed);
-            self.door.clients.leave(id);
+            self.frontend.clients.leave(id);
         }
     }
 }
@@ -328,8 +328,8 @@ async fn refuse(mut stream: TcpStream) {
 }
 
 /// Lets a client in, unless it is told to end before.
-async fn greet(door: &Door, client: &Client, stream: TcpStream) -> io::Result<Stream> {
-    let mut greeting = pin!(door.entrance.greet(stream, client.peer));
+async fn greet(frontend: &Frontend, client: &Client, stream: TcpStream) -> io::Result<Stream> {
+    let mut greeting = pin!(frontend.entrance.greet(stream, client.peer));
     let stream = poll_fn(|context| {
         let greeted = greeting.as_mut().poll(context);
         if greeted.is_pending() && client.poll_stopped(context.waker()).is_ready() {
@@ -342,12 +342,12 @@ async fn greet(door: &Door, client: &Client, stream: TcpStream) -> io::Result<St
         client.server_name.get_or_init(|| name.into());
     } else if stream.is_encrypted() {
         // Node.js clients send no SNI unless told to, but do check the host they are sent to.
-        let host = door.handle.monitor().client_host(client.local.ip());
+        let host = frontend.handle.monitor().client_host(client.local.ip());
         client.server_name.get_or_init(|| host.into());
     }
     if let Some(identity) = stream.identity() {
         let mut caller = client.caller.lock();
-        let permissions = door.handle.admission().permissions();
+        let permissions = frontend.handle.admission().permissions();
         *caller = permissions.newcomer(caller.place(), Some(identity));
     }
     Ok(stream)
@@ -355,7 +355,7 @@ async fn greet(door: &Door, client: &Client, stream: TcpStream) -> io::Result<St
 
 /// Serves the connections of one thread.
 struct Thread {
-    door: Arc<Door>,
+    frontend: Arc<Frontend>,
     index: usize,
     load: Arc<[AtomicUsize]>,
     receiver: mpsc::Receiver<Arrival>,
@@ -370,18 +370,18 @@ impl Thread {
                 Err(error) => {
                     tracing::debug!("a Redis client left at once: {error}");
                     self.load[self.index].fetch_sub(1, Ordering::Relaxed);
-                    self.door.clients.leave(id);
+                    self.frontend.clients.leave(id);
                     continue;
                 }
             };
-            self.door.stats.thread(self.index).connections.add(1);
-            let door = Arc::clone(&self.door);
+            self.frontend.stats.thread(self.index).connections.add(1);
+            let frontend = Arc::clone(&self.frontend);
             let (load, index) = (Arc::clone(&self.load), self.index);
             tokio::spawn(async move {
-                let served = match greet(&door, &client, stream).await {
-                    Ok(stream) => Connection::new(door, client, index, stream).run().await,
+                let served = match greet(&frontend, &client, stream).await {
+                    Ok(stream) => Connection::new(frontend, client, index, stream).run().await,
                     Err(error) => {
-                        door.clients.leave(id);
+                        frontend.clients.leave(id);
                         Err(error)
                     }
                 };

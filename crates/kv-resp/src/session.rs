@@ -1,4 +1,4 @@
-//! What a command that isn't about data may see and change.
+//! The state that local commands can read and change.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use super::denials::Denials;
 use super::scans::Scans;
 use super::stats::Stats;
 
-/// What all connections of the door share.
-pub(crate) struct Door {
+/// The state that all connections share.
+pub(crate) struct Frontend {
     pub(super) handle: Handle,
     pub(super) commands: CommandTable,
     /// The function of each local command, at its index in the table.
@@ -29,7 +29,7 @@ pub(crate) struct Door {
     pub(super) started: Instant,
     /// Forty hexadecimal digits, new at every start.
     pub(super) run_id: String,
-    /// What was counted when somebody last asked: for operations per second.
+    /// The time and count of the last `INFO`, for operations per second.
     pub(super) sampled: Mutex<(Instant, u64)>,
     /// What a client begins with, and what `RESET` brings back.
     pub(super) read_only: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Door {
 
 /// One request's access to its connection.
 pub(super) struct Session<'a> {
-    pub(super) door: &'a Door,
+    pub(super) frontend: &'a Frontend,
     pub(super) client: &'a Arc<Client>,
     pub(super) protocol: &'a mut Protocol,
 }
@@ -66,7 +66,7 @@ impl Session<'_> {
         request: &Request<'_>,
         out: &mut Encoder<'_>,
     ) -> Result<Flow, CommandError> {
-        let handler = self.door.local_handlers[usize::from(command.index)];
+        let handler = self.frontend.local_handlers[usize::from(command.index)];
         let handler = handler.expect("a test checks that every local command has a function");
         let before = out.len();
         handler(self, request, out).inspect_err(|_| out.truncate(before))

@@ -1,7 +1,7 @@
-//! Counting what the door does, without a shared cache line on the way.
+//! The frontend's counters, without a shared cache line.
 //!
-//! Each thread of the door has its own counters and is the only one that writes them: a plain
-//! load and store instead of a locked addition. Whoever reads adds them up.
+//! Each thread has its own counters and is their only writer, so a plain load and store replace a
+//! locked addition. A reader sums them.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;

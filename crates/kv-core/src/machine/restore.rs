@@ -28,8 +28,8 @@ pub(super) struct Restoring {
     id: u64,
     /// When it is given up, unless another step comes.
     until_ms: u64,
-    /// When the backup was made and when the restore began, each by its own cluster's count: what was
-    /// left of a deadline at the one is left at the other.
+    /// When the backup was made and when the restore began, each by its own cluster's count: what
+    /// was left of a deadline at the one is left at the other.
     made_ms: u64,
     began_ms: u64,
     /// How much higher versions are than in the backup.
@@ -114,8 +114,8 @@ impl StateMachine {
         restoring.map(|restoring| restoring.until_ms)
     }
 
-    /// The restore whose records for this group have all come, and how many they are. What becomes of it is decided
-    /// elsewhere; until then nobody is to be told that there are no keys.
+    /// The restore whose records for this group have all come, and how many they are. What becomes
+    /// of it is decided elsewhere; until then nobody is to be told that there are no keys.
     #[must_use]
     pub fn sealed_restore(&self) -> Option<(u64, u64)> {
         let restoring = self.restoring.as_ref().filter(|it| it.is_sealed);

@@ -414,7 +414,8 @@ impl StateMachine {
         }
     }
 
-    /// Clears the slots that are served, if records of others are here. What is on its way is not this group's.
+    /// Clears the slots that are served, if records of others are here. What is on its way is not
+    /// this group's.
     fn clear_here<T: Table>(&mut self, table: &mut T) -> Result<Option<Reply>, T::Error> {
         let Some(shards) = &self.shards else {
             return Ok(None);

@@ -13,9 +13,10 @@ use crate::versions::Versions;
 impl StateMachine {
     /// For each of these groups, the home group first, the slots whose records count there.
     ///
-    /// Of a slot that was being handed over two groups have records, and more may have if they are as they were at different
-    /// moments. What counts is the latest hand-over: whoever serves the slot since then, or else whoever gave it, who has
-    /// everything until it drops it, which it does only when the other one has.
+    /// Of a slot that was being handed over two groups have records, and more may have if they are
+    /// as they were at different moments. What counts is the latest hand-over: whoever serves the
+    /// slot since then, or else whoever gave it, who has everything until it drops it, which it
+    /// does only when the other one has.
     #[must_use]
     pub fn divide(groups: &[&Self]) -> Vec<SlotSet> {
         let mut best = vec![(0, 0); usize::from(SLOT_COUNT)];
@@ -53,10 +54,11 @@ impl StateMachine {
         counted
     }
 
-    /// The state of a group that has everything which these have, the home group first; and what [`Self::divide`] says.
-    /// `None` if some slot is in none.
+    /// The state of a group that has everything which these have, the home group first; and what
+    /// [`Self::divide`] says. `None` if some slot is in none.
     ///
-    /// Records of the system that are about this cluster are left out, also where there is but one group.
+    /// Records of the system that are about this cluster are left out, also where there is but one
+    /// group.
     #[must_use]
     pub fn unite(groups: &[&Self]) -> Option<(Self, Vec<SlotSet>)> {
         let home = groups.first()?;

@@ -1,4 +1,4 @@
-//! `ACL`: users and what they may do. What changes users takes a while, and is in `connection::pass`.
+//! `ACL`: users and their permissions. Changes to users wait for a commit: see `connection::auth`.
 
 use accounts::commands::Categories;
 use kv_commands::arguments::{is, text};
@@ -9,7 +9,7 @@ use resp::{Encoder, Request, parse_i64};
 use super::help::write_help;
 use crate::connection::{allows, explain};
 use crate::error::CommandError;
-use crate::session::{Door, Flow, Handlers, Session};
+use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -33,7 +33,7 @@ fn cat(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         let quoted = text(&name[..name.len().min(QUOTED_BYTES_MAX)]);
         CommandError::new(format!("ERR Unknown category '{quoted}'"))
     })?;
-    let all = session.door.commands.all();
+    let all = session.frontend.commands.all();
     let is_in = |spec: &&&Spec| spec.categories().meet(category);
     let names: Vec<_> = all.iter().filter(is_in).map(|spec| spec.name).collect();
     out.array(names.len());
@@ -48,14 +48,14 @@ fn whoami(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
 }
 
 fn users(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let users = session.door.handle.admission().permissions().users();
+    let users = session.frontend.handle.admission().permissions().users();
     out.array(users.iter().len());
     users.iter().for_each(|known| out.bulk(&known.name));
     Ok(Flow::Continue)
 }
 
 fn list(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let users = session.door.handle.admission().permissions().users();
+    let users = session.frontend.handle.admission().permissions().users();
     out.array(users.iter().len());
     for known in users.iter() {
         out.bulk(&[b"user ", &*known.name, b" ", &known.user.describe()].concat());
@@ -64,7 +64,7 @@ fn list(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
 }
 
 fn getuser(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let users = session.door.handle.admission().permissions().users();
+    let users = session.frontend.handle.admission().permissions().users();
     let Some(known) = users.get(&request[2]) else {
         out.null();
         return Ok(Flow::Continue);
@@ -129,14 +129,14 @@ fn log(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         _ if request.len() > 3 => return Err(CommandError::wrong_arity("acl|log")),
         None => 10,
         Some(word) if is(word, "RESET") => {
-            session.door.denials.clear();
+            session.frontend.denials.clear();
             out.ok();
             return Ok(Flow::Continue);
         }
         Some(count) => parse_i64(count).ok_or(CommandError::NOT_AN_INTEGER)?,
     };
     let entries = session
-        .door
+        .frontend
         .denials
         .list(usize::try_from(count).unwrap_or(0));
     out.array(entries.len());
@@ -176,20 +176,20 @@ fn log(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
 }
 
 fn dryrun(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let door: &Door = session.door;
-    let users = door.handle.admission().permissions().users();
+    let frontend: &Frontend = session.frontend;
+    let users = frontend.handle.admission().permissions().users();
     let known: &Known = users
         .get(&request[2])
         .ok_or_else(|| CommandError::new(format!("ERR User '{}' not found", text(&request[2]))))?;
     let wanted = request.skip(3);
-    let Lookup::Known(command) = door.commands.lookup(&wanted) else {
+    let Lookup::Known(command) = frontend.commands.lookup(&wanted) else {
         let name = text(&wanted[0]);
         return Err(CommandError::new(format!("ERR Command '{name}' not found")));
     };
     if !command.spec.accepts(wanted.len()) {
         return Err(CommandError::wrong_arity(command.spec.name));
     }
-    match allows(door, known, command, &wanted) {
+    match allows(frontend, known, command, &wanted) {
         Ok(()) => out.ok(),
         Err(denied) => {
             let (why, _, object) = explain(known, command, &wanted, denied);

@@ -13,7 +13,7 @@ use super::help::write_help;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::limits::LABEL_BYTES_MAX;
-use crate::session::{Door, Flow, Handlers, Session};
+use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -75,13 +75,13 @@ fn setinfo(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 }
 
 /// The line of a client in `CLIENT LIST`.
-pub(crate) fn describe(door: &Door, client: &Client) -> String {
+pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let labels = client.labels.lock().clone();
     let age = Instant::now().saturating_duration_since(client.since);
     let idle = age
         .as_millis()
         .saturating_sub(u128::from(client.heard_ms.load(Ordering::Relaxed)));
-    let command = door
+    let command = frontend
         .commands
         .spec(client.last_command.load(Ordering::Relaxed))
         .map_or("NULL", |spec| spec.name);
@@ -126,11 +126,14 @@ pub(crate) fn describe(door: &Door, client: &Client) -> String {
 }
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.verbatim(*b"txt", describe(session.door, session.client).as_bytes());
+    out.verbatim(
+        *b"txt",
+        describe(session.frontend, session.client).as_bytes(),
+    );
     Ok(Flow::Continue)
 }
 
-/// The line of a client of another door.
+/// The line of a client of another frontend.
 fn describe_other(entry: &Entry) -> String {
     let address =
         |address: Option<SocketAddr>| address.map_or_else(String::new, |it| it.to_string());
@@ -178,7 +181,7 @@ impl Filter {
                 .is_none_or(|age| client.since.elapsed().as_secs() >= age)
     }
 
-    /// Whether a list has a client of another door.
+    /// Whether a list has a client of another frontend.
     fn takes_other(&self, id: u64) -> bool {
         !self.nobody && self.ids.as_ref().is_none_or(|ids| ids.contains(&id))
     }
@@ -215,13 +218,13 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
         }
         Some(_) => return Err(CommandError::SYNTAX),
     }
-    let clients = session.door.clients.list();
+    let clients = session.frontend.clients.list();
     let mut lines: String = clients
         .iter()
         .filter(|client| filter.takes(client))
-        .map(|client| describe(session.door, client))
+        .map(|client| describe(session.frontend, client))
         .collect();
-    let others = session.door.handle.admission().connections().list();
+    let others = session.frontend.handle.admission().connections().list();
     lines.extend(
         others
             .iter()
@@ -232,7 +235,7 @@ fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(Flow::Continue)
 }
 
-fn parse_kill(door: &Door, request: &Request<'_>) -> Result<Filter, CommandError> {
+fn parse_kill(frontend: &Frontend, request: &Request<'_>) -> Result<Filter, CommandError> {
     let mut filter = Filter {
         skip_me: true,
         ..Filter::default()
@@ -251,7 +254,7 @@ fn parse_kill(door: &Door, request: &Request<'_>) -> Result<Filter, CommandError
         } else if is(word, "LADDR") {
             filter.local = Some(text(value));
         } else if is(word, "USER") {
-            if door
+            if frontend
                 .handle
                 .admission()
                 .permissions()
@@ -287,10 +290,10 @@ fn kill(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
             ..Filter::default()
         }
     } else {
-        parse_kill(session.door, request)?
+        parse_kill(session.frontend, request)?
     };
     let (mut count, mut own) = (0, false);
-    for client in session.door.clients.list() {
+    for client in session.frontend.clients.list() {
         let is_own = client.id == session.client.id;
         if !filter.takes(&client) || (is_own && filter.skip_me) {
             continue;
@@ -372,7 +375,7 @@ fn reply(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     Err(CommandError::SYNTAX)
 }
 
-/// Nobody ever blocks here.
+/// No client ever blocks here.
 fn unblock(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     match request.get(3) {
         _ if request.len() > 4 => return Err(CommandError::SYNTAX),
@@ -403,7 +406,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "KILL <option> <value> [<option> <value> [...]]",
         "    Kill connections: ADDR, LADDR, TYPE, USER, SKIPME, ID, MAXAGE.",
         "LIST [TYPE <type> | ID <id> [...]]",
-        "    Return information about client connections, other doors' included.",
+        "    Return information about client connections, other frontends' included.",
         "NO-EVICT (ON|OFF)",
         "    Accepted without effect: clients are never evicted.",
         "NO-TOUCH (ON|OFF)",

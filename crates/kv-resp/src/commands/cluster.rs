@@ -1,6 +1,8 @@
-//! `CLUSTER`: this node looks like a cluster of one, which has every slot, or clients hear which node leads which.
+//! `CLUSTER`: this node looks like a cluster of one, which has every slot, or clients hear which
+//! node leads which.
 //!
-//! Whatever is sent to any node is executed, wherever its keys are: who knows of clusters only saves a way.
+//! Whatever is sent to any node is executed, wherever its keys are: who knows of clusters only
+//! saves a way.
 
 use kv_core::{SLOT_COUNT, hash_slot};
 use kv_node::node::HOME_GROUP;
@@ -17,30 +19,30 @@ type Done = Result<Flow, CommandError>;
 
 /// The node's name, forty hexadecimal digits that survive restarts.
 fn name(session: &Session<'_>) -> String {
-    name_of(session, session.door.handle.monitor().node_id())
+    name_of(session, session.frontend.handle.monitor().node_id())
 }
 
 pub(super) fn name_of(session: &Session<'_>, node: NodeId) -> String {
-    let cluster = session.door.handle.monitor().cluster_id();
+    let cluster = session.frontend.handle.monitor().cluster_id();
     format!("{cluster:024x}{:016x}", node.get())
 }
 
-/// What clients see of the cluster: unless they are to hear of the leaders, one node, the one that is asked, which has
-/// everything.
+/// What clients see of the cluster: unless they are to hear of the leaders, one node, the one that
+/// is asked, which has everything.
 fn seen(session: &Session<'_>) -> Topology {
-    let handle = &session.door.handle;
+    let handle = &session.frontend.handle;
     let own = handle.monitor().node_id();
     let shown = handle
         .monitor()
         .topology()
-        .filter(|_| session.door.shows_leaders);
+        .filter(|_| session.frontend.shows_leaders);
     let mut topology = shown.unwrap_or_else(|| Topology {
         number: handle.monitor().status().term.get(),
         places: Vec::new(),
         groups: [(HOME_GROUP, vec![own])].into(),
         runs: vec![(0, SLOT_COUNT - 1, HOME_GROUP)],
     });
-    // Whoever asks knows how to reach this node.
+    // The client knows how to reach this node.
     topology.places.retain(|place| place.node != own);
     topology.places.push(Place {
         node: own,
@@ -65,8 +67,8 @@ fn seen(session: &Session<'_>) -> Topology {
 }
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let status = session.door.handle.monitor().status();
-    let health = session.door.handle.monitor().health();
+    let status = session.frontend.handle.monitor().status();
+    let health = session.frontend.handle.monitor().health();
     let (short, unavailable) = (
         health.groups_under_replicated(),
         health.groups_unavailable(),
@@ -93,7 +95,7 @@ fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>
 }
 
 fn nodes(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let own = session.door.handle.monitor().node_id();
+    let own = session.frontend.handle.monitor().node_id();
     let seen = seen(session);
     let mut text = String::new();
     for place in &seen.places {
@@ -140,7 +142,7 @@ fn slots(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
 }
 
 fn shards(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let status = session.door.handle.monitor().status();
+    let status = session.frontend.handle.monitor().status();
     let offset = i64::try_from(status.applied.get()).unwrap_or(i64::MAX);
     let seen = seen(session);
     out.array(seen.groups.len());
@@ -222,10 +224,10 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Continue)
 }
 
-/// The leader's id, for tools: the other doors tell its address.
+/// The leader's id, for tools: the other frontends report its address.
 fn leader(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     match session
-        .door
+        .frontend
         .handle
         .monitor()
         .status()

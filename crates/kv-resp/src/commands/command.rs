@@ -78,7 +78,7 @@ fn write_key_spec(spec: &Spec, out: &mut Encoder<'_>) {
 }
 
 fn all(session: &Session<'_>, out: &mut Encoder<'_>) {
-    let top = session.door.commands.top();
+    let top = session.frontend.commands.top();
     out.array(top.len());
     for spec in top {
         write_entry(spec, out);
@@ -104,7 +104,7 @@ fn info(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     }
     out.array(request.len() - 2);
     for name in from(request, 2) {
-        match find(&session.door.commands, name) {
+        match find(&session.frontend.commands, name) {
             Some(spec) => write_entry(spec, out),
             None => out.null_array(),
         }
@@ -134,7 +134,7 @@ fn write_docs(spec: &Spec, out: &mut Encoder<'_>) {
 }
 
 fn docs(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let commands = &session.door.commands;
+    let commands = &session.frontend.commands;
     let specs: Vec<&Spec> = if request.len() == 2 {
         commands.top().to_vec()
     } else {
@@ -150,12 +150,12 @@ fn docs(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
 }
 
 fn count(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.count(session.door.commands.top().len());
+    out.count(session.frontend.commands.top().len());
     Ok(Flow::Continue)
 }
 
 fn list(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let commands = &session.door.commands;
+    let commands = &session.frontend.commands;
     let names: Vec<&str> = match request.len() {
         2 => commands.all().iter().map(|spec| spec.name).collect(),
         5 if is(&request[2], "FILTERBY") => {
@@ -196,7 +196,7 @@ fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
         [name, _token, command @ ..] if is(name, "kontiki.once") && !command.is_empty() => command,
         words => words,
     };
-    let commands = &session.door.commands;
+    let commands = &session.frontend.commands;
     let mut spec = commands
         .find(arguments[0])
         .map(|command| command.spec)

@@ -1,4 +1,4 @@
-//! `CONFIG`: the few parameters that clients and benchmarks look at.
+//! `CONFIG`: the few parameters that clients and benchmarks read.
 
 use kv_commands::arguments::{from, is, text};
 use kv_core::glob_match;
@@ -8,7 +8,7 @@ use resp::{Encoder, Request};
 
 use super::help::write_help;
 use crate::error::CommandError;
-use crate::session::{Door, Flow, Handlers, Session};
+use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
@@ -39,12 +39,12 @@ const FIXED: &[(&str, &str)] = &[
     ("timeout", "0"),
 ];
 
-fn parameters(door: &Door, local_port: u16) -> Vec<(&'static str, String)> {
+fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String)> {
     let mut parameters: Vec<(&str, String)> = FIXED
         .iter()
         .map(|&(name, value)| (name, value.to_owned()))
         .collect();
-    parameters.push((MAXCLIENTS, door.clients.limit().to_string()));
+    parameters.push((MAXCLIENTS, frontend.clients.limit().to_string()));
     parameters.push(("port", local_port.to_string()));
     parameters.push(("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()));
     parameters.push(("tcp-keepalive", KEEPALIVE.as_secs().to_string()));
@@ -54,7 +54,7 @@ fn parameters(door: &Door, local_port: u16) -> Vec<(&'static str, String)> {
 
 fn get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let patterns: Vec<Vec<u8>> = from(request, 2).map(<[u8]>::to_ascii_lowercase).collect();
-    let found: Vec<_> = parameters(session.door, session.client.local.port())
+    let found: Vec<_> = parameters(session.frontend, session.client.local.port())
         .into_iter()
         .filter(|(name, _)| {
             patterns
@@ -74,7 +74,7 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     if !request.len().is_multiple_of(2) {
         return Err(CommandError::wrong_arity("config|set"));
     }
-    let known = parameters(session.door, session.client.local.port());
+    let known = parameters(session.frontend, session.client.local.port());
     let mut limit = None;
     let mut words = from(request, 2);
     while let (Some(name), Some(value)) = (words.next(), words.next()) {
@@ -94,7 +94,7 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         }
     }
     if let Some(limit) = limit {
-        session.door.clients.set_limit(limit);
+        session.frontend.clients.set_limit(limit);
     }
     out.ok();
     Ok(Flow::Continue)
@@ -107,7 +107,7 @@ fn refused(name: &str, why: &str) -> CommandError {
 }
 
 fn resetstat(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    session.door.stats.reset();
+    session.frontend.stats.reset();
     out.ok();
     Ok(Flow::Continue)
 }

@@ -37,7 +37,7 @@ fn reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     session.client.resp3.store(false, Ordering::Relaxed);
     session.client.no_evict.store(false, Ordering::Relaxed);
     session.client.no_touch.store(false, Ordering::Relaxed);
-    let read_only = session.door.read_only;
+    let read_only = session.frontend.read_only;
     session.client.read_only.store(read_only, Ordering::Relaxed);
     let mut labels = session.client.labels.lock();
     *labels = Labels {

@@ -9,8 +9,8 @@ use kv_node::node::NodeStatus;
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
-use crate::process::{Memory, Processor};
-use crate::session::{Door, Flow, Handlers, Session};
+use crate::process::{CpuTime, Memory};
+use crate::session::{Flow, Frontend, Handlers, Session};
 
 /// Versions that are told to clients.
 pub(crate) mod version {
@@ -75,7 +75,7 @@ fn info(
         wanted.extend(DEFAULT.map(str::to_owned));
         wanted.push("kontiki".to_owned());
     }
-    let status = session.door.handle.monitor().status();
+    let status = session.frontend.handle.monitor().status();
     let mut text = Text(String::new());
     for name in DEFAULT.iter().chain(&EXTRA) {
         if wanted.iter().any(|wanted| wanted == name) {
@@ -87,14 +87,14 @@ fn info(
 }
 
 fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &mut Text) {
-    let door = session.door;
+    let frontend = session.frontend;
     match name {
-        "server" => server(door, session.client.local.port(), text),
+        "server" => server(frontend, session.client.local.port(), text),
         "clients" => {
             text.section("Clients");
-            text.line("connected_clients", door.clients.len());
+            text.line("connected_clients", frontend.clients.len());
             text.line("cluster_connections", 0);
-            text.line("maxclients", door.clients.limit());
+            text.line("maxclients", frontend.clients.limit());
             text.line("blocked_clients", 0);
             text.line("tracking_clients", 0);
         }
@@ -120,7 +120,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
             );
             text.line("aof_current_size", status.disk.wal_bytes);
         }
-        "stats" => stats(door, status, text),
+        "stats" => stats(frontend, status, text),
         "cpu" => cpu(text),
         "replication" => {
             text.section("Replication");
@@ -128,7 +128,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
             text.line("role", "master");
             text.line("connected_slaves", 0);
             text.line("master_failover_state", "no-failover");
-            text.line("master_replid", &door.run_id);
+            text.line("master_replid", &frontend.run_id);
             text.line("master_repl_offset", status.applied.get());
             text.line("second_repl_offset", -1);
             text.line("repl_backlog_active", 0);
@@ -145,12 +145,12 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
             }
         }
         "kontiki" => kontiki(status, text),
-        _ => commandstats(door, text),
+        _ => commandstats(frontend, text),
     }
 }
 
-fn server(door: &Door, port: u16, text: &mut Text) {
-    let uptime = door.started.elapsed().as_secs();
+fn server(frontend: &Frontend, port: u16, text: &mut Text) {
+    let uptime = frontend.started.elapsed().as_secs();
     text.section("Server");
     text.line("redis_version", version::REDIS);
     text.line("redis_git_sha1", "00000000");
@@ -161,7 +161,7 @@ fn server(door: &Door, port: u16, text: &mut Text) {
     text.line("arch_bits", usize::BITS);
     text.line("multiplexing_api", "tokio");
     text.line("process_id", process::id());
-    text.line("run_id", &door.run_id);
+    text.line("run_id", &frontend.run_id);
     text.line("tcp_port", port);
     text.line("uptime_in_seconds", uptime);
     text.line("uptime_in_days", uptime / 86_400);
@@ -199,26 +199,26 @@ fn human(bytes: u64) -> String {
 
 fn cpu(text: &mut Text) {
     text.section("CPU");
-    if let Some(Processor { user, system }) = Processor::read() {
+    if let Some(CpuTime { user, system }) = CpuTime::read() {
         text.line("used_cpu_sys", format_args!("{:.6}", system.as_secs_f64()));
         text.line("used_cpu_user", format_args!("{:.6}", user.as_secs_f64()));
     }
 }
 
-fn stats(door: &Door, status: &NodeStatus, text: &mut Text) {
-    let totals = door.stats.totals();
+fn stats(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
+    let totals = frontend.stats.totals();
     let now = Instant::now();
-    let (since, before) = core::mem::replace(&mut *door.sampled.lock(), (now, totals.commands));
+    let (since, before) = core::mem::replace(&mut *frontend.sampled.lock(), (now, totals.commands));
     let millis = now.duration_since(since).as_millis().max(1);
     let rate = u128::from(totals.commands.saturating_sub(before)) * 1_000 / millis;
     text.section("Stats");
     text.line("total_connections_received", totals.connections);
     text.line("total_commands_processed", totals.commands);
-    // Since somebody last asked.
+    // Since the last `INFO`.
     text.line("instantaneous_ops_per_sec", rate);
     text.line("total_net_input_bytes", totals.bytes_in);
     text.line("total_net_output_bytes", totals.bytes_out);
-    text.line("rejected_connections", door.clients.refused());
+    text.line("rejected_connections", frontend.clients.refused());
     text.line("expired_keys", status.data.expired_keys);
     text.line("evicted_keys", 0);
     text.line("keyspace_hits", totals.key_hits);
@@ -245,11 +245,11 @@ fn kontiki(status: &NodeStatus, text: &mut Text) {
     text.line("engine_bytes", status.disk.engine_bytes);
 }
 
-fn commandstats(door: &Door, text: &mut Text) {
+fn commandstats(frontend: &Frontend, text: &mut Text) {
     text.section("Commandstats");
-    let totals = door.stats.totals();
+    let totals = frontend.stats.totals();
     let counted = totals.calls.into_iter().zip(totals.spent);
-    for (spec, (calls, nanos)) in door.commands.all().iter().zip(counted) {
+    for (spec, (calls, nanos)) in frontend.commands.all().iter().zip(counted) {
         if calls > 0 {
             let each = nanos as f64 / 1e3 / calls as f64;
             text.push(format_args!(

@@ -1,4 +1,4 @@
-//! Slots on their way, for whoever moves them by the words of Valkey (`CLUSTER GETSLOTMIGRATIONS`) or of Redis
+//! The status of slot migrations, in the formats of Valkey (`CLUSTER GETSLOTMIGRATIONS`) and Redis
 //! (`CLUSTER MIGRATION STATUS`).
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ struct Way {
 }
 
 fn ways(session: &Session<'_>, configuration: &Configuration) -> Vec<Way> {
-    let departures = session.door.handle.monitor().departures(configuration);
+    let departures = session.frontend.handle.monitor().departures(configuration);
     let mut ways = BTreeMap::<_, Vec<u16>>::new();
     for slot in configuration.unsettled().iter() {
         let way = (configuration.holder(slot), configuration.wanted(slot));
@@ -49,7 +49,7 @@ fn ways(session: &Session<'_>, configuration: &Configuration) -> Vec<Way> {
 impl Way {
     /// Who leads the groups, and what this node has to do with it.
     fn ends(&self, session: &Session<'_>) -> (String, String, &'static str) {
-        let handle = &session.door.handle;
+        let handle = &session.frontend.handle;
         let leader = |group| handle.monitor().leader_of(group);
         let is_ours = leader(self.from) == Some(handle.monitor().node_id());
         let name = |group| name_of(session, leader(group).unwrap_or_default());
@@ -149,7 +149,7 @@ pub(super) fn slot_migrations(
     _request: &Request<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<Flow, CommandError> {
-    let known = session.door.handle.monitor().known_shards();
+    let known = session.frontend.handle.monitor().known_shards();
     let tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
         let ways = ways(session, &known.configuration).into_iter();
@@ -166,7 +166,7 @@ pub(crate) fn migration_status(
     request: &Request<'_>,
     out: &mut Encoder<'_>,
 ) {
-    let handle = &session.door.handle;
+    let handle = &session.frontend.handle;
     let known = handle.monitor().known_shards();
     let mut tasks = known.map_or_else(Vec::new, |known| {
         let name = task(known.configuration.number);
@@ -174,7 +174,7 @@ pub(crate) fn migration_status(
         ways.map(|way| way.in_redis_words(session, &name)).collect()
     });
     if tasks.is_empty() {
-        // Whoever asks for it by name wants to hear that it is over.
+        // A client that asks for it by name waits for its completion.
         let id = String::from_utf8_lossy(request.get(4).unwrap_or_default()).into_owned();
         let number = u64::from_str_radix(id.trim_start_matches('0'), 16);
         let moved = number

@@ -15,7 +15,7 @@ type Done = Result<Flow, CommandError>;
 
 /// The cluster's time of day, so that dates that are made from it mean the same to every node.
 fn time(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let since = session.door.handle.database().time_of_day();
+    let since = session.frontend.handle.database().time_of_day();
     out.array(2);
     out.bulk(since.as_secs().to_string().as_bytes());
     out.bulk(since.subsec_micros().to_string().as_bytes());
@@ -31,7 +31,7 @@ fn wait(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     if timeout < 0 {
         return Err(CommandError::fixed("ERR timeout is negative"));
     }
-    let status = session.door.handle.monitor().status();
+    let status = session.frontend.handle.monitor().status();
     let voters = status.members.iter().filter(|member| member.voter).count();
     out.count(voters / 2);
     Ok(Flow::Continue)
@@ -116,7 +116,7 @@ fn latency_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut En
         "HISTORY <event>",
         "LATEST",
         "RESET [<event> ...]",
-        "    Latencies are in the metrics of the HTTP door.",
+        "    Latencies are in the metrics of the HTTP frontend.",
     ];
     write_help(out, "LATENCY", &lines);
     Ok(Flow::Continue)

@@ -70,7 +70,7 @@ impl Connection {
     /// Adds the read that the input begins with to the batch, unless the batch must run first.
     pub(super) fn add_read(&mut self, command: Command, read: Read) -> Option<Next> {
         let is_remote = self.reads_remotely();
-        let database = self.door.handle.database();
+        let database = self.frontend.handle.database();
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Execute);
         };
@@ -130,13 +130,13 @@ impl Connection {
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else {
-            self.door
+            self.frontend
                 .handle
                 .database()
-                .execute_ordered(batch, self.door.order)
+                .execute_ordered(batch, self.frontend.order)
                 .await
         };
-        let stats = self.door.stats.thread(self.thread);
+        let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
         stats.writes.record(spent);
         // They ran together: each gets its share.
@@ -153,10 +153,10 @@ impl Connection {
     }
 
     fn answer(&mut self, replies: &[Reply]) {
-        let stats = self.door.stats.thread(self.thread);
+        let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
-        let now_ms = || self.door.handle.database().now_ms();
+        let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut replies = replies.iter();
         for pending in self.pending.drain(..) {
@@ -185,7 +185,7 @@ impl Connection {
 
     /// Answers a batch that failed. Its reads may still succeed from this node's view.
     async fn answer_failure(&mut self, failure: &CommandError) {
-        let database = self.door.handle.database();
+        let database = self.frontend.handle.database();
         let has_reads = self
             .pending
             .iter()
@@ -198,7 +198,7 @@ impl Connection {
         };
         let view = barrier.map(|()| database.view());
         let view = view.and_then(|view| view.has_all_slots().then_some(view).ok_or(no_leader));
-        let stats = self.door.stats.thread(self.thread);
+        let stats = self.frontend.stats.thread(self.thread);
         let mut decoder = Decoder::new(limits::REQUEST);
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || database.now_ms();

@@ -23,7 +23,7 @@ use super::watched::Watched;
 use super::{Connection, check, listing};
 use crate::error::{CommandError, FromNode as _};
 use crate::random;
-use crate::session::{Door, Session};
+use crate::session::{Frontend, Session};
 
 /// A transaction as commands of the state machine.
 #[derive(Default)]
@@ -60,25 +60,25 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(door: &Door, queue: &Queue) -> Self {
+    fn of(frontend: &Frontend, queue: &Queue) -> Self {
         let mut plan = Self::default();
         queue.for_each(|request| {
-            let part = plan.add(door, request);
+            let part = plan.add(frontend, request);
             plan.parts.push(part.unwrap_or_else(Part::Refused));
         });
         plan
     }
 
-    fn add(&mut self, door: &Door, request: &Request<'_>) -> Result<Part, CommandError> {
+    fn add(&mut self, frontend: &Frontend, request: &Request<'_>) -> Result<Part, CommandError> {
         // It was checked when it was queued.
-        let command = check(door, request).map_err(|_| CommandError::SYNTAX)?;
+        let command = check(frontend, request).map_err(|_| CommandError::SYNTAX)?;
         Ok(match command.spec.handler {
             Handler::Write(write) => {
                 self.writes = true;
                 Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
-                let placement = placement(door.handle.database());
+                let placement = placement(frontend.handle.database());
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
                 Part::Read(command, read, reads.len())
@@ -111,9 +111,9 @@ impl Connection {
         watched: &Watched,
         terms: &KeptTerms,
     ) -> Result<(), CommandError> {
-        let door = Arc::clone(&self.door);
-        let database = door.handle.database();
-        let plan = Plan::of(&door, queue);
+        let frontend = Arc::clone(&self.frontend);
+        let database = frontend.handle.database();
+        let plan = Plan::of(&frontend, queue);
         let writes = plan.writes || terms.has_fence();
         let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
@@ -134,7 +134,7 @@ impl Connection {
         let reply = if writes {
             let mut batch = Batch::new();
             terms.push(&transaction, &mut batch);
-            let batch = scope_tokens(&door.handle, self.pass.user(), batch);
+            let batch = scope_tokens(&frontend.handle, self.auth.user(), batch);
             let replies = database.execute(batch).await;
             replies.map_err(CommandError::of_execute)?.pop()
         } else {
@@ -162,8 +162,8 @@ impl Connection {
         plan: &Plan,
         watched: &Watched,
     ) -> Result<bool, CommandError> {
-        let door = Arc::clone(&self.door);
-        let database = door.handle.database();
+        let frontend = Arc::clone(&self.frontend);
+        let database = frontend.handle.database();
         // Any view after the barrier is linearizable. Under a lease this does not wait.
         let barrier = database.read_barrier().await;
         barrier.map_err(CommandError::of_read)?;
@@ -180,14 +180,14 @@ impl Connection {
     }
 
     fn write_replies(&mut self, queue: &Queue, plan: &Plan, mut results: Results<'_, '_>) {
-        let (door, user) = (&*self.door, self.pass.user());
+        let (frontend, user) = (&*self.frontend, self.auth.user());
         let mut out = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
-            door,
+            frontend,
             client: &self.client,
             protocol: &mut self.protocol,
         };
-        let now_ms = || door.handle.database().now_ms();
+        let now_ms = || frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let mut parts = plan.parts.iter();
         out.array(parts.len());
@@ -208,7 +208,7 @@ impl Connection {
                     }),
                 },
                 Some(Part::Listing(command, listing)) => {
-                    let permissions = door.handle.admission().permissions();
+                    let permissions = frontend.handle.admission().permissions();
                     let is_visible = permissions.listable(user, command.spec.name);
                     results.list(listing, &is_visible).map(|it| it.write(out))
                 }
@@ -225,7 +225,7 @@ impl Connection {
                 out.error(error.text());
             }
         });
-        door.stats.thread(self.thread).add_hits(context.hits);
+        frontend.stats.thread(self.thread).add_hits(context.hits);
     }
 }
 

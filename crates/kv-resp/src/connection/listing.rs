@@ -15,7 +15,7 @@ use resp::{Encoder, Protocol};
 use super::Connection;
 use crate::error::{CommandError, FromNode as _};
 use crate::random;
-use crate::session::Door;
+use crate::session::Frontend;
 
 /// A client's listing. It borrows nothing from the connection.
 struct Job {
@@ -42,14 +42,14 @@ impl Connection {
             tolerance: self.tolerance(),
         });
         let reply = match job {
-            Ok(job) => job.run(&self.door, self.pass.user()).await,
+            Ok(job) => job.run(&self.frontend, self.auth.user()).await,
             Err(error) => Err(error),
         };
         match reply {
             Ok(reply) => self.output.unsplit(reply),
             Err(error) => self.refuse(error),
         }
-        let (stats, now) = (self.door.stats.thread(self.thread), Instant::now());
+        let (stats, now) = (self.frontend.stats.thread(self.thread), Instant::now());
         stats.spend(command.index, now - began);
         stats.reads.record(now - self.arrived);
     }
@@ -57,15 +57,19 @@ impl Connection {
 
 impl Job {
     /// Returns the encoded reply.
-    async fn run(self, door: &Door, user: Option<&Known>) -> Result<BytesMut, CommandError> {
-        let (database, monitor) = (door.handle.database(), door.handle.monitor());
+    async fn run(
+        self,
+        frontend: &Frontend,
+        user: Option<&Known>,
+    ) -> Result<BytesMut, CommandError> {
+        let (database, monitor) = (frontend.handle.database(), frontend.handle.monitor());
         let is_sharded = database.is_sharded();
         // Cluster clients ask every node, so each lists only the slots that it leads.
-        let is_partial = is_sharded && door.shows_leaders;
+        let is_partial = is_sharded && frontend.shows_leaders;
         let cursor = self.listing.cursor().filter(|_| is_partial);
         let slots = match cursor {
             Some(0) => monitor.scanned_slots(),
-            Some(cursor) => door.scans.resume(cursor),
+            Some(cursor) => frontend.scans.resume(cursor),
             None if is_partial => monitor.led_slots(),
             None => SlotSet::all(),
         };
@@ -76,7 +80,7 @@ impl Job {
             Method::Any
         };
         let mut walk = self.listing.walk(slots, method, random::number());
-        let is_visible = door
+        let is_visible = frontend
             .handle
             .admission()
             .permissions()
@@ -89,7 +93,7 @@ impl Job {
                 cursor
             };
             if next != 0 {
-                door.scans.pause(next, &slots, Instant::now());
+                frontend.scans.pause(next, &slots, Instant::now());
             }
         }
         outcome?;

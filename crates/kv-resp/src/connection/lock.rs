@@ -25,8 +25,8 @@ struct Wanted {
 }
 
 impl Connection {
-    /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has gone meanwhile: its place
-    /// in the queue ends soon.
+    /// Runs the `KONTIKI.LOCK` that the input begins with. False if the client has gone meanwhile:
+    /// its place in the queue ends soon.
     pub(super) async fn take_lock(&mut self) -> io::Result<bool> {
         let wanted = match self.wanted_lock() {
             Ok(wanted) => wanted,
@@ -36,14 +36,14 @@ impl Connection {
             }
         };
         self.flush().await?;
-        let handle = self.door.handle.clone();
+        let handle = self.frontend.handle.clone();
         let Wanted {
             name,
             owner,
             ttl,
             wait,
         } = &wanted;
-        let caller = self.pass.caller();
+        let caller = self.auth.caller();
         let check = || check_permission(handle.admission().permissions(), caller.clone(), name);
         let mut taken = pin!(handle.database().acquire_lock_while(
             (name, owner),

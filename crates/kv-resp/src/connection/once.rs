@@ -1,5 +1,5 @@
-//! Commands on terms: `KONTIKI.ONCE token command ..` may be sent again when its outcome is unknown,
-//! `KONTIKI.FENCE lock token command ..` runs only while the lock is held. Both may stand before one command.
+//! Command prefixes. `KONTIKI.ONCE token command ..` adds an idempotency token, and
+//! `KONTIKI.FENCE lock token command ..` a fencing token. One command can have both.
 
 use kv_commands::arguments::{lock_name, unsigned};
 use kv_commands::{Command, Control, Handler};
@@ -8,11 +8,11 @@ use kv_node::accounts::scope_tokens;
 use kv_node::api::ANSWER_KEPT;
 use resp::Request;
 
-use super::pass::Pass;
+use super::auth::Auth;
 use super::{Connection, Next, Pending, Rejected, admit};
 use crate::error::CommandError;
 use crate::limits;
-use crate::session::Door;
+use crate::session::Frontend;
 
 /// On which terms a command runs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,8 +31,8 @@ pub(super) struct KeptTerms {
 impl<'a> Terms<'a> {
     /// Takes the terms off a request; the command behind them.
     fn take(
-        door: &Door,
-        pass: &Pass,
+        frontend: &Frontend,
+        auth: &Auth,
         request: &mut Request<'a>,
         first: Command,
     ) -> Result<(Self, Command), CommandError> {
@@ -56,7 +56,7 @@ impl<'a> Terms<'a> {
                 _ => return Ok((terms, command)),
             };
             *request = request.skip(arguments);
-            command = match admit(door, pass, request) {
+            command = match admit(frontend, auth, request) {
                 Ok(command) => command,
                 Err(Rejected::Error(error)) => return Err(error),
                 Err(Rejected::Denied(denial)) => return Err(denial.error),
@@ -65,8 +65,8 @@ impl<'a> Terms<'a> {
         }
     }
 
-    /// Adds the only command of `request` to a batch. The name is outside: a repeated request gets its
-    /// answer whatever became of the lock.
+    /// Adds the only command of `request` to a batch. The name is outside: a repeated request gets
+    /// its answer whatever became of the lock.
     fn push(self, request: &Batch, batch: &mut Batch) {
         let mut fenced = Batch::new();
         match self.fence {
@@ -127,7 +127,7 @@ impl Connection {
         let in_transaction = self.transaction.is_some();
         let refused = |text| Err(CommandError::fixed(text));
         let mut batch = Batch::new();
-        let result = match Terms::take(&self.door, &self.pass, &mut request, first) {
+        let result = match Terms::take(&self.frontend, &self.auth, &mut request, first) {
             Err(error) => Err(error),
             Ok((terms, command)) => match command.spec.handler {
                 Handler::Control(Control::Exec) if in_transaction => {
@@ -163,7 +163,7 @@ impl Connection {
         self.done += bytes;
         match result {
             Ok((command, shape)) => {
-                let batch = scope_tokens(&self.door.handle, self.pass.user(), batch);
+                let batch = scope_tokens(&self.frontend.handle, self.auth.user(), batch);
                 self.batch.append(&batch);
                 self.budget.add_write(command.spec.growth, bytes);
                 self.count(command);

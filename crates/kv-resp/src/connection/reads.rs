@@ -14,11 +14,11 @@ use kv_core::opcode::{Found, Records};
 use kv_node::node::{ReadError, Scope};
 use resp::{Encoder, Request};
 
-use super::pass::admit;
+use super::auth::admit;
 use super::{Connection, Next};
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
-use crate::session::Door;
+use crate::session::Frontend;
 
 /// A view of the storage engine, as the command layer reads it.
 pub(super) struct Applied<'a, 'v>(pub(super) &'a ReadView<'v>);
@@ -39,9 +39,9 @@ impl Records for Applied<'_, '_> {
 impl Connection {
     /// Answers reads at once if this node leads and its lease is running.
     pub(super) fn read_now(&mut self) -> Option<Next> {
-        let door = Arc::clone(&self.door);
-        let Some(guard) = door.handle.database().try_read() else {
-            return self.read_without_lease(&door);
+        let frontend = Arc::clone(&self.frontend);
+        let Some(guard) = frontend.handle.database().try_read() else {
+            return self.read_without_lease(&frontend);
         };
         let (done, written) = (self.done, self.output.len());
         self.run_reads(&Ok(&guard.view()), |_, _| true);
@@ -53,12 +53,12 @@ impl Connection {
         Some(Next::Barrier)
     }
 
-    fn read_without_lease(&mut self, door: &Door) -> Option<Next> {
+    fn read_without_lease(&mut self, frontend: &Frontend) -> Option<Next> {
         let Some(bound) = self.tolerance() else {
-            return self.read_inherited(door);
+            return self.read_inherited(frontend);
         };
         let (done, written) = (self.done, self.output.len());
-        let found = door.handle.database().read_within(bound, |view| {
+        let found = frontend.handle.database().read_within(bound, |view| {
             self.run_reads(&Ok(view), |_, _| true);
             Ok::<(), Infallible>(())
         });
@@ -72,14 +72,14 @@ impl Connection {
     /// How old the answers to this client's reads may be, if at all.
     pub(super) fn tolerance(&self) -> Option<Duration> {
         let read_only = self.client.read_only.load(Ordering::Relaxed);
-        read_only.then_some(self.door.max_staleness)
+        read_only.then_some(self.frontend.max_staleness)
     }
 
     /// Answers reads at once whose answer is settled, if this node was just elected; the next one
     /// has to wait.
     #[cold]
-    fn read_inherited(&mut self, door: &Door) -> Option<Next> {
-        let Some(guard) = door.handle.database().try_inherited() else {
+    fn read_inherited(&mut self, frontend: &Frontend) -> Option<Next> {
+        let Some(guard) = frontend.handle.database().try_inherited() else {
             return Some(Next::Barrier);
         };
         let (done, written) = (self.done, self.output.len());
@@ -104,15 +104,15 @@ impl Connection {
         self.decoder.restart();
     }
 
-    /// Waits for the right to read, and answers all reads that have arrived.
+    /// Waits for a read barrier, and answers all reads that have arrived.
     pub(super) async fn wait_to_read(&mut self) {
-        let door = Arc::clone(&self.door);
+        let frontend = Arc::clone(&self.frontend);
         let waited = match self.tolerance() {
-            Some(bound) => door.handle.database().wait_for_proof(bound).await,
-            None => door.handle.database().read_barrier().await,
+            Some(bound) => frontend.handle.database().wait_for_proof(bound).await,
+            None => frontend.handle.database().read_barrier().await,
         };
         match waited {
-            Ok(()) => self.run_reads(&Ok(&door.handle.database().view()), |_, _| true),
+            Ok(()) => self.run_reads(&Ok(&frontend.handle.database().view()), |_, _| true),
             // Its disk is full or stalled. Writes are forwarded and succeed, so reads must, too.
             Err(ReadError::Behind) => self.reads_at_leader = true,
             Err(error) => self.run_reads(&Err(CommandError::of_read(error)), |_, _| true),
@@ -130,9 +130,9 @@ impl Connection {
         if view.as_ref().is_ok_and(|view| !view.has_all_slots()) {
             return;
         }
-        let stats = self.door.stats.thread(self.thread);
+        let stats = self.frontend.stats.thread(self.thread);
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
-        let now_ms = || self.door.handle.database().now_ms();
+        let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
         let (mut last, mut since) = (None, Instant::now());
         for _ in 0..limits::READS_PER_VIEW_MAX {
@@ -150,7 +150,7 @@ impl Connection {
                 }
                 continue;
             }
-            let Ok(command) = admit(&self.door, &self.pass, &request) else {
+            let Ok(command) = admit(&self.frontend, &self.auth, &request) else {
                 break;
             };
             let Handler::Read(read) = command.spec.handler else {

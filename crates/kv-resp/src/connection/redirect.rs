@@ -1,6 +1,6 @@
-//! `MOVED`: clients for clusters hear where the keys of a command are, and learn it.
+//! `MOVED`: redirects cluster clients to the node that leads the slot of a key.
 //!
-//! `ASK` is never due: a slot is served by one group until, in one entry of the log, another one has all of it.
+//! `ASK` is never needed: a migrated slot changes its group in one log entry.
 
 use core::sync::atomic::Ordering;
 
@@ -9,43 +9,43 @@ use kv_core::hash_slot;
 use resp::Request;
 
 use super::Rejected;
-use super::pass::{Pass, admit};
+use super::auth::{Auth, admit};
 use crate::clients::Client;
 use crate::error::CommandError;
-use crate::session::Door;
+use crate::session::Frontend;
 
 /// As [`admit`], unless the client should go to another node.
 #[inline]
 pub(super) fn admit_here(
-    door: &Door,
+    frontend: &Frontend,
     client: &Client,
-    pass: &Pass,
+    auth: &Auth,
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
-    let command = admit(door, pass, request)?;
-    if !door.redirects {
+    let command = admit(frontend, auth, request)?;
+    if !frontend.redirects {
         return Ok(command);
     }
-    let moved = elsewhere(door, client, command, request).map(Rejected::Error);
+    let moved = elsewhere(frontend, client, command, request).map(Rejected::Error);
     moved.map_or(Ok(command), Err)
 }
 
-/// Where a client should go with a command, if that is another node. The first key counts: who serves it also asks for
-/// the others.
+/// The redirection for a command, if another node leads its first key. That node fetches the
+/// others.
 fn elsewhere(
-    door: &Door,
+    frontend: &Frontend,
     client: &Client,
     command: Command,
     request: &Request<'_>,
 ) -> Option<CommandError> {
     let spec = command.spec;
     let key = spec.keys.of(request).next()?;
-    // Who is content with old values may read them here.
+    // A client that accepts stale values can read them here.
     if spec.is_read() && client.read_only.load(Ordering::Relaxed) {
         return None;
     }
     let slot = hash_slot(key);
-    let place = door.handle.monitor().leader_elsewhere(slot)?;
+    let place = frontend.handle.monitor().leader_elsewhere(slot)?;
     let error = format!("MOVED {slot} {}:{}", place.host, place.port);
     Some(CommandError::new(error))
 }

@@ -1,7 +1,7 @@
-//! Moving slots with the words that people script it with: Valkey's `CLUSTER MIGRATESLOTS` and `CANCELSLOTMIGRATIONS`,
-//! Redis's `CLUSTER MIGRATION`.
+//! Slot migration by Valkey's `CLUSTER MIGRATESLOTS` and `CANCELSLOTMIGRATIONS`, and by Redis's
+//! `CLUSTER MIGRATION`.
 //!
-//! Both mean nodes; here groups have slots. So a node stands for a group that it leads.
+//! Those commands name nodes, but here groups own slots. A node stands for a group that it leads.
 
 use kv_commands::Control;
 use kv_commands::arguments::is;
@@ -17,8 +17,8 @@ use crate::commands::migrations::migration_status;
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Session;
 
-/// What is to happen.
-enum Wish {
+/// The requested change.
+enum Change {
     Move(Vec<(SlotSet, GroupId)>),
     Stay,
 }
@@ -35,7 +35,7 @@ impl Connection {
         }
         if control == Control::Migration && is(&request[2], "STATUS") {
             let session = Session {
-                door: &self.door,
+                frontend: &self.frontend,
                 client: &self.client,
                 protocol: &mut self.protocol,
             };
@@ -47,8 +47,8 @@ impl Connection {
         }
         let words: Vec<Vec<u8>> = request.iter().map(<[u8]>::to_vec).collect();
         self.done += request.consumed();
-        let result = match wish(&self.door.handle, control, &words) {
-            Ok(wish) => change(&self.door.handle, wish).await,
+        let result = match requested(&self.frontend.handle, control, &words) {
+            Ok(requested) => change(&self.frontend.handle, requested).await,
             Err(error) => Err(error),
         };
         let mut out = Encoder::new(&mut self.output, self.protocol);
@@ -68,16 +68,16 @@ pub(crate) fn task(number: u64) -> String {
     format!("{number:040x}")
 }
 
-fn wish(handle: &Handle, control: Control, words: &[Vec<u8>]) -> Result<Wish, CommandError> {
+fn requested(handle: &Handle, control: Control, words: &[Vec<u8>]) -> Result<Change, CommandError> {
     if control == Control::CancelMigrations {
-        return Ok(Wish::Stay);
+        return Ok(Change::Stay);
     }
     if control == Control::Migration {
         return match &words[2] {
-            word if is(word, "CANCEL") => Ok(Wish::Stay),
+            word if is(word, "CANCEL") => Ok(Change::Stay),
             word if is(word, "IMPORT") => {
                 let group = group_of(handle, handle.monitor().node_id())?;
-                Ok(Wish::Move(vec![(slots(&words[3..])?, group)]))
+                Ok(Change::Move(vec![(slots(&words[3..])?, group)]))
             }
             _ => Err(CommandError::SYNTAX),
         };
@@ -97,7 +97,7 @@ fn wish(handle: &Handle, control: Control, words: &[Vec<u8>]) -> Result<Wish, Co
         moves.push((slots(&rest[1..at])?, group));
         rest = &rest[at + 2..];
     }
-    Ok(Wish::Move(moves))
+    Ok(Change::Move(moves))
 }
 
 fn slots(words: &[Vec<u8>]) -> Result<SlotSet, CommandError> {
@@ -124,10 +124,10 @@ fn group_of(handle: &Handle, node: NodeId) -> Result<GroupId, CommandError> {
     })
 }
 
-async fn change(handle: &Handle, wish: Wish) -> Result<u64, CommandError> {
-    let change = |present: &Configuration| match &wish {
-        Wish::Stay => Ok(present.stay().unwrap_or_else(|| present.clone())),
-        Wish::Move(moves) => {
+async fn change(handle: &Handle, requested: Change) -> Result<u64, CommandError> {
+    let change = |present: &Configuration| match &requested {
+        Change::Stay => Ok(present.stay().unwrap_or_else(|| present.clone())),
+        Change::Move(moves) => {
             let mut next = present.clone();
             for (slots, group) in moves {
                 next = next.assign(slots, *group)?;

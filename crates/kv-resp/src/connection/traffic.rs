@@ -52,7 +52,7 @@ impl Connection {
         if self.stream.is_encrypted() {
             self.flush_encrypted().await?;
         }
-        self.door
+        self.frontend
             .stats
             .thread(self.thread)
             .bytes_out
@@ -136,12 +136,12 @@ impl Connection {
             bytes.clamp(limits::READ_BYTES, self.read_bytes)
         };
         self.arrived = Instant::now();
-        self.pass.arrived();
+        self.auth.arrived();
         let heard = self.arrived.duration_since(self.client.since).as_millis();
         self.client
             .heard_ms
             .store(u64::try_from(heard).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.door
+        self.frontend
             .stats
             .thread(self.thread)
             .bytes_in
@@ -155,7 +155,7 @@ impl Connection {
     /// Bytes that the next read asks for; `None` if the pending request needs authentication first.
     fn read_size(&self) -> Option<usize> {
         let missing = self.decoder.bytes_missing(&self.input);
-        if self.pass.user().is_some() {
+        if self.auth.user().is_some() {
             return Some(missing.clamp(self.read_bytes, limits::READ_AHEAD_BYTES_MAX));
         }
         let is_small = self.input.len() + missing <= UNAUTHENTICATED_REQUEST_BYTES_MAX;

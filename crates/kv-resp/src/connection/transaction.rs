@@ -128,7 +128,7 @@ impl Connection {
         let before = self.output.len();
         let mut is_denied = false;
         queue.for_each(|request| {
-            let admitted = admit(&self.door, &self.pass, request);
+            let admitted = admit(&self.frontend, &self.auth, request);
             is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
         });
         let result = if is_denied {

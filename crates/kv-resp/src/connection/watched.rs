@@ -69,12 +69,12 @@ fn watchable<'a>(request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> {
 impl Connection {
     /// Runs the `WATCH` that the input begins with.
     pub(super) async fn watch(&mut self) {
-        // Should the view be older than the last write after all, the transaction fails for nothing: it
-        // compares in the log, and no version comes twice.
-        let result = if self.door.handle.database().is_sharded() {
+        // Should the view be older than the last write after all, the transaction fails for
+        // nothing: it compares in the log, and no version comes twice.
+        let result = if self.frontend.handle.database().is_sharded() {
             self.ask_for_versions().await
         } else {
-            match self.door.handle.database().read_barrier().await {
+            match self.frontend.handle.database().read_barrier().await {
                 Ok(()) => self.note_versions(),
                 Err(error) => Err(CommandError::of_read(error)),
             }
@@ -90,7 +90,7 @@ impl Connection {
             return Ok(());
         };
         self.done += request.consumed();
-        let view = self.door.handle.database().view();
+        let view = self.frontend.handle.database().view();
         for key in watchable(&request) {
             self.watched.add(key, || version_of(&view, key))?;
         }
@@ -109,7 +109,7 @@ impl Connection {
             let with_value = false;
             looks.push(&Command::Look { key, with_value });
         }
-        let replies = self.door.handle.database().execute(looks).await;
+        let replies = self.frontend.handle.database().execute(looks).await;
         let replies = replies.map_err(CommandError::of_execute)?;
         for (key, reply) in keys.iter().zip(replies) {
             self.watched.add(key, || match reply {

@@ -15,7 +15,8 @@ use crate::shards::{Decision, Part, PartStep, reply_slot};
 use crate::table::Table;
 use crate::transaction::Transaction;
 
-/// A decision is kept until it is forgotten, or for so long: as long as a group may be without a majority.
+/// A decision is kept until it is forgotten, or for so long: as long as a group may be without a
+/// majority.
 const DECISION_KEPT_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 impl StateMachine {

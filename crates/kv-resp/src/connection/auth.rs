@@ -1,4 +1,4 @@
-//! What lets a client do things: who it is, and what that user may.
+//! Authentication and authorization of a connection.
 
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::{Connection, Next, Rejected, check};
 use crate::commands::{hello, hello_words};
 use crate::denials::Reason;
 use crate::error::{CommandError, FromNode as _};
-use crate::session::{Door, Session};
+use crate::session::{Frontend, Session};
 
-/// A client's rights, as far as they were looked at.
-pub(super) struct Pass {
+/// A client's user, and how current its permissions are.
+pub(super) struct Auth {
     caller: Caller,
-    /// Nothing has to be looked at.
-    is_free: bool,
+    /// The user is unrestricted, so no command needs a check.
+    is_unrestricted: bool,
     /// This node knows the users well enough to run what has arrived.
     is_proven: bool,
-    /// It doesn't, and can't find out: it may be cut off, and the client's rights gone.
-    is_blind: bool,
+    /// The node cannot confirm the users: it may be partitioned, and the permissions revoked.
+    is_unconfirmed: bool,
 }
 
 /// Why a command may not run, with what `ACL LOG` shows.
@@ -34,13 +34,13 @@ pub(super) struct Denial {
     reason: Option<(Reason, Vec<u8>)>,
 }
 
-impl Pass {
+impl Auth {
     pub(super) fn new(caller: Caller) -> Self {
         Self {
-            is_free: caller.is_unrestricted(),
+            is_unrestricted: caller.is_unrestricted(),
             caller,
             is_proven: false,
-            is_blind: false,
+            is_unconfirmed: false,
         }
     }
 
@@ -60,8 +60,8 @@ impl Pass {
     }
 
     /// Why a node that can't find out doesn't serve the client.
-    fn blindness(door: &Door) -> CommandError {
-        let reason = if door.handle.admission().permissions().are_unheard_of() {
+    fn unconfirmed_error(frontend: &Frontend) -> CommandError {
+        let reason = if frontend.handle.admission().permissions().are_unheard_of() {
             "CLUSTERDOWN this node has not been up to date since it started, so it can't know its users: try another one"
         } else {
             "CLUSTERDOWN this node can't make sure that your rights are still the same: try another one"
@@ -69,7 +69,12 @@ impl Pass {
         CommandError::fixed(reason)
     }
 
-    fn allows(&self, door: &Door, command: Command, request: &Request<'_>) -> Result<(), Denial> {
+    fn allows(
+        &self,
+        frontend: &Frontend,
+        command: Command,
+        request: &Request<'_>,
+    ) -> Result<(), Denial> {
         let spec = command.spec;
         if spec.flags.has(Flags::NO_AUTH) {
             return Ok(());
@@ -81,16 +86,16 @@ impl Pass {
         let Some(known) = self.caller.who() else {
             return Err(refuse("NOAUTH Authentication required."));
         };
-        if self.is_blind && !runs_without_proof(door, spec) {
+        if self.is_unconfirmed && !runs_without_proof(frontend, spec) {
             return Err(Denial {
-                error: Self::blindness(door),
+                error: Self::unconfirmed_error(frontend),
                 reason: None,
             });
         }
         if known.is_unrestricted() {
             return Ok(());
         }
-        allows(door, known, command, request).map_err(|denied| {
+        allows(frontend, known, command, request).map_err(|denied| {
             let (text, reason, object) = explain(known, command, request, denied);
             Denial {
                 error: CommandError::new(format!("NOPERM {text}")),
@@ -101,22 +106,22 @@ impl Pass {
 }
 
 /// Whether a command is served although this node cannot confirm that the user still exists.
-fn runs_without_proof(door: &Door, spec: &Spec) -> bool {
+fn runs_without_proof(frontend: &Frontend, spec: &Spec) -> bool {
     let is_in = |name| spec.categories().meet(Categories::of_names([name]));
     // A node that knows of no users stays open to `INFO` and `CONFIG` while it has no quorum.
     let is_harmless = is_in("connection") && !is_in("admin");
     matches!(spec.handler, Handler::Local)
-        && (is_harmless || door.handle.admission().permissions().are_unheard_of())
+        && (is_harmless || frontend.handle.admission().permissions().are_unheard_of())
 }
 
 /// Whether a user may run a command.
 pub(crate) fn allows(
-    door: &Door,
+    frontend: &Frontend,
     known: &Known,
     command: Command,
     request: &Request<'_>,
 ) -> Result<(), Denied> {
-    let catalogue = &door.handle.admission().permissions().catalogue;
+    let catalogue = &frontend.handle.admission().permissions().catalogue;
     let index = usize::from(command.index);
     let spec = command.spec;
     let by_options = spec.access_by_options(request);
@@ -163,40 +168,44 @@ pub(crate) fn explain(
 
 /// The command that a request names, if it can run and the client may run it.
 #[inline]
-pub(super) fn admit(door: &Door, pass: &Pass, request: &Request<'_>) -> Result<Command, Rejected> {
-    let command = check(door, request)?;
-    if !pass.is_free {
-        let allowed = pass.allows(door, command, request);
+pub(super) fn admit(
+    frontend: &Frontend,
+    auth: &Auth,
+    request: &Request<'_>,
+) -> Result<Command, Rejected> {
+    let command = check(frontend, request)?;
+    if !auth.is_unrestricted {
+        let allowed = auth.allows(frontend, command, request);
         allowed.map_err(|denial| Rejected::Denied(Box::new(denial)))?;
     }
     Ok(command)
 }
 
 impl Connection {
-    /// Looks whether the client's rights are still the same, and whether this node can know.
+    /// Checks that the client's permissions are current, as far as this node can know.
     #[inline]
-    pub(super) fn look_at_rights(&mut self) -> Option<Next> {
-        let permissions = self.door.handle.admission().permissions();
-        if permissions.is_present(&self.pass.caller)
-            && (self.pass.is_proven || !permissions.are_in_use())
+    pub(super) fn check_permissions(&mut self) -> Option<Next> {
+        let permissions = self.frontend.handle.admission().permissions();
+        if permissions.is_present(&self.auth.caller)
+            && (self.auth.is_proven || !permissions.are_in_use())
         {
             return None;
         }
-        self.renew_rights()
+        self.refresh_permissions()
     }
 
     #[cold]
-    fn renew_rights(&mut self) -> Option<Next> {
+    fn refresh_permissions(&mut self) -> Option<Next> {
         // What was accepted a moment ago runs first.
         if !self.pending.is_empty() {
             return None;
         }
-        let permissions = self.door.handle.admission().permissions();
-        let is_fresh = self.door.handle.admission().users_are_fresh_now();
-        if !permissions.is_present(&self.pass.caller) {
-            let was_known = self.pass.caller.who().is_some();
-            let is_known = permissions.refresh(&mut self.pass.caller);
-            self.let_in(None);
+        let permissions = self.frontend.handle.admission().permissions();
+        let is_fresh = self.frontend.handle.admission().users_are_fresh_now();
+        if !permissions.is_present(&self.auth.caller) {
+            let was_known = self.auth.caller.who().is_some();
+            let is_known = permissions.refresh(&mut self.auth.caller);
+            self.set_caller(None);
             if was_known && !is_known {
                 Encoder::new(&mut self.output, self.protocol)
                     .error("NOAUTH Authentication required.");
@@ -204,46 +213,51 @@ impl Connection {
             }
         }
         if is_fresh {
-            (self.pass.is_proven, self.pass.is_blind) = (true, false);
-            self.pass.is_free = self.pass.caller.is_unrestricted();
+            (self.auth.is_proven, self.auth.is_unconfirmed) = (true, false);
+            self.auth.is_unrestricted = self.auth.caller.is_unrestricted();
             return None;
         }
         Some(Next::Prove)
     }
 
     /// Makes sure that this node knows the users as they are.
-    pub(super) async fn prove_rights(&mut self) {
-        self.pass.is_blind = !self.door.handle.admission().users_are_fresh().await;
-        self.pass.is_proven = true;
-        self.pass.is_free = self.pass.caller.is_unrestricted() && !self.pass.is_blind;
+    pub(super) async fn confirm_users(&mut self) {
+        self.auth.is_unconfirmed = !self.frontend.handle.admission().users_are_fresh().await;
+        self.auth.is_proven = true;
+        self.auth.is_unrestricted = self.auth.caller.is_unrestricted() && !self.auth.is_unconfirmed;
     }
 
-    /// Takes the client for somebody from now on, or for whom it was with other rights.
-    fn let_in(&mut self, caller: Option<Caller>) {
+    /// Changes the connection's user, or applies its changed permissions.
+    fn set_caller(&mut self, caller: Option<Caller>) {
         if let Some(caller) = caller {
             // Changing the user, as `RESET` does, must not lift the refusal of a partitioned node.
-            self.pass = Pass {
-                is_blind: self.pass.is_blind,
-                ..Pass::new(caller)
+            self.auth = Auth {
+                is_unconfirmed: self.auth.is_unconfirmed,
+                ..Auth::new(caller)
             };
         }
-        self.pass.is_free = self.pass.caller.is_unrestricted() && !self.pass.is_blind;
-        *self.client.caller.lock() = self.pass.caller.clone();
+        self.auth.is_unrestricted = self.auth.caller.is_unrestricted() && !self.auth.is_unconfirmed;
+        *self.client.caller.lock() = self.auth.caller.clone();
     }
 
     /// Forgets who the client is.
     pub(super) fn forget_caller(&mut self) {
-        let place = self.pass.caller.place();
-        let anonymous = self.door.handle.admission().permissions().anonymous(place);
-        self.let_in(Some(anonymous));
+        let place = self.auth.caller.place();
+        let anonymous = self
+            .frontend
+            .handle
+            .admission()
+            .permissions()
+            .anonymous(place);
+        self.set_caller(Some(anonymous));
     }
 
     /// Answers a request that may not run.
     pub(super) fn deny(&mut self, denial: Denial) {
         if let Some((reason, object)) = denial.reason {
             let in_transaction = self.transaction.is_some();
-            let user = self.pass.caller.who().map_or(&[][..], |known| &known.name);
-            self.door
+            let user = self.auth.caller.who().map_or(&[][..], |known| &known.name);
+            self.frontend
                 .note_denial(&self.client, reason, object, user, in_transaction);
         }
         self.refuse(denial.error);
@@ -265,20 +279,20 @@ impl Connection {
     }
 
     /// Passwords are compared with what the node knows, so that must be current.
-    fn check_sight(&self) -> Result<(), CommandError> {
-        if self.pass.is_blind {
-            return Err(Pass::blindness(&self.door));
+    fn check_confirmed(&self) -> Result<(), CommandError> {
+        if self.auth.is_unconfirmed {
+            return Err(Auth::unconfirmed_error(&self.frontend));
         }
         Ok(())
     }
 
     async fn run_auth(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
-        self.check_sight()?;
-        let users = self.door.handle.admission().permissions().users();
+        self.check_confirmed()?;
+        let users = self.frontend.handle.admission().permissions().users();
         let (name, password) = match words {
             [_, password] => {
-                let anybody = users.get(kv_node::accounts::DEFAULT_USER);
-                if anybody.is_some_and(|known| known.user.needs_no_password) {
+                let default = users.get(kv_node::accounts::DEFAULT_USER);
+                if default.is_some_and(|known| known.user.needs_no_password) {
                     return Err(CommandError::fixed(
                         "ERR AUTH <password> called without any password configured for the default user. \
                          Are you sure your configuration is correct?",
@@ -297,19 +311,19 @@ impl Connection {
     async fn run_hello(&mut self, words: &[Vec<u8>]) -> Result<(), CommandError> {
         let hello_words = hello_words(words, self.protocol)?;
         if let Some((name, password)) = hello_words.credentials {
-            self.check_sight()?;
+            self.check_confirmed()?;
             self.authenticate(name, password).await?;
         }
-        if self.pass.caller.who().is_none() {
+        if self.auth.caller.who().is_none() {
             return Err(CommandError::fixed(
                 "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
-                 <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP \
+                 <proto> AUTH <user> <auth> option can be used to authenticate the client and select the RESP \
                  protocol version at the same time",
             ));
         }
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let mut session = Session {
-            door: &self.door,
+            frontend: &self.frontend,
             client: &self.client,
             protocol: &mut self.protocol,
         };
@@ -318,18 +332,18 @@ impl Connection {
     }
 
     async fn authenticate(&mut self, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
-        let door = Arc::clone(&self.door);
+        let frontend = Arc::clone(&self.frontend);
         let source = self.client.peer.ip().to_string();
-        let place = self.pass.caller.place();
-        let permissions = door.handle.admission().permissions();
+        let place = self.auth.caller.place();
+        let permissions = frontend.handle.admission().permissions();
         let signed_in = permissions.sign_in(place, &source, name, password).await;
         match signed_in {
             Ok(Some(caller)) => {
-                self.let_in(Some(caller));
+                self.set_caller(Some(caller));
                 Ok(())
             }
             Ok(None) => {
-                door.note_denial(&self.client, Reason::Auth, b"AUTH".to_vec(), name, false);
+                frontend.note_denial(&self.client, Reason::Auth, b"AUTH".to_vec(), name, false);
                 Err(CommandError::fixed(
                     "WRONGPASS invalid username-password pair or user is disabled.",
                 ))
@@ -344,7 +358,7 @@ impl Connection {
         let result = if self.transaction.is_some() {
             Err(NOT_IN_TRANSACTION)
         } else {
-            // Whoever changes its own password goes on.
+            // A client that changes its own password stays connected.
             self.client.is_changing.store(true, Ordering::Release);
             let changed = self.run_change(control, words).await;
             self.client.is_changing.store(false, Ordering::Release);
@@ -360,26 +374,26 @@ impl Connection {
         control: Control,
         mut words: Vec<Vec<u8>>,
     ) -> Result<(), CommandError> {
-        let door = Arc::clone(&self.door);
+        let frontend = Arc::clone(&self.frontend);
         if control == Control::DeleteUser {
             let names: Vec<&[u8]> = words[2..].iter().map(|name| &name[..]).collect();
-            let removed = users::remove(&door.handle, &names)
+            let removed = users::remove(&frontend.handle, &names)
                 .await
                 .map_err(|error| of_user(&error))?;
             Encoder::new(&mut self.output, self.protocol).count(removed);
             return Ok(());
         }
         let rules = words.split_off(3);
-        let changed = users::set(&door.handle, &words[2], rules, Scope::Either).await;
+        let changed = users::set(&frontend.handle, &words[2], rules, Scope::Either).await;
         let changed = changed.map_err(|error| of_user(&error))?;
         let is_own = self
-            .pass
+            .auth
             .caller
             .who()
             .is_some_and(|own| own.name == changed.name);
         if is_own {
-            self.pass.caller.knows(&changed);
-            self.let_in(None);
+            self.auth.caller.knows(&changed);
+            self.set_caller(None);
         }
         Encoder::new(&mut self.output, self.protocol).ok();
         Ok(())
