@@ -298,6 +298,7 @@ pub(super) const LAYERS: &[Layer] = &[
         ],
         tests_use: &[
             "expect-test",
+            "rcgen",
             "redis",
             "sim",
             "tempfile",
