@@ -44,5 +44,5 @@ pub use lead::{Configurer, Leader, configure, lead};
 pub use load::Loads;
 pub use places::Homes;
 pub use progress::{Journey, Progress};
-pub use router::{Order, Router, route, safe_to_retry};
+pub use router::{Order, Router, anchor, route, safe_to_retry};
 pub use sizing::{Sizing, Trend};

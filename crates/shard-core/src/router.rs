@@ -12,7 +12,7 @@ mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
+use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction};
 use stdx::GroupId;
 
 pub use self::plan::safe_to_retry;
@@ -83,6 +83,24 @@ pub async fn route<R: Router>(
         Some(Err(_)) | None => NOT_RUN,
     });
     Ok(replies.collect())
+}
+
+/// Makes a transaction's first key that of its first operation, whatever it compares.
+///
+/// The reply of an idempotent request is saved in the slot of its first key. After this, a retry
+/// finds it with other compares, or without the `WATCH` of its lost connection.
+pub fn anchor(command: &mut Command<'_>) {
+    match command {
+        Command::Fenced(fenced) => anchor(&mut fenced.command),
+        Command::Transaction(transaction) => {
+            let key = transaction.commands().find_map(Command::first_key);
+            let key = key.unwrap_or_default();
+            if transaction.first_key() != Some(key) {
+                transaction.compares.insert(0, Compare::anchor(key));
+            }
+        }
+        _ => {}
+    }
 }
 
 /// A command of the batch.

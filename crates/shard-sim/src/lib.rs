@@ -15,6 +15,7 @@
 //! | [`run_bank`] | move money between groups, and audit the total |
 //! | [`run_pipelines`] | send pipelines, and compare the replies with a sequential model |
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
+//! | [`run_model`] | send every data command in every way, and check each reply and each error |
 //!
 //! A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
 
@@ -27,6 +28,7 @@ mod coordinator;
 mod group;
 mod keyspace;
 mod leader;
+mod model;
 mod pipelines;
 mod scale;
 mod settings;
@@ -42,6 +44,7 @@ use kv_core::{Batch, Reply};
 use stdx::GroupId;
 
 pub use group::{REPLICAS, Reach, Server};
+pub use model::RoutingBug;
 pub use scale::Scale;
 pub use settings::{Network, Settings};
 pub use story::Story;
@@ -53,6 +56,9 @@ const WILD: Duration = Duration::from_secs(2);
 
 /// The same for a bank: a transaction takes many requests.
 const BANKING: Duration = Duration::from_secs(8);
+
+/// The same for [`run_model`], whose only writer waits for every reply.
+const MODEL_DURATION: Duration = Duration::from_secs(20);
 
 /// A mistake on purpose, which a run must find.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -221,6 +227,21 @@ pub fn run_keyspace(seed: u64, planted: Option<Planted>) -> Result<Summary, Stri
         story.add_client(keyspace::rename);
     }
     story.run(BANKING)?;
+    story.end()
+}
+
+/// The same with one client that sends all data commands, and others that contend for its keys.
+///
+/// # Errors
+///
+/// The first pipeline whose replies no sequential order explains, or another violated invariant.
+pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> {
+    let mut story = without_counters(seed, None);
+    story.add_client(|world| model::client(world, bug));
+    for _ in 0..2 {
+        story.add_client(model::contend);
+    }
+    story.run(MODEL_DURATION)?;
     story.end()
 }
 

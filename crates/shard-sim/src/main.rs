@@ -8,7 +8,7 @@
 
 use std::process::ExitCode;
 
-use shard_sim::{REPLICAS, Scale, Summary, run, run_bank, run_keyspace, run_pipelines};
+use shard_sim::{REPLICAS, Scale, Summary, run, run_bank, run_keyspace, run_model, run_pipelines};
 
 /// After so many runs that failed it ends.
 const FAILURES_MAX: u32 = 20;
@@ -44,6 +44,7 @@ fn main() -> Result<ExitCode, String> {
         let runs = [run, run_bank, run_pipelines, run_keyspace].into_iter();
         match runs
             .map(|run| run(seed, None))
+            .chain([run_model(seed, None)])
             .collect::<Result<Vec<_>, _>>()
         {
             Ok(all) => all.into_iter().for_each(|summary| sum += summary),

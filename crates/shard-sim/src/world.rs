@@ -175,12 +175,17 @@ impl World {
             ..self.settings
         };
         self.recoveries.clear();
-        for (group, batch) in core::mem::take(&mut self.late) {
-            self.arrive(group, &batch);
-        }
+        self.deliver_delayed();
         let ids: Vec<_> = self.groups.keys().copied().collect();
         for server in ids.into_iter().flat_map(servers_of) {
             self.set_reach(server, Reach::All);
+        }
+    }
+
+    /// Delivers all delayed requests now. Those for a group without a leader are lost.
+    pub(crate) fn deliver_delayed(&mut self) {
+        for (group, batch) in core::mem::take(&mut self.late) {
+            self.arrive(group, &batch);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Where the saved reply of an idempotent request is stored: under which name, and in which slot.
 
-use kv_core::{Batch, Command, Compare, Once, RequestName};
+use kv_core::{Batch, Command, Once, RequestName};
 use ring::digest::{Context, Digest, SHA256};
+use shard_core::anchor;
 
 use super::{DEFAULT_USER, Known};
 use crate::api::Handle;
@@ -58,19 +59,4 @@ fn hash(user: &[u8], name: RequestName<'_>) -> Digest {
     context.update(user);
     context.update(name.bytes);
     context.finish()
-}
-
-/// Makes the first key of a transaction that of its first operation, whatever it compares.
-fn anchor(command: &mut Command<'_>) {
-    match command {
-        Command::Fenced(fenced) => anchor(&mut fenced.command),
-        Command::Transaction(transaction) => {
-            let key = transaction.commands().find_map(Command::first_key);
-            let key = key.unwrap_or_default();
-            if transaction.first_key() != Some(key) {
-                transaction.compares.insert(0, Compare::anchor(key));
-            }
-        }
-        _ => {}
-    }
 }

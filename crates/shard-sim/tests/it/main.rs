@@ -7,6 +7,7 @@ mod clerks;
 mod controllers;
 mod failures;
 mod groups;
+mod model;
 mod routing;
 mod wild;
 
