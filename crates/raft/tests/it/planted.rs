@@ -58,35 +58,35 @@ const TRAPS: &[(&str, fn())] = &[
     ),
     (
         "trap_11_a_restarted_node_refuses_votes_for_as_long_as_it_could_have_promised",
-        traps::trap_11_a_restarted_node_refuses_votes_for_as_long_as_it_could_have_promised,
+        traps::leases::trap_11_a_restarted_node_refuses_votes_for_as_long_as_it_could_have_promised,
     ),
     (
         "trap_12_the_lease_counts_from_when_the_round_was_sent",
-        traps::trap_12_the_lease_counts_from_when_the_round_was_sent,
+        traps::leases::trap_12_the_lease_counts_from_when_the_round_was_sent,
     ),
     (
         "trap_13_a_transfer_voids_the_lease_before_it_tells_anybody",
-        traps::trap_13_a_transfer_voids_the_lease_before_it_tells_anybody,
+        traps::leases::trap_13_a_transfer_voids_the_lease_before_it_tells_anybody,
     ),
     (
         "trap_13_a_revoked_ticket_elects_nobody",
-        traps::trap_13_a_revoked_ticket_elects_nobody,
+        traps::leases::trap_13_a_revoked_ticket_elects_nobody,
     ),
     (
         "trap_13_a_request_to_campaign_from_the_past_is_ignored",
-        traps::trap_13_a_request_to_campaign_from_the_past_is_ignored,
+        traps::leases::trap_13_a_request_to_campaign_from_the_past_is_ignored,
     ),
     (
         "trap_13_a_removed_leader_hands_over_and_steps_down",
-        traps::trap_13_a_removed_leader_hands_over_and_steps_down,
+        traps::leases::trap_13_a_removed_leader_hands_over_and_steps_down,
     ),
     (
         "trap_14_of_three_leaders_in_quick_succession_one_has_a_lease",
-        traps::trap_14_of_three_leaders_in_quick_succession_one_has_a_lease,
+        traps::leases::trap_14_of_three_leaders_in_quick_succession_one_has_a_lease,
     ),
     (
         "trap_15_the_lease_is_as_short_as_the_followers_promise",
-        traps::trap_15_the_lease_is_as_short_as_the_followers_promise,
+        traps::leases::trap_15_the_lease_is_as_short_as_the_followers_promise,
     ),
     (
         "trap_17_a_leader_whose_disk_hangs_does_not_lead_on",
@@ -102,15 +102,15 @@ const TRAPS: &[(&str, fn())] = &[
     ),
     (
         "trap_19_a_snapshot_never_replaces_newer_state",
-        traps::trap_19_a_snapshot_never_replaces_newer_state,
+        traps::snapshots::trap_19_a_snapshot_never_replaces_newer_state,
     ),
     (
         "trap_19_an_installed_snapshot_replaces_log_and_members_at_once",
-        traps::trap_19_an_installed_snapshot_replaces_log_and_members_at_once,
+        traps::snapshots::trap_19_an_installed_snapshot_replaces_log_and_members_at_once,
     ),
     (
         "trap_19_a_damaged_piece_is_dropped",
-        traps::trap_19_a_damaged_piece_is_dropped,
+        traps::snapshots::trap_19_a_damaged_piece_is_dropped,
     ),
     (
         "trap_22_a_removed_node_disturbs_nobody",
