@@ -9,42 +9,41 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-/// Submissions of so many bytes are worth an entry of their own at once.
+/// A batch of this size is proposed without waiting.
 pub const GATHERED_BYTES_MAX: usize = 64 << 10;
 
-/// How long nobody may come before the rest is no longer waited for: half of what an entry takes,
-/// within these bounds.
+/// The idle gap that closes the window: half of an entry's latency, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_millis(1);
 
-/// An entry that takes up to so many times [`Config::entry_delay`] is waited for.
+/// Entries whose latency is at most this multiple of [`Config::entry_delay`] are waited for.
 ///
 /// [`Config::entry_delay`]: crate::Config::entry_delay
 const NEAR: u32 = 4;
 
-/// How long submissions may be held back.
+/// The timing of the batch window.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Patience {
-    /// How long an entry takes until it is applied, smoothed.
+pub(crate) struct WindowTiming {
+    /// The smoothed latency from proposing an entry to applying it.
     entry: Duration,
 }
 
-impl Patience {
-    /// An entry was applied so long after it was proposed.
+impl WindowTiming {
+    /// Records the latency of an entry.
     pub(crate) fn applied(&mut self, took: Duration) {
         self.entry = (self.entry * 7 + took) / 8;
     }
 
-    /// How long clients that were answered may take to ask again.
+    /// How long answered clients may take to send their next request.
     pub(crate) fn pause(self) -> Duration {
         (self.entry / 2).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
-    /// The longest wait, if `delay` is what is configured.
+    /// The longest wait, given the configured `delay`.
     ///
-    /// Where the other nodes are near, an entry takes hardly longer than its fsync. The next one would
-    /// only wait for the same disks, so it may as well gather until the first is applied, and its
-    /// clients are back. Where they are far away, several must be under way at once.
+    /// With nearby peers an entry takes hardly longer than its fsync. The next one would wait for
+    /// the same disks, so it may as well accumulate until the first is applied and its clients are
+    /// back. With distant peers, several entries must be in flight.
     pub(crate) fn wait_max(self, delay: Duration) -> Duration {
         if self.entry <= delay * NEAR {
             delay.max(self.entry * 2)
@@ -54,53 +53,53 @@ impl Patience {
     }
 }
 
-/// Submissions that are waited for after others were answered.
+/// An open batch window, waiting for the next requests of clients that were just answered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Comeback {
-    /// So many submissions would be all.
+pub(crate) struct BatchWindow {
+    /// The number of submissions that closes the window.
     count: usize,
-    /// How many were there at the last look.
+    /// The number at the last check.
     seen: usize,
     pause: Duration,
-    /// The next look: if nobody has come by then, nobody is waited for.
-    look: Instant,
+    /// The next check. The window closes if no submission has arrived by then.
+    check_at: Instant,
 }
 
-impl Comeback {
-    /// `answered` clients were answered while the submissions of `held` others were waiting.
+impl BatchWindow {
+    /// Opens a window after `answered` clients got replies while `held` submissions were queued.
     pub(crate) fn new(now: Instant, answered: usize, held: usize, pause: Duration) -> Self {
         Self {
             count: answered + held,
             seen: held,
             pause,
-            look: now.after(pause),
+            check_at: now.after(pause),
         }
     }
 
-    /// What is still to be waited for now that `held` submissions are there: nothing once all
-    /// have come, or nobody has for a while.
-    pub(crate) fn look(self, now: Instant, held: usize) -> Option<Self> {
+    /// The window now that `held` submissions are queued. `None` once all have arrived, or none has
+    /// for a while.
+    pub(crate) fn check(self, now: Instant, held: usize) -> Option<Self> {
         if held >= self.count {
             None
-        } else if now < self.look {
+        } else if now < self.check_at {
             Some(self)
         } else {
             (held > self.seen).then(|| Self {
                 seen: held,
-                look: now.after(self.pause),
+                check_at: now.after(self.pause),
                 ..self
             })
         }
     }
 
-    /// How many are missing beside the `held` ones.
+    /// The number of submissions still expected.
     pub(crate) const fn missing(&self, held: usize) -> usize {
         self.count.saturating_sub(held)
     }
 
-    /// When [`Self::look`] wants to be called.
-    pub(crate) const fn next_look(&self) -> Instant {
-        self.look
+    /// The time at which [`Self::check`] is due.
+    pub(crate) const fn next_check(&self) -> Instant {
+        self.check_at
     }
 }
 
@@ -111,32 +110,35 @@ mod tests {
     #[test]
     fn entries_are_waited_for_where_the_others_are_near() {
         let ms = Duration::from_millis;
-        let mut patience = Patience::default();
-        assert_eq!(patience.wait_max(ms(1)), ms(1));
+        let mut timing = WindowTiming::default();
+        assert_eq!(timing.wait_max(ms(1)), ms(1));
         for _ in 0..100 {
-            patience.applied(ms(3));
+            timing.applied(ms(3));
         }
-        let wait = patience.wait_max(ms(1));
+        let wait = timing.wait_max(ms(1));
         assert!(wait > ms(5) && wait <= ms(6), "{wait:?}");
-        assert_eq!(patience.wait_max(Duration::ZERO), Duration::ZERO);
+        assert_eq!(timing.wait_max(Duration::ZERO), Duration::ZERO);
         for _ in 0..100 {
-            patience.applied(ms(30));
+            timing.applied(ms(30));
         }
-        assert_eq!(patience.wait_max(ms(1)), ms(1));
+        assert_eq!(timing.wait_max(ms(1)), ms(1));
     }
 
     #[test]
-    fn whoever_comes_back_is_waited_for_until_nobody_comes() {
+    fn the_window_stays_open_while_submissions_arrive() {
         let start = Instant::from_nanos(1_000_000);
-        let comeback = Comeback::new(start, 3, 2, PAUSE_MAX);
-        assert_eq!(comeback.missing(2), 3);
+        let window = BatchWindow::new(start, 3, 2, PAUSE_MAX);
+        assert_eq!(window.missing(2), 3);
         let soon = start.after(PAUSE_MAX / 2);
-        assert!(comeback.look(soon, 2).is_some(), "not yet time to look");
+        assert!(window.check(soon, 2).is_some(), "not yet time to check");
         let first = start.after(PAUSE_MAX);
-        assert!(comeback.look(first, 2).is_none(), "nobody came");
-        let second = comeback.look(first, 3).expect("one came");
-        assert_eq!(second.next_look(), first.after(PAUSE_MAX));
-        assert!(second.look(second.next_look(), 3).is_none(), "no more came");
-        assert!(comeback.look(soon, 5).is_none(), "all are there");
+        assert!(window.check(first, 2).is_none(), "nobody came");
+        let second = window.check(first, 3).expect("one came");
+        assert_eq!(second.next_check(), first.after(PAUSE_MAX));
+        assert!(
+            second.check(second.next_check(), 3).is_none(),
+            "no more came"
+        );
+        assert!(window.check(soon, 5).is_none(), "all are there");
     }
 }

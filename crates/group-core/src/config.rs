@@ -2,25 +2,25 @@
 
 use core::time::Duration;
 
-/// What a [`crate::Group`] is told beside the configuration of its core.
+/// The settings of a [`crate::Group`], besides those of its Raft core.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// Submissions are packed into entries of up to so many bytes; a larger one goes alone.
+    /// The target size of an entry. A larger submission gets an entry of its own.
     pub entry_target: usize,
-    /// How long submissions may gather while an entry is under way.
+    /// The batch window while an entry is in flight.
     pub entry_delay: Duration,
-    /// How many submissions are held for a leader that can't take them yet.
+    /// The most submissions that are queued while the leader cannot propose.
     pub submissions_max: usize,
     /// The same in bytes.
     pub submissions_bytes_max: usize,
-    /// How long they are held for an old lease.
+    /// How long queued submissions wait for an old leader's lease to expire.
     pub leader_wait: Duration,
-    /// After so long the outcome of an entry that isn't applied is unknown.
+    /// The timeout after which an unapplied entry's outcome is reported as unknown.
     pub execute_timeout: Duration,
-    /// How long a voter in a more preferred zone must be fit before it gets the leadership.
+    /// How long a voter in a more preferred zone must be healthy before it gets the leadership.
     pub preference_patience: Duration,
-    /// Bytes of log that stay behind a checkpoint for followers that lag.
+    /// Bytes of log that are retained behind a checkpoint for lagging followers.
     pub log_keep: u64,
-    /// Applied bytes between two places where the log may be cut.
+    /// Applied bytes between two possible compaction points.
     pub mark_bytes: u64,
 }

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use stdx::Instant;
 
-/// What a node hears of that leader.
+/// A node's contact with that leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Contact {
     lost: Option<Instant>,
@@ -16,7 +16,8 @@ pub struct Contact {
 }
 
 impl Contact {
-    /// Notes whether a leader is known now; an election is over within the longest timeout. Tells whether that changes [`Self::is_cut_off`].
+    /// Records whether a leader is known. An election is assumed to end within the longest timeout.
+    /// Returns whether [`Self::is_cut_off`] has changed.
     pub fn look(&mut self, now: Instant, has_leader: bool, election_timeout: Duration) -> bool {
         self.lost = (!has_leader).then(|| self.lost.unwrap_or(now));
         let is_long = |lost| now.since(lost) >= election_timeout;
@@ -24,7 +25,8 @@ impl Contact {
         core::mem::replace(&mut self.is_cut_off, is_cut_off) != is_cut_off
     }
 
-    /// Whether none has been known for long. Where nobody leads, all nodes say so, and none is better than another.
+    /// Whether no leader has been known for long. If there is no leader at all, every node reports
+    /// this, so none is preferred.
     #[must_use]
     pub const fn is_cut_off(&self) -> bool {
         self.is_cut_off
@@ -36,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_election_cuts_nobody_off() {
+    fn an_election_is_no_partition() {
         let (mut contact, timeout) = (Contact::default(), Duration::from_secs(2));
         for (ms, has_leader, changes, is_cut_off) in [
             (0, false, false, false),

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use stdx::NodeId;
 use thiserror::Error;
 
-/// Why commands were not executed, or may not have been.
+/// A failure to execute commands. Only [`Self::Unknown`] leaves the outcome open.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ExecuteError {
-    /// Certainly not executed: nobody leads right now, or the leader can't be reached.
+    /// Not executed: there is no leader, or it is unreachable.
     #[error("no leader: try again")]
     NoLeader {
-        /// Who is thought to lead.
+        /// The presumed leader.
         leader: Option<NodeId>,
     },
-    /// Certainly not executed: too much is under way.
+    /// Not executed: too many writes are in flight.
     #[error("overloaded: too many writes are under way; try again later")]
     Overloaded,
-    /// Certainly not executed: it can never be.
+    /// Not executed: the commands exceed the size of an entry.
     #[error("{bytes} bytes of commands exceed the limit of {bytes_max}")]
     TooLarge {
         /// Encoded size of the commands.
@@ -26,10 +26,10 @@ pub enum ExecuteError {
         /// The limit.
         bytes_max: usize,
     },
-    /// Certainly not executed: the node is on its way out.
+    /// Not executed: the node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// Certainly not executed: the leader's disk is full.
+    /// Not executed: the leader's disk is full.
     #[error("the disk is full: writes are refused until there is space again")]
     DiskFull,
     /// The commands may have been executed, may be executed later, or never.
@@ -37,64 +37,64 @@ pub enum ExecuteError {
     Unknown,
 }
 
-/// Why a linearizable read can't be served. Nothing happened: try again.
+/// A failure to serve a read. It is safe to retry.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum ReadError {
-    /// Nobody leads right now, or the leader can't be reached.
+    /// There is no leader, or it is unreachable.
     #[error("no leader: try again")]
     NoLeader {
-        /// Who is thought to lead.
+        /// The presumed leader.
         leader: Option<NodeId>,
     },
-    /// Too many reads wait.
+    /// Too many reads are waiting.
     #[error("overloaded: too many reads wait; try again later")]
     Overloaded,
-    /// The node is on its way out.
+    /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// What this node has may be older than the read tolerates, and the leader can't be asked.
+    /// The node cannot prove the staleness bound, and the leader is unreachable.
     #[error(
         "this node can't prove that its data is at most {bound:?} old: it doesn't reach the leader, \
          or falls behind"
     )]
     TooOld {
-        /// How old it might have been.
+        /// The staleness bound.
         bound: Duration,
     },
-    /// This node's log can't be written, so it falls behind the others.
+    /// This node cannot write its log, so it lags behind the others.
     #[error(
         "this node can't follow the leader, because its disk is full or hangs: ask another one"
     )]
     Behind,
-    /// The confirmation did not come in time.
+    /// The leader did not confirm the read in time.
     #[error("timed out while waiting for the leader's confirmation: try again")]
     TimedOut,
 }
 
-/// Why a change of members or of the leader was not made.
+/// A failed membership change or leadership transfer.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum AdminError {
-    /// Only the leader can do it.
+    /// This node is not the leader.
     #[error("this node is not the leader{}", leader_hint(*leader, address.as_deref()))]
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
-        /// The address of its gRPC door, if known.
+        /// The leader's gRPC address, if known.
         address: Option<Arc<str>>,
     },
-    /// It makes no sense, or not now.
+    /// The request is invalid, or conflicts with another one.
     #[error("{reason}")]
     Refused {
-        /// Why.
+        /// The reason.
         reason: Box<str>,
     },
-    /// It did not happen in time; it may still.
+    /// The request timed out, and may still take effect.
     #[error("timed out; it may still happen: look at the status")]
     TimedOut,
-    /// The node is on its way out.
+    /// The node is shutting down.
     #[error("the node is shutting down")]
     ShuttingDown,
-    /// Leadership was lost on the way: it may have happened.
+    /// The node lost its leadership meanwhile; the request may have taken effect.
     #[error("the outcome is unknown: look at the status")]
     Unknown,
 }

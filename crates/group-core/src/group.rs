@@ -20,56 +20,57 @@ use stdx::{GroupId, Instant, LogIndex, NodeId};
 use self::admin::Change;
 use self::apply::Proposal;
 use self::disk::DiskWatch;
-use self::propose::Held;
-use self::publish::Known;
+use self::propose::Queued;
+use self::publish::LastPublished;
 use self::saturation::Saturation;
-use self::zones::Seeker;
+use self::zones::ZoneTransfer;
+use crate::batch_window::{BatchWindow, WindowTiming};
 use crate::config::Config;
 use crate::error::ReadError;
-use crate::gather::{Comeback, Patience};
 use crate::host::Host;
 
-/// One group at one node. The crate's first page has the order of calls.
+/// One replica of a Raft group. The crate documentation gives the order of calls.
 pub struct Group<H: Host> {
-    /// Which one.
+    /// The group's id.
     pub id: GroupId,
-    /// Its core, for messages, writes and snapshots.
+    /// The Raft core, for messages, log writes and snapshots.
     pub raft: Raft,
-    /// Its node.
+    /// The node that hosts the replica.
     pub host: H,
     config: Config,
-    known: Known,
+    known: LastPublished,
     proposals: Proposals<Proposal<H::Writer>>,
-    held: Held<H::Writer>,
-    /// Who is likely to submit something in a moment.
-    comeback: Option<Comeback>,
-    patience: Patience,
+    held: Queued<H::Writer>,
+    /// The open batch window, if any.
+    window: Option<BatchWindow>,
+    timing: WindowTiming,
     reads: BTreeMap<u64, Vec<H::Reader>>,
     last_token: u64,
     changes: Vec<Change<H::Changer>>,
     mover: Option<H::Mover>,
-    /// A hand-over is under way: nothing is proposed.
+    /// A leadership transfer is in progress, so nothing is proposed.
     transferring: bool,
-    /// Whether this node leads and its count is the cluster's time: nothing is stamped before.
+    /// Whether this node leads and drives cluster time. Until then, no entry is timestamped.
     keeps_time: bool,
     calendar_due: Instant,
-    /// The earliest expiry of any key, by the count of the cluster's time.
+    /// The earliest expiry of any key, in cluster time.
     expiry: Option<u64>,
     /// A tick that isn't applied yet.
     tick: Option<LogIndex>,
     tick_not_before: Instant,
     /// Bytes of all entries applied since the start.
     applied_bytes: u64,
-    /// Applied indexes and the bytes applied until then, every [`Config::mark_bytes`]: for cutting the log.
+    /// Applied indexes with the bytes applied until then, every [`Config::mark_bytes`]: the
+    /// possible compaction points.
     marks: VecDeque<(LogIndex, u64)>,
     payload: BytesMut,
     saturation: Option<Saturation>,
     disk_watch: DiskWatch,
-    seeker: Seeker,
+    zone_transfer: ZoneTransfer,
 }
 
 impl<H: Host> Group<H> {
-    /// A group whose host has applied what its core says.
+    /// Creates a replica. The host must have applied what the core reports as applied.
     pub fn new(id: GroupId, raft: Raft, config: Config, host: H) -> Self {
         let applied = raft.applied();
         Self {
@@ -78,11 +79,11 @@ impl<H: Host> Group<H> {
             expiry: host.next_deadline(),
             host,
             config,
-            known: Known::default(),
+            known: LastPublished::default(),
             proposals: Proposals::default(),
-            held: Held::new(),
-            comeback: None,
-            patience: Patience::default(),
+            held: Queued::new(),
+            window: None,
+            timing: WindowTiming::default(),
             reads: BTreeMap::new(),
             last_token: 0,
             changes: Vec::new(),
@@ -97,35 +98,36 @@ impl<H: Host> Group<H> {
             payload: BytesMut::new(),
             saturation: None,
             disk_watch: DiskWatch::default(),
-            seeker: Seeker::default(),
+            zone_transfer: ZoneTransfer::default(),
         }
     }
 
-    /// Does what is due. Calls at other times do no harm.
+    /// Fires the timers that are due. Spurious calls are harmless.
     pub fn on_time(&mut self, now: Instant) {
         if self.raft.poll_timeout().is_some_and(|due| due <= now) {
             self.raft.on_timeout(now);
         }
         self.proposals.give_up_while(|it| it.deadline <= now);
-        self.look_for_better(now);
+        self.check_zones(now);
         if self.saturation.is_some_and(|it| it.look_at <= now) {
-            self.look_for_room(|| now);
+            self.check_room(|| now);
         }
     }
 
-    /// All that has arrived was handed in: proposes what may go, or a tick.
+    /// Proposes the queued submissions that are ready, or a tick. Call it after all inputs of an
+    /// iteration.
     pub fn flush(&mut self, now: Instant) {
         self.release(now);
         self.propose_tick(now);
     }
 
-    /// Does what follows from the core's progress; tells whether the core may want something now. Without `pulses` the group
-    /// never dozes.
+    /// Reacts to the core's progress. Returns whether the core may have new output. Without
+    /// `pulses` (node heartbeats) the group never quiesces.
     pub fn settle(&mut self, now: Instant, pulses: Option<&mut Pulses>) -> bool {
         let mut busy = self.keep_time(now);
         busy |= self.release(now);
         busy |= self.watch_disk(now);
-        self.tell_unknown();
+        self.fail_unknown();
         if let Some(pulses) = pulses {
             if self.host.take_was_read() {
                 self.raft.stir(now);
@@ -135,7 +137,7 @@ impl<H: Host> Group<H> {
         busy
     }
 
-    /// The core's next event, after whoever waited for it was answered.
+    /// The core's next event, after any request that waited for it has been answered.
     pub fn poll_event(&mut self) -> Option<Event> {
         let event = self.raft.poll_event()?;
         match event {
@@ -165,35 +167,35 @@ impl<H: Host> Group<H> {
         Some(event)
     }
 
-    /// The end at this node: whoever still waits learns that the outcome is unknown. If the group goes on after all, what
-    /// it publishes is news.
+    /// Stops the replica: waiting requests get an unknown outcome. If the group continues after
+    /// all, its next publication counts as changed.
     pub fn end(&mut self) {
         self.proposals.give_up_while(|_| true);
-        self.tell_unknown();
+        self.fail_unknown();
         for (writer, batch) in self.held.take().submissions {
             self.host.give_back(writer, batch, None);
         }
         for (_, waiting) in core::mem::take(&mut self.reads) {
             self.answer_reads(waiting, Err(ReadError::ShuttingDown));
         }
-        self.known = Known::default();
+        self.known = LastPublished::default();
     }
 
-    /// When there may be something to do though nothing arrives.
+    /// The time of the next timer, if any.
     pub fn next_look(&self, now: Instant) -> Option<Instant> {
         let deadlines = [
             self.raft.poll_timeout(),
             self.proposals.oldest().map(|proposal| proposal.deadline),
             self.held.due,
             self.saturation.map(|saturation| saturation.look_at),
-            self.comeback.map(|comeback| comeback.next_look()),
+            self.window.map(|window| window.next_check()),
             self.next_tick(now),
-            self.next_look_at_calendar(),
+            self.next_calendar_check(),
         ];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Whether its leases are measured with the true time.
+    /// Whether its leases need a clock with bounded error.
     pub fn needs_true_time(&self) -> bool {
         !self.raft.dozes()
             && matches!(
@@ -202,7 +204,7 @@ impl<H: Host> Group<H> {
             )
     }
 
-    /// Whether a submission waits for its answer.
+    /// Whether a submission is waiting for its reply.
     pub fn has_proposals(&self) -> bool {
         self.proposals.oldest().is_some() || !self.held.submissions.is_empty()
     }
@@ -212,7 +214,7 @@ impl<H: Host> Group<H> {
         self.applied_bytes
     }
 
-    /// Whether this node leads, be it while it hands over.
+    /// Whether this node is the leader, even during a leadership transfer.
     pub fn is_leader(&self) -> bool {
         self.raft.role() == RoleKind::Leader
     }

@@ -9,54 +9,55 @@ use stdx::{Instant, NodeId};
 
 use crate::error::{AdminError, ExecuteError, ReadError};
 
-/// What became of a batch of commands.
+/// The result of a batch of commands.
 pub type Outcome = Result<Vec<Reply>, ExecuteError>;
 
-/// A group's node: the way to whoever waits, the state machine, the cluster's time, the disk.
+/// The node that hosts a replica: it delivers replies, and owns the state machine, cluster time and
+/// the disk.
 ///
-/// Answers take who waits by value, so nobody is answered twice.
+/// Reply handles are taken by value, so no request is answered twice.
 pub trait Host {
-    /// Who waits for the replies to a batch.
+    /// The reply handle of a batch.
     type Writer;
-    /// Who waits until a read is linearizable.
+    /// The reply handle of a linearizable read.
     type Reader;
-    /// Who waits for a change of members.
+    /// The reply handle of a membership change.
     type Changer;
-    /// Who waits for another leader.
+    /// The reply handle of a leadership transfer.
     type Mover;
-    /// Why the state machine can't go on.
+    /// A fatal error of the state machine.
     type Error;
 
-    /// Tells the outcome of a batch.
+    /// Delivers the outcome of a batch.
     fn answer(&mut self, writer: Self::Writer, outcome: Outcome);
 
-    /// Gives back commands that were certainly not executed: another node may take them.
+    /// Returns commands that were not executed, so that they can be sent to another node.
     fn give_back(&mut self, writer: Self::Writer, batch: Batch, leader: Option<NodeId>);
 
-    /// Tells whether the state machine may be read now.
+    /// Reports whether the state machine may be read now.
     fn answer_read(&mut self, reader: Self::Reader, result: Result<(), ReadError>);
 
-    /// Tells whether a change is committed.
+    /// Reports whether a membership change has committed.
     fn answer_change(&mut self, changer: Self::Changer, result: Result<(), AdminError>);
 
-    /// Tells who leads after a hand-over.
+    /// Reports the leader after a transfer.
     fn answer_transfer(&mut self, mover: Self::Mover, result: Result<NodeId, AdminError>);
 
-    /// Applies an entry; if somebody wants replies, there is one for each command.
+    /// Applies an entry. If `replies` is given, appends one per command.
     ///
     /// # Errors
     ///
-    /// When the state machine fails: that is the end of the group.
+    /// When the state machine fails, which stops the group.
     fn apply(&mut self, entry: &Entry, replies: Option<&mut Vec<Reply>>)
     -> Result<(), Self::Error>;
 
-    /// The earliest end of any key or lock, by the count of the cluster's time.
+    /// The earliest expiry of any key or lock, in cluster time.
     fn next_deadline(&self) -> Option<u64>;
 
-    /// The time of what is applied.
+    /// The cluster time of the applied state.
     fn applied_time(&self) -> ClusterTime;
 
-    /// How much data there is.
+    /// The size of the data.
     fn data_bytes(&self) -> u64;
 
     /// See [`kv_core::Timekeeper::now_ms`].
@@ -80,58 +81,58 @@ pub trait Host {
     /// See [`kv_core::Timekeeper::correction`].
     fn correction(&self, members: &Membership, applied: ClusterTime) -> Option<i64>;
 
-    /// Whether so many changes wait for the disk that there should be no more for now. It ends by itself.
+    /// Whether the state machine has too many unflushed changes to accept more. This is temporary.
     fn is_saturated(&self) -> bool;
 
-    /// Whether the disk has no room for writes.
+    /// Whether the disk is too full for writes.
     fn is_disk_full(&self) -> bool;
 
-    /// Says whether this node leads with a full disk because nobody has a better one.
+    /// Records whether this node leads with a full disk because no other voter has space.
     fn set_alone(&mut self, is_alone: bool);
 
-    /// Whether anybody began a read under the lease since this was last asked.
+    /// Whether a lease read has started since the last call.
     fn take_was_read(&mut self) -> bool;
 
-    /// Something for counters, logs and traces.
+    /// Reports an event for metrics, logs and traces.
     fn notice(&mut self, notice: Notice<'_>);
 }
 
-/// What a group did of its own accord. Nothing depends on anybody's looking at it.
+/// An event for observability. The host may ignore it.
 #[derive(Clone, Copy, Debug)]
 pub enum Notice<'a> {
-    /// Submissions were packed into this payload, which is about to be proposed.
+    /// Submissions were batched into this payload, which is about to be proposed.
     Packed(&'a Bytes),
-    /// The core took it.
+    /// The core has accepted the proposal.
     Proposed {
-        /// How many submissions it has.
+        /// The number of submissions.
         submissions: usize,
-        /// Their commands.
+        /// The number of their commands.
         commands: usize,
         /// Their bytes.
         bytes: usize,
     },
-    /// The cluster's time of day is put right.
+    /// The cluster's wall-clock time is being corrected.
     CalendarWrong {
-        /// How far it was ahead.
+        /// The amount by which it was ahead.
         ahead_ms: i64,
     },
-    /// Leadership is given away: this disk is much slower than the others'.
+    /// Leadership is transferred because this disk is much slower than the others'.
     SlowDisk,
-    /// Leadership is given away: this disk is full.
+    /// Leadership is transferred because this disk is full.
     FullDisk {
-        /// To whom.
+        /// The target.
         to: NodeId,
     },
-    /// Leadership is given away: this node [is cut off](crate::Contact).
+    /// Leadership is transferred because this node [is partitioned](crate::Contact).
     CutOff {
-        /// To whom.
+        /// The target.
         to: NodeId,
     },
-    /// Leadership is given to a voter in a more preferred zone.
+    /// Leadership is transferred to a voter in a more preferred zone.
     BetterZone {
-        /// To whom.
+        /// The target.
         to: NodeId,
-        /// Whether the hand-over began.
+        /// Whether the transfer has started.
         result: Result<(), TransferError>,
     },
 }

@@ -23,19 +23,19 @@
 //! * Log storage, networking and snapshots: the driver performs these for the core.
 //! * Frontend logic: nothing is forwarded or retried here.
 
+mod batch_window;
 mod config;
 mod contact;
 mod error;
-mod gather;
 mod group;
 mod host;
 mod limbo;
 mod slow_disk;
 
+pub use batch_window::GATHERED_BYTES_MAX;
 pub use config::Config;
 pub use contact::Contact;
 pub use error::{AdminError, ExecuteError, ReadError};
-pub use gather::GATHERED_BYTES_MAX;
 pub use group::Group;
 pub use group::publish::{Leadership, Publication};
 pub use host::{Host, Notice, Outcome};

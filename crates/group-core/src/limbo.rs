@@ -5,16 +5,16 @@ use kv_core::batch::take_payload_header;
 use kv_core::{Changes, Command, DecodeError};
 use raft::LimboIndex;
 
-/// Notes what an entry may change; returns its time.
+/// Indexes the keys that an entry may change, and returns its timestamp.
 ///
 /// # Errors
 ///
-/// When it is no entry of the database: it may change anything then.
+/// When the payload cannot be decoded. It may then change any key.
 pub fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, DecodeError> {
     let mut rest: &[u8] = payload;
     let stamp = take_payload_header(&mut rest)?.stamp;
     if stamp.calendar_ahead_ms.is_some() {
-        // Every deadline has another date then.
+        // A calendar correction changes the date of every deadline.
         limbo.add_everything();
     }
     while !rest.is_empty() && !limbo.holds_everything() {

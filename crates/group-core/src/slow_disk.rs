@@ -4,50 +4,48 @@ use core::time::Duration;
 
 use stdx::{Instant, LogIndex};
 
-/// A write that is durable sooner than this is never called slow: people don't notice, and a busy
-/// processor does as much.
+/// A faster write never counts as slow: users do not notice it, and CPU load can cause as much.
 const SLOW_MIN: Duration = Duration::from_millis(100);
 
-/// A write is slow if it took so many times as long as a majority of the others needed.
+/// A write is slow if it takes this many times as long as on a majority of the others.
 const SLOW_FACTOR: u32 = 4;
 
-/// So many slow writes, less those that were not, mean a slow disk.
+/// The disk is slow once slow writes outnumber fast ones by this many.
 const SLOW_WRITES_MAX: u32 = 20;
 
-/// Leadership is given away at most so often for this: the others may be no better tomorrow.
-const HAND_OVER_PERIOD: Duration = Duration::from_secs(30);
+/// The least time between two transfers for a slow disk: the others may be no faster.
+const TRANSFER_PERIOD: Duration = Duration::from_secs(30);
 
-/// For so long after that this node tells leaders that it is not fit to lead: a slow disk shows only
-/// under a leader's load.
+/// How long this node then reports itself unfit to lead: a slow disk shows only under a leader's
+/// load.
 const UNFIT_PERIOD: Duration = Duration::from_secs(300);
 
-/// A leader's own disk beside those of its followers.
+/// Compares a leader's disk with those of its followers.
 ///
-/// The leader compares how long a write took to be durable here with how long it took to be
-/// committed, if the others alone were enough for that. Their time includes the way there and back,
-/// so a disk that loses this race by far is certainly slower than those of a majority. Nothing has
-/// to be measured or sent for it, and where a slow disk costs nothing (all are slow, or this
-/// one is needed anyhow) nothing happens.
+/// The leader compares a write's local fsync latency with its commit latency, when the followers
+/// alone formed the quorum. Theirs includes the round trip, so a disk that loses by far is
+/// certainly slower than those of a majority. This needs no extra message, and does nothing where a
+/// slow disk costs nothing: when all are slow, or this one is needed for the quorum anyway.
 #[derive(Debug, Default)]
 pub(crate) struct SlowDisk {
     sample: Option<Sample>,
     slow_writes: u32,
-    /// No hand-over before this.
+    /// No transfer before this time.
     rests_until: Instant,
-    /// Others should lead until then.
+    /// This node is unfit to lead until then.
     unfit_until: Instant,
 }
 
-/// One write that is being watched.
+/// The write that is being timed.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     last: LogIndex,
     since: Instant,
-    /// How long it took the others.
+    /// Its latency on the followers.
     others: Option<Duration>,
 }
 
-/// How far a leader's log is.
+/// The positions of a leader's log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogProgress {
     pub(crate) last: LogIndex,
@@ -57,8 +55,8 @@ pub(crate) struct LogProgress {
 }
 
 impl SlowDisk {
-    /// Looks at a leader's log, whenever something changed. True if somebody else should lead.
-    pub(crate) fn look(&mut self, now: Instant, log: LogProgress) -> bool {
+    /// Observes the log after any change. Returns true if leadership should be transferred.
+    pub(crate) fn observe(&mut self, now: Instant, log: LogProgress) -> bool {
         if let Some(sample) = &mut self.sample {
             let took = now.since(sample.since);
             if log.committed >= sample.last {
@@ -80,7 +78,7 @@ impl SlowDisk {
         let give_away = self.slow_writes >= SLOW_WRITES_MAX && now >= self.rests_until;
         if give_away {
             self.slow_writes = 0;
-            self.rests_until = now.after(HAND_OVER_PERIOD);
+            self.rests_until = now.after(TRANSFER_PERIOD);
             self.unfit_until = now.after(UNFIT_PERIOD);
         }
         give_away
@@ -91,13 +89,14 @@ impl SlowDisk {
         now >= self.unfit_until
     }
 
-    /// This node doesn't lead: there is nothing to compare with.
+    /// Discards the sample: a follower has nothing to compare with.
     pub(crate) const fn forget(&mut self) {
         self.sample = None;
         self.slow_writes = 0;
     }
 
-    /// Between slow and fast nothing changes, so that a disk at the border isn't both in turns.
+    /// Latencies between slow and fast leave the score unchanged, so that a borderline disk does
+    /// not flap.
     fn judge(&mut self, own: Duration, others: Duration) {
         if own >= SLOW_MIN && own >= others * SLOW_FACTOR {
             self.slow_writes = (self.slow_writes + 1).min(SLOW_WRITES_MAX);
@@ -124,7 +123,7 @@ mod tests {
     }
 
     impl Writes {
-        /// One write; true if leadership is to be given away.
+        /// One write. Returns true if leadership should be transferred.
         fn write(&mut self, own: u64, others: u64) -> bool {
             let began = self.millis;
             let before = self.last;
@@ -140,7 +139,7 @@ mod tests {
                     // A majority without this node, or with it.
                     committed: done(others.min(own)),
                 };
-                give_away |= self.disk.look(at(began + passed), log);
+                give_away |= self.disk.observe(at(began + passed), log);
             }
             self.millis = began + own;
             give_away
@@ -155,7 +154,7 @@ mod tests {
     fn a_disk_that_is_slower_than_a_majority_by_far_gives_leadership_away() {
         let mut writes = Writes::default();
         assert_eq!(writes.writes_until_given_away(200, 10), Some(20));
-        // Nobody took it, or it came back: not again at once.
+        // The transfer failed, or leadership came back: it is not repeated at once.
         let again = writes.writes_until_given_away(200, 10);
         assert_eq!(again, Some(150), "after 30 s");
     }

@@ -1,7 +1,7 @@
-//! What must hold, one file per property.
+//! The safety checkers, one file per property.
 //!
-//! Each checker sees every node right after it handled an input: its core, its disk and
-//! what it put out. They use the world's omniscience where a real node could not.
+//! Each checker sees every node right after it handled an input: its core, its disk and its
+//! outputs. They use global knowledge that no real node has.
 
 mod election_safety;
 mod leader_completeness;
@@ -22,7 +22,7 @@ pub use membership::ChangeCheck;
 pub use reads::ReadCheck;
 pub use state_machine_safety::AppliedEntry;
 
-/// All nodes that run, with their cores; what a checker may look at.
+/// The running nodes, as a checker sees them.
 pub trait Nodes {
     /// A node that runs or is paused.
     fn node(&self, id: NodeId) -> Option<&RaftNode>;
@@ -31,15 +31,15 @@ pub trait Nodes {
 /// One node right after it handled an input.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
-    /// Which node.
+    /// The node's id.
     pub id: NodeId,
     /// Its driver and core.
     pub node: &'a RaftNode,
-    /// What it put out.
+    /// Its outputs.
     pub outputs: &'a Outputs,
 }
 
-/// The checkers that look after every step.
+/// The checkers that run after every step.
 #[derive(Debug, Default)]
 pub struct Checkers {
     election_safety: election_safety::ElectionSafety,
@@ -51,11 +51,11 @@ pub struct Checkers {
 }
 
 impl Checkers {
-    /// Looks at a node.
+    /// Checks a node.
     ///
     /// # Errors
     ///
-    /// The first property that doesn't hold.
+    /// The first violated property.
     pub fn observe(&mut self, seen: Seen<'_>, nodes: &impl Nodes) -> Result<(), Violation> {
         self.election_safety.observe(seen)?;
         self.log_matching.observe(seen)?;
@@ -65,8 +65,7 @@ impl Checkers {
         self.membership.observe(seen)
     }
 
-    /// A node's process ended: what was remembered of it for comparing ends too. Says
-    /// whether there was anything.
+    /// Discards the state kept for a node whose process has ended. Returns whether there was any.
     pub fn forget(&mut self, id: NodeId) -> bool {
         self.state_machine_safety.forget(id);
         self.replication.forget(id)

@@ -18,17 +18,17 @@ use crate::command::{self, Command};
 use crate::node::{Outputs, RaftNode, WriteEnd};
 use crate::options::Options;
 
-/// How long a client waits that only reads.
-const READER_PATIENCE: Duration = Duration::from_millis(40);
+/// The timeout of a read-only client.
+const READER_TIMEOUT: Duration = Duration::from_millis(40);
 
 type RaftWorld = World<RaftNode, Task>;
 
-/// Counts of what clients were told.
+/// The outcomes of clients' operations, counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Served {
     /// Writes answered.
     pub writes: u64,
-    /// Reads answered by a leader alone.
+    /// Reads served under a lease.
     pub lease_reads: u64,
     /// Reads answered by a new leader that had committed nothing yet.
     pub inherited_reads: u64,
@@ -36,7 +36,7 @@ pub struct Served {
     pub quorum_reads: u64,
     /// Operations without an answer.
     pub unknown: u64,
-    /// Operations that were refused or lost for sure.
+    /// Operations that certainly had no effect.
     pub refused: u64,
 }
 
@@ -77,7 +77,7 @@ struct Pending {
     operation: Operation,
     called: Instant,
     floor: LogIndex,
-    /// The newest write to this key that anybody was told of.
+    /// The newest acknowledged write to this key.
     key_floor: LogIndex,
 }
 
@@ -95,19 +95,19 @@ pub struct Clients {
     patience: Duration,
     history: History,
     reads: ReadCheck,
-    /// What became of each write for good.
+    /// The final outcome of each write.
     fates: BTreeMap<u64, &'static str>,
-    /// The last entry that was looked at for that.
+    /// The last entry that was checked for that.
     applied: LogIndex,
     served: Served,
 }
 
 impl Clients {
-    /// Clients that are about to begin.
+    /// Creates the clients.
     ///
     /// # Panics
     ///
-    /// On a machine whose memory can't hold a handful of clients.
+    /// When their number does not fit a `usize`.
     #[must_use]
     pub fn new(seed: u64, options: &Options) -> Self {
         let writers = usize::try_from(options.clients).expect("a handful of clients");
@@ -129,20 +129,20 @@ impl Clients {
         }
     }
 
-    /// Lets every client begin.
+    /// Starts all clients.
     pub fn begin(&mut self, world: &mut RaftWorld) {
         for client in 0..self.pending.len() {
             self.next(world, client);
         }
     }
 
-    /// What clients were told, in numbers.
+    /// The outcome counters.
     #[must_use]
     pub const fn served(&self) -> Served {
         self.served
     }
 
-    /// Everything that clients were told, once nobody waits any more.
+    /// Ends all pending operations, and returns the history.
     pub fn end(&mut self, world: &mut RaftWorld) -> &History {
         for client in 0..self.pending.len() {
             if let Some(pending) = self.pending[client].take() {
@@ -193,12 +193,11 @@ impl Clients {
         }
     }
 
-    /// What a node put out: answers.
+    /// Delivers the replies among a node's outputs.
     ///
     /// # Errors
     ///
-    /// When a read is answered from an old state, a refused write happens after all, or one gets the replies
-    /// of another.
+    /// When a read is stale, a refused write takes effect, or a write gets another's replies.
     pub fn hear(
         &mut self,
         world: &mut RaftWorld,
@@ -220,7 +219,7 @@ impl Clients {
         Ok(())
     }
 
-    /// A client has waited long enough.
+    /// Times out a client's operation.
     pub fn give_up(&mut self, world: &mut RaftWorld, client: usize, number: u64) {
         let slot = &mut self.pending[client];
         if let Some(pending) = slot.take_if(|pending| pending.number == number) {
@@ -278,7 +277,7 @@ impl Clients {
         }
     }
 
-    /// Looks at each entry once, wherever it is applied first.
+    /// Checks each entry once, where it is first applied.
     fn on_applied(&mut self, entry: &Entry) -> Result<(), Violation> {
         if let Payload::Data(data) = &entry.payload
             && entry.index > self.applied
@@ -337,7 +336,7 @@ impl Clients {
         let patience = if client < self.writers {
             self.patience
         } else {
-            self.patience.min(READER_PATIENCE)
+            self.patience.min(READER_TIMEOUT)
         };
         world.schedule(patience, Task::GiveUp(client, pending.number));
         self.pending[client] = Some(pending);
@@ -393,7 +392,7 @@ impl Clients {
             )
         });
         if pending.operation == Operation::Get && outcome == Outcome::Unknown {
-            // It changed nothing and told nobody anything.
+            // It had no effect and returned nothing.
             return;
         }
         let call = Call {

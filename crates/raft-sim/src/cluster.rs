@@ -22,37 +22,37 @@ pub enum Task {
     Fault(PlanStep),
     /// A fault ends.
     FaultEnd(FaultEnd),
-    /// A node that stopped itself is started again, as a supervisor does.
+    /// A node that stopped itself is restarted, as by a supervisor.
     Start(NodeId),
     /// A client may start its next operation.
     Client(usize),
-    /// A client has waited long enough for an operation.
+    /// A client's operation times out.
     GiveUp(usize, u64),
-    /// A user of the database goes on.
+    /// A user of the database takes its next step.
     User(usize, u64),
 }
 
-/// A node's name by its number from 0.
+/// The id of the node with this index, counted from 0.
 #[must_use]
 pub const fn node_id(number: u64) -> NodeId {
     NodeId::new(number + 1)
 }
 
-/// The world of a run and everything that watches it.
+/// A simulated world with its clients and checkers.
 #[derive(Debug)]
 pub struct Cluster {
     /// The world.
     pub world: World<RaftNode, Task>,
     /// The checkers.
     pub checkers: Checkers,
-    /// The clients and what they were told.
+    /// The clients and their history.
     pub clients: Clients,
     /// The users of the database.
     pub users: Users,
-    /// What happened so far.
+    /// The coverage counters.
     pub coverage: Coverage,
     options: Options,
-    /// Nodes whose disk rotted: they stay down.
+    /// Nodes with a corrupted disk. They stay down.
     rotten: Vec<NodeId>,
     faults_on: bool,
     violation: Option<Violation>,
@@ -131,11 +131,11 @@ impl Cluster {
         }
     }
 
-    /// Lets one thing happen; `None` when nothing is left before `until`.
+    /// Runs one event; `None` if there is none before `until`.
     ///
     /// # Errors
     ///
-    /// The first property that didn't hold.
+    /// The first violated property.
     pub fn step(&mut self, until: Instant) -> Result<Option<()>, Violation> {
         let step = self.world.step(until);
         match step {
@@ -152,18 +152,18 @@ impl Cluster {
         self.verdict().map(Some)
     }
 
-    /// Lets everything happen for a span.
+    /// Runs all events within a duration.
     ///
     /// # Errors
     ///
-    /// The first property that didn't hold.
+    /// The first violated property.
     pub fn run_for(&mut self, span: Duration) -> Result<(), Violation> {
         let until = self.world.now().after(span);
         while self.step(until)?.is_some() {}
         Ok(())
     }
 
-    /// Gives a node's process an input, and looks at what came of it.
+    /// Gives a node an input, and runs the checkers on the result.
     pub fn act<R>(
         &mut self,
         id: NodeId,
@@ -185,7 +185,7 @@ impl Cluster {
             .map(|(id, _)| id)
     }
 
-    /// A running node that believes that it leads, of the oldest term.
+    /// The running node that believes it leads the oldest term.
     #[must_use]
     pub fn stale_leader(&self) -> Option<NodeId> {
         let leaders = self.world.processes().filter(|&(id, node)| {
@@ -196,8 +196,8 @@ impl Cluster {
             .map(|(id, _)| id)
     }
 
-    /// Whom a client asks: most know the leader, some still talk to one that was replaced, and some to
-    /// any host. `luck` is below 10.
+    /// The node that a client contacts: mostly the leader, sometimes a deposed one, sometimes any
+    /// host. `luck` is a random number below 10.
     ///
     /// # Panics
     ///
@@ -213,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// What the run is made of.
+    /// The run's options.
     #[must_use]
     pub const fn options(&self) -> &Options {
         &self.options
@@ -225,8 +225,8 @@ impl Cluster {
         self.forget(id);
     }
 
-    /// Starts a node; one that refuses to is out for good, which is right only if its log
-    /// was made to rot, or until there is room on its disk.
+    /// Starts a node. It may refuse only if its log was corrupted, which is permanent, or while its
+    /// disk is full.
     pub fn start(&mut self, id: NodeId) {
         if self.world.liveness(id) != Liveness::Down {
             return;
@@ -234,7 +234,7 @@ impl Cluster {
         match self.world.start(id) {
             Ok(()) => self.observe(id),
             Err(_) if self.rotten.contains(&id) => {}
-            // It says so and ends; when the faults are over it is started again.
+            // It reports the error and exits; it is restarted once the faults are over.
             Err(_) if self.world.disk(id).is_some_and(|disk| disk.is_full()) => {}
             Err(reason) => {
                 let detail = format!("{id} doesn't start: {reason}");
@@ -243,8 +243,8 @@ impl Cluster {
         }
     }
 
-    /// Faults end: links are mended, disks have room, and whoever `stays_down` doesn't
-    /// choose runs.
+    /// Ends all faults: repairs links, frees disk space, and starts every node that `stays_down`
+    /// does not select.
     pub fn heal(&mut self, stays_down: impl Fn(NodeId) -> bool) {
         self.faults_on = false;
         self.world.network_mut().heal();
@@ -266,7 +266,7 @@ impl Cluster {
         }
     }
 
-    /// Machines that are lost for good.
+    /// The nodes that are permanently lost.
     #[must_use]
     pub fn rotten(&self) -> &[NodeId] {
         &self.rotten
@@ -277,16 +277,16 @@ impl Cluster {
         self.violation.get_or_insert(violation);
     }
 
-    /// The first violation, if any.
+    /// The result of the checkers.
     ///
     /// # Errors
     ///
-    /// That one.
+    /// The first violation.
     pub fn verdict(&self) -> Result<(), Violation> {
         self.violation.clone().map_or(Ok(()), Err)
     }
 
-    /// Looks at a node that may have changed.
+    /// Runs the checkers on a node that may have changed.
     pub fn observe(&mut self, id: NodeId) {
         if self.world.liveness(id) == Liveness::Down {
             self.forget(id);
@@ -364,7 +364,7 @@ impl Cluster {
         }
     }
 
-    /// Marks a machine as lost for good.
+    /// Marks a node as permanently lost.
     pub fn lose(&mut self, id: NodeId) {
         self.rotten.push(id);
     }

@@ -1,4 +1,4 @@
-//! What clients write, as commands of the database.
+//! Clients' writes, as commands of the database.
 
 use bytes::{Bytes, BytesMut};
 use kv_core::{AppendReturning, Batch, Condition, Put, Reply, ReplyError};
@@ -11,14 +11,14 @@ use crate::database;
 pub struct Command {
     /// Unique in a run.
     pub number: u64,
-    /// Which key.
+    /// The key.
     pub key: u8,
-    /// What to do.
+    /// The operation.
     pub operation: Operation,
 }
 
 impl Command {
-    /// The operation, and a look at a key that is its number: by that it is found in the log.
+    /// The operation, and a read of a key that encodes its number, by which it is found in the log.
     #[must_use]
     pub fn batch(&self) -> Batch {
         let key = &[self.key][..];
@@ -60,7 +60,7 @@ impl Command {
     }
 }
 
-/// What the replies to a [`Command::batch`] mean; `None` if they can't be those of this operation.
+/// Interprets the replies to a [`Command::batch`]; `None` if they do not fit this operation.
 pub(crate) fn outcome(operation: &Operation, replies: &[Reply]) -> Option<Outcome> {
     let [reply, Reply::Value(None)] = replies else {
         return None;

@@ -1,5 +1,4 @@
-//! What happened in a run: a simulation that never meets a snapshot proves nothing about
-//! snapshots.
+//! Coverage counters: a simulation that never meets a snapshot proves nothing about snapshots.
 
 use core::fmt;
 
@@ -7,37 +6,37 @@ use raft::{Event, RoleKind};
 
 use crate::node::Outputs;
 
-/// How often the interesting things happened.
+/// How often each notable event occurred.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Coverage {
     /// Leaders elected.
     pub elections: u64,
-    /// Logs cut because a leader's was another.
+    /// Logs truncated because they conflicted with a leader's.
     pub truncations: u64,
     /// Snapshots that replaced a follower's state.
     pub snapshots: u64,
     /// Snapshots that came from another member than the leader.
     pub pulled: u64,
-    /// Changes of members committed, as seen by each member.
+    /// Membership changes committed, counted once per member.
     pub changes: u64,
-    /// Transfers of leadership that ended, well or not.
+    /// Leadership transfers that ended, successfully or not.
     pub transfers: u64,
-    /// Disks that were noticed to stall.
+    /// Disk stalls that were detected.
     pub stalls: u64,
     /// New leaders that had to wait for an old lease.
     pub lease_waits: u64,
     /// Processes that ended: crashes, full disks, failed syncs.
     pub deaths: u64,
-    /// Leaders that began to doze.
+    /// Leaders that quiesced.
     pub dozes: u64,
     /// Entries with more than one submission.
     pub packed: u64,
-    /// Operators who were told that their change or hand-over is done.
+    /// Membership changes and leadership transfers that were acknowledged.
     pub done: u64,
 }
 
 impl Coverage {
-    /// Counts what a node put out.
+    /// Counts a node's outputs.
     pub fn hear(&mut self, outputs: &Outputs) {
         self.pulled += outputs.pulled;
         self.dozes += outputs.dozes;

@@ -1,12 +1,12 @@
-//! The database on a simulated node: the state machine that real nodes run, the simplest table, and the
-//! history that watches are told from.
+//! The database on a simulated node: the real state machine, an in-memory table, and the history
+//! that serves watches.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use kv_core::batch::take_payload_header;
 use kv_core::{History, MapTable, Planted, Recorded, Recording, Reply, StateMachine};
 use stdx::{ByteSize, LogIndex};
 
-/// So little that a watch that sleeps for a while finds changes gone.
+/// Small enough that a watch that pauses finds its changes gone.
 const HISTORY_MAX: ByteSize = ByteSize::kib(1);
 
 /// One replica.
@@ -41,7 +41,7 @@ impl Database {
         self.planted = planted;
     }
 
-    /// Applies an entry's payload, perhaps an empty one; the replies go to whoever wants them.
+    /// Applies an entry's payload, which may be empty. Replies are collected if wanted.
     pub(crate) fn apply(
         &mut self,
         index: LogIndex,
@@ -56,7 +56,7 @@ impl Database {
         self.machine
             .apply_entry(&mut table, payload, replies)
             .expect("what was proposed can be understood, and a map doesn't fail");
-        // A copy: what was recorded lies in a large piece of memory.
+        // Copy, because the recording is a slice of a large buffer.
         let changes = Bytes::copy_from_slice(&changes.take());
         self.history.note(index, changes, (false, false));
     }
@@ -72,7 +72,7 @@ impl Database {
         &self.machine
     }
 
-    /// What watches are told from.
+    /// The history that serves watches.
     #[must_use]
     pub const fn history(&self) -> &History {
         &self.history

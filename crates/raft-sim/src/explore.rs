@@ -1,15 +1,14 @@
-//! A bounded exhaustive exploration: three real cores, every order of what may happen next.
+//! A bounded model checker: three real cores, and every interleaving of their inputs.
 //!
-//! The simulator draws runs; here all runs of a small world are made, up to a number of steps
-//! from a state in which one node leads and serves. The model is the code: a core is cloned,
-//! given one input, and the result is looked at. States that were seen with as many steps left
-//! are not looked at again.
+//! The simulator samples runs; this enumerates all runs of a small world, up to a number of steps
+//! from a state in which one node leads and serves. The model is the code: a core is cloned, given
+//! one input, and checked. A state that was already seen with as many steps left is skipped.
 //!
-//! A step delivers one message, or everything between two nodes; lets a timer fire; lets time
-//! pass to the last moment at which somebody may serve; loses what is under way; stops and
-//! starts a node; asks for a write or a hand-over. Time passes only by such a step, so a node
-//! that isn't chosen is one that is slow. Clocks run at different rates, up to what the policy
-//! allows. After every step every node is asked to read every key.
+//! A step delivers one message, or all between two nodes; fires a timer; advances time to the last
+//! moment at which a node may serve; drops the messages in flight; restarts a node; or requests a
+//! write or a leadership transfer. Time passes only in such a step, so a node that is not chosen is
+//! a slow one. Clocks drift by up to what the policy allows. After every step, every key is read at
+//! every node.
 
 use core::fmt;
 use core::time::Duration;
@@ -27,23 +26,22 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 const NODES: usize = 3;
 const KEYS: u8 = 2;
 
-/// What is explored.
+/// The parameters of an exploration.
 #[derive(Clone, Debug)]
 pub struct ExploreOptions {
     /// The group's policy.
     pub policy: LeasePolicy,
-    /// The core's knobs; elections should be quicker than leases.
+    /// The core's settings. Elections should be faster than leases.
     pub config: Config,
-    /// How much faster than true each clock runs, in millionths.
+    /// The drift of each clock, in parts per million.
     pub rates_ppm: [i64; NODES],
-    /// Steps from the state in which one leads.
+    /// The most steps from the initial state.
     pub depth: usize,
-    /// How often a node may be stopped and started, what is under way be lost, leadership be
-    /// handed over, and a write be asked for.
+    /// The most restarts, message losses, leadership transfers and writes.
     pub budget: [u8; 4],
 }
 
-/// What was seen.
+/// The statistics of an exploration.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Exploration {
     /// States, each counted once.
@@ -80,7 +78,7 @@ struct Node {
     entries: Vec<Entry>,
     /// The index of the newest write to each key.
     keys: [u64; KEYS as usize],
-    /// Who waits for an entry.
+    /// The writes that wait for an entry.
     waiting: BTreeMap<LogIndex, (Term, u8)>,
     limbo: Option<(Inherited, LimboIndex)>,
     starts: u64,
@@ -94,7 +92,7 @@ struct World {
     links: [[VecDeque<Message>; NODES]; NODES],
     /// The newest write to each key that a client knows of, by its answer or by a read.
     known: [u64; KEYS as usize],
-    /// Left of [`ExploreOptions::budget`].
+    /// What is left of [`ExploreOptions::budget`].
     budget: [u8; 4],
 }
 
@@ -105,15 +103,15 @@ struct Explorer<'a> {
     counts: Exploration,
 }
 
-/// Explores.
+/// Explores all runs.
 ///
 /// # Errors
 ///
-/// The steps to a read that is older than what was known.
+/// The steps that lead to a stale read.
 ///
 /// # Panics
 ///
-/// When the cores don't elect the first node, or one contradicts itself.
+/// When the cores do not elect the first node, or an assertion in a core fails.
 pub fn explore(options: &ExploreOptions) -> Result<Exploration, String> {
     let mut world = World::new(options);
     world.begin(options);
@@ -185,7 +183,7 @@ impl World {
         world
     }
 
-    /// The first node leads, has a lease, and everybody has what is written.
+    /// The initial state: the first node leads with a lease, and all logs are equal.
     fn begin(&mut self, options: &ExploreOptions) {
         self.fire(options, 0);
         self.settle_all(options);
@@ -250,7 +248,7 @@ impl World {
         steps
     }
 
-    /// Takes a step; says whether it could.
+    /// Takes a step. Returns whether it was enabled.
     fn take(&mut self, options: &ExploreOptions, step: Step) -> bool {
         match step {
             Step::Deliver(from, to) => {
@@ -410,7 +408,7 @@ impl World {
         result
     }
 
-    /// Does what a core asks for: its disk is quick.
+    /// Performs a core's outputs, with an instant disk.
     fn pump(&mut self, options: &ExploreOptions, at: usize) {
         let local = self.local(options, at);
         let Self {
@@ -571,8 +569,7 @@ const fn id(at: usize) -> NodeId {
 }
 
 impl ExploreOptions {
-    /// A lease of one second, elections after a tenth of that, clocks at the edges of what is
-    /// allowed.
+    /// A lease of one second, elections after a tenth of that, and the largest allowed drift.
     #[must_use]
     pub fn new(policy: LeasePolicy, depth: usize) -> Self {
         let config = Config {

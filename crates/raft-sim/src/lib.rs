@@ -1,13 +1,13 @@
 //! A Raft group in the simulated world: cluster harness, safety and liveness checkers.
 //!
 //! * [`RaftNode`] is a simulated machine around the `Group` that real nodes run.
-//! * [`Cluster`] is a world of them with clients and [`checkers`] that look after every step.
+//! * [`Cluster`] is a world of them with clients and [`checkers`] that run after every step.
 //! * [`run_seed`] draws a run from a seed: what `cargo xtask sim raft` calls.
 //! * [`Users`] are users of the real database: `kv-core` on every node.
-//! * [`regions`] measures what leases cost and give where members are far apart.
-//! * [`Scenario`] is for tests that tell a story of their own.
+//! * [`regions`] measures the lease policies across regions.
+//! * [`Scenario`] is for scripted tests.
 //!
-//! `docs/internals/simulation.md` tells how to read what this prints.
+//! `docs/internals/simulation.md` explains the output.
 
 pub mod checkers;
 mod clients;

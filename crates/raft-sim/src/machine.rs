@@ -10,10 +10,10 @@ use stdx::{Fingerprint, LogIndex, Term};
 use crate::database::{self, Database};
 use crate::storage::{decode_membership, put_membership};
 
-/// The state: keys, and the point of the log they stand at.
+/// The keys, and the log position that they reflect.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// What is applied: index, term and the members there.
+    /// The applied index, with its term and membership.
     pub base: LogBase,
     /// Hash of everything applied, in order.
     pub chain: u64,
@@ -36,7 +36,7 @@ impl Machine {
         self.database.plant(planted);
     }
 
-    /// Applies an entry; the replies go to whoever wants them.
+    /// Applies an entry. Replies are collected if wanted.
     pub fn apply(&mut self, entry: &raft::Entry, replies: Option<&mut Vec<Reply>>) {
         self.base.index = entry.index;
         self.base.term = entry.term;

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use raft_sim::{Coverage, RunOptions, Served, Told, regions, run_dozing, run_seed};
 use sim::Failure;
 
-/// Seeds that are run when nothing is said.
+/// The default number of seeds.
 const SEEDS: u64 = 100;
 
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ struct Arguments {
     first: Option<u64>,
     steps: Option<u64>,
     regions: Option<u64>,
-    /// The flag that says what is drawn.
+    /// The flag that selects the kind of options.
     system: String,
 }
 
@@ -116,7 +116,7 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     Ok(arguments)
 }
 
-/// Writes what is known of a failure beside the build's other results.
+/// Writes a failure's report into the build directory.
 fn keep(failure: &Failure) -> Result<PathBuf, std::io::Error> {
     let directory = PathBuf::from(format!("target/sim/{:#x}", failure.seed));
     fs::create_dir_all(&directory)?;

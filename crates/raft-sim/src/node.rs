@@ -3,11 +3,11 @@
 //! Each input is followed by a turn. Work that takes time on a real machine (applying, reading from disk, moving
 //! snapshots) may be put off by a drawn span, so that the group meets late answers.
 
-mod asked;
+mod disk_space;
+mod heartbeat;
 mod host;
 mod outputs;
-mod pulse;
-mod room;
+mod requests;
 mod trace;
 mod turn;
 
@@ -29,32 +29,32 @@ use crate::snapshots::Snapshots;
 use crate::storage::LogStore;
 use crate::wire::Packet;
 
+pub use disk_space::DISK_RESERVE;
 pub use outputs::{Appended, Applied, Outputs, WriteEnd};
-pub use room::DISK_RESERVE;
 
 /// A simulated node has one.
 const GROUP: GroupId = GroupId::new(1);
 
-/// What a node is started with.
+/// The startup configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The core's knobs.
+    /// The Raft core's settings.
     pub raft: raft::Config,
-    /// The group's knobs.
+    /// The group's settings.
     pub group: group_core::Config,
     /// Where a brand-new log begins.
     pub bootstrap: LogBase,
     /// Take a snapshot and drop the log's front after so many entries; `None`: never.
     pub snapshot_every: Option<u64>,
-    /// How long applying, reading back and snapshot work may wait.
+    /// The longest delay of applying, of reading back and of snapshot work.
     pub lag_max: Duration,
-    /// How wrong the true time may be that the system tells; `None`: it tells none.
+    /// The error bound of the system's clock; `None` if it reports none.
     pub true_time: Option<Duration>,
-    /// The driver compares its clock with another and notices leaps beyond this drift.
+    /// The driver compares its clock with another, and detects jumps beyond this drift.
     pub watched_drift_ppm: u32,
-    /// A bug of the database.
+    /// A planted bug in the database.
     pub planted: Planted,
-    /// Who gets this node's pulse; if nobody does, its group never dozes.
+    /// The recipients of this node's heartbeats. Without any, its group never quiesces.
     pub pulses_to: Vec<NodeId>,
 }
 
@@ -66,7 +66,7 @@ enum Work {
     Snapshot(raft::SnapshotAction),
 }
 
-/// What one sync covers.
+/// The writes that one sync covers.
 #[derive(Debug, Default)]
 struct Batch {
     persists: Vec<Persist>,
@@ -95,13 +95,13 @@ pub struct RaftNode {
     /// Readers that wait for the next turn, and when that is at the latest.
     readers: Vec<u64>,
     readers_at: Option<Instant>,
-    /// When the group wants its next turn.
-    look_at: Option<Instant>,
+    /// The time of the group's next timer.
+    timer_at: Option<Instant>,
     pulses: Option<Pulses>,
     installing: bool,
     /// What this node's clock and the one it is compared with last showed.
     clocks: (Instant, Instant),
-    /// What readers see of the group.
+    /// The group's latest publication.
     shown: Publication,
     /// The keys in limbo, for as long as this is the same inheritance.
     limbo: Option<(Inherited, LimboIndex)>,
@@ -138,7 +138,7 @@ impl RaftNode {
         if let Some(error) = self.config.true_time {
             let nanos = reference.as_nanos() + 1_000_000_000;
             let error = u64::try_from(error.as_nanos()).unwrap_or(0);
-            // Now and then a system isn't sure, for a second and a half.
+            // Now and then the system reports no bound, for a second and a half.
             let unsure = (nanos / 1_500_000_000 + context.id.get() * 3).is_multiple_of(7);
             let skewed = error * (nanos / 10_000_000 % 3) / 2;
             let reading = TrueTime {
@@ -170,12 +170,12 @@ impl RaftNode {
         self.input(context, |_, _| ());
     }
 
-    /// Rots the log; see [`LogStore::rot`].
+    /// Corrupts the log; see [`LogStore::rot`].
     pub fn rot(&self, context: &mut NodeContext<'_>, draw: u64) -> bool {
         self.store.rot(context.disk, draw)
     }
 
-    /// What happened since the last call.
+    /// The outputs since the last call.
     pub fn take_outputs(&mut self) -> Outputs {
         core::mem::take(&mut self.group.host.outputs)
     }
@@ -407,7 +407,7 @@ impl Process for RaftNode {
             work_at: None,
             readers: Vec::new(),
             readers_at: None,
-            look_at: None,
+            timer_at: None,
             pulses: (!config.pulses_to.is_empty())
                 .then(|| Pulses::new(&config.raft, context.now, seed)),
             installing: false,
@@ -458,7 +458,7 @@ impl Process for RaftNode {
             .work_at
             .filter(|_| !self.work.is_empty() && !self.installing);
         let pulse = self.pulses.as_ref().map(Pulses::poll_timeout);
-        [self.look_at, self.readers_at, work, pulse]
+        [self.timer_at, self.readers_at, work, pulse]
             .into_iter()
             .flatten()
             .min()

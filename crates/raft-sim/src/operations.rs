@@ -1,5 +1,5 @@
-//! What an operator does to a cluster while faults happen, and what only Raft's own
-//! disks can suffer. Drawn into the plan like faults, so that shrinking can drop it.
+//! Operator actions during faults, and corruption of Raft's disks. They are drawn into the plan
+//! like faults, so that shrinking can drop them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::checkers::ChangeCheck;
 use crate::cluster::{Cluster, node_id};
 use crate::options::{SYSTEM_KINDS, ZONES};
 
-/// Does what a step of the plan says, if that is one of Raft's own.
+/// Performs a step of the plan, if it is Raft-specific.
 pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> bool {
     match step.fault {
         Fault::BitFlip(who, draw) => {
@@ -61,7 +61,7 @@ fn operate(cluster: &mut Cluster, leader: NodeId, kind: &str, draw: u64) {
     }
 }
 
-/// Proposes a change of members to a leader; it must not take what it shouldn't.
+/// Proposes a membership change to a leader, and checks that it may accept it.
 pub fn propose_change(cluster: &mut Cluster, leader: NodeId, change: &MembershipChange) -> bool {
     let last_change = last_change(cluster, leader);
     let Some(node) = cluster.world.process(leader) else {
@@ -73,7 +73,7 @@ pub fn propose_change(cluster: &mut Cluster, leader: NodeId, change: &Membership
         return false;
     }
     if matches!(change, MembershipChange::Zones(_)) {
-        // Who votes stays as it is: such a change may be made at any time.
+        // The voters are unchanged, so the change is allowed at any time.
         return true;
     }
     if let Err(violation) = check.accepted() {
@@ -96,7 +96,7 @@ fn draw_zone_change(cluster: &Cluster, draw: u64) -> Option<ZoneChange> {
     })
 }
 
-/// A machine that is no longer a member is set up anew under its old name.
+/// Wipes a node that is no longer a member, and restarts it under its old id.
 fn wipe(cluster: &mut Cluster, leader: NodeId, draw: u64) {
     let Some(node) = cluster.world.process(leader) else {
         return;
@@ -163,7 +163,7 @@ fn draw_change(
     })
 }
 
-/// Lets a log rot, where that leaves a majority of sound machines.
+/// Corrupts a log, if that leaves a majority of intact nodes.
 fn rot(cluster: &mut Cluster, who: Who, draw: u64, leader: Option<NodeId>) {
     let voters = cluster.options().voters;
     let lost = cluster.rotten().len() as u64;

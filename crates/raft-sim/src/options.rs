@@ -1,4 +1,4 @@
-//! What a run is made of, drawn from its seed.
+//! The options of a run, drawn from its seed.
 
 use core::fmt;
 use core::time::Duration;
@@ -10,22 +10,23 @@ use stdx::Prng;
 
 use crate::cluster::node_id;
 
-/// The faults and operations that only Raft knows; see [`crate::operations`].
+/// The Raft-specific faults and operations; see [`crate::operations`].
 pub const SYSTEM_KINDS: [&str; 10] = [
     "transfer", "learner", "promote", "demote", "remove", "replace", "snapshot", "wipe", LEASE,
     ZONE,
 ];
 
-/// Changes how the group's leaders serve reads.
+/// Changes the group's lease policy.
 const LEASE: &str = "lease";
 
-/// Changes something about zones.
+/// Changes zones or the zone policy.
 const ZONE: &str = "zone";
 
 /// The zones of drawn runs.
 pub(crate) const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// The group's knobs where none are drawn: those of a real node, but that the log is cut right behind a snapshot.
+/// The default group settings: those of a real node, except that no log is retained behind a
+/// snapshot.
 pub(crate) const GROUP: group_core::Config = group_core::Config {
     entry_target: 1 << 20,
     entry_delay: Duration::from_millis(1),
@@ -38,55 +39,54 @@ pub(crate) const GROUP: group_core::Config = group_core::Config {
     mark_bytes: 0,
 };
 
-/// Everything about a run that isn't its seed. Drawn, printed, and changed by tests that
-/// aim at something.
+/// All parameters of a run besides its seed. They are drawn from it; targeted tests override them.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Voters at the start.
     pub voters: u64,
-    /// Further machines that may be made members.
+    /// Spare nodes that may be added as members.
     pub spares: u64,
-    /// The core's knobs.
+    /// The Raft core's settings.
     pub raft: Config,
-    /// The group's knobs; its patience with zones follows the election timeout.
+    /// The group's settings. Its zone preference delay follows the election timeout.
     pub group: group_core::Config,
     /// The network.
     pub network: NetworkOptions,
     /// The disks.
     pub disk: DiskOptions,
-    /// How the group's leaders serve reads, at first.
+    /// The initial lease policy.
     pub lease_policy: LeasePolicy,
-    /// Where the first voters are, and what the group makes of it.
+    /// The zones of the initial voters, and the zone policy.
     pub zones: Zones,
-    /// How wrong the true time may be that systems tell; `None`: they tell none.
+    /// The error bound of the system's clock; `None` if it reports none.
     pub true_time: Option<Duration>,
-    /// Largest drift of a clock; must be within what the lease allows for.
+    /// The largest clock drift. It must be within what the lease allows for.
     pub drift_ppm_max: u32,
     /// Concurrent clients.
     pub clients: u64,
-    /// Further clients that only read, and ask again soon when nobody answers.
+    /// Additional read-only clients, with a short timeout.
     pub readers: u64,
     /// Keys they use.
     pub keys: u8,
-    /// Of a hundred operations, how many are reads.
+    /// The percentage of operations that are reads.
     pub read_percent: u64,
     /// Users of the database, of each kind.
     pub users: u64,
-    /// A bug of the database.
+    /// A planted bug in the database.
     pub planted: Planted,
-    /// How long a client waits after each operation, at most.
+    /// A client's longest think time after an operation.
     pub think_max: Duration,
-    /// How long a client waits for an answer.
+    /// A client's timeout.
     pub patience: Duration,
     /// Entries between snapshots; `None`: never.
     pub snapshot_every: Option<u64>,
-    /// How long applying and reading back may take.
+    /// The longest delay of applying entries and of reading them back.
     pub lag_max: Duration,
-    /// What breaks how often.
+    /// The relative frequency of each fault.
     pub weights: Weights,
     /// Mean time between faults.
     pub fault_gap: Duration,
-    /// How long faults go on.
+    /// The duration of the fault phase.
     pub safety: Duration,
     /// How long the healed cluster may take to converge and serve.
     pub liveness: Duration,
@@ -94,7 +94,7 @@ pub struct Options {
     pub heal_quorum_only: bool,
     /// Whether the core's own check of its state counts as a checker.
     pub core_checks: bool,
-    /// Whether nodes have a pulse, so that the group may doze.
+    /// Whether nodes send node heartbeats, so that the group may quiesce.
     pub dozes: bool,
     /// Stop after so many steps of the world.
     pub steps_max: Option<u64>,
@@ -105,7 +105,7 @@ impl Options {
     ///
     /// # Panics
     ///
-    /// Never: what is drawn is legal.
+    /// Never: the drawn options are valid.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut prng = Prng::from_seed(seed ^ 0x0b71_0415);
@@ -120,13 +120,13 @@ impl Options {
         if !changes_members {
             weights = same_members(weights);
         }
-        // Coming back under the old name without the old data is against the rules.
+        // A node must not rejoin under its old id without its data.
         weights = weights.with("wipe", 0);
-        // A rotten log is a machine lost for good: not while members change too.
+        // A corrupted log loses a node permanently, so it is not combined with membership changes.
         if changes_members || prng.chance(1, 2) {
             weights = weights.with("bit-flip", 0);
         }
-        // Leases rely on clocks that run at about the same speed and never leap.
+        // These leases assume bounded drift and no clock jumps.
         let drift_ppm_max = match raft.lease {
             Some(lease) => {
                 weights = weights.with("clock-jump", 0);
@@ -183,12 +183,12 @@ impl Options {
         options
     }
 
-    /// Draws options for leases that belong to the group: elections are quicker than leases,
-    /// clocks leap, and everything else happens too.
+    /// Draws options for group-wide lease policies: elections are faster than leases and clocks
+    /// jump, besides all other faults.
     ///
     /// # Panics
     ///
-    /// Never: what is drawn is legal.
+    /// Never: the drawn options are valid.
     #[must_use]
     pub fn draw_leases(seed: u64) -> Self {
         let mut options = Self::draw(seed);
@@ -238,12 +238,12 @@ impl Options {
         options
     }
 
-    /// Draws options for groups that know where their members are: logs are cut soon, so that
-    /// who was away needs a snapshot, and everything else happens too.
+    /// Draws options for zone-aware groups: logs are compacted early, so that a returning node
+    /// needs a snapshot, besides all other faults.
     ///
     /// # Panics
     ///
-    /// Never: what is drawn is legal.
+    /// Never: the drawn options are valid.
     #[must_use]
     pub fn draw_zones(seed: u64) -> Self {
         let mut options = Self::draw(seed);
@@ -251,7 +251,7 @@ impl Options {
         options.voters = prng.range(3..6);
         options.snapshot_every = Some(prng.range(3..30));
         options.think_max = prng.duration(Duration::from_millis(2)..Duration::from_millis(100));
-        // A zone may be a minority: without it nothing could be committed.
+        // A commit may need a zone that is a minority.
         options.heal_quorum_only = false;
         options.safety = Duration::from_secs(10);
         options.liveness += Duration::from_secs(40);
@@ -277,11 +277,12 @@ impl Options {
         options
     }
 
-    /// Draws options for the database's promises: nodes die often, and have little but their snapshots.
+    /// Draws options for the database's guarantees: nodes crash often, and recover mostly from
+    /// snapshots.
     ///
     /// # Panics
     ///
-    /// Never: what is drawn is legal.
+    /// Never: the drawn options are valid.
     #[must_use]
     pub fn draw_database(seed: u64) -> Self {
         let mut options = Self::draw(seed);
@@ -303,7 +304,8 @@ impl Options {
         options
     }
 
-    /// Draws options for groups that doze: clients and faults are rare, and find them so.
+    /// Draws options for groups that quiesce: requests and faults are rare, and meet a quiesced
+    /// group.
     #[must_use]
     pub fn draw_dozing(seed: u64) -> Self {
         let draws = [Self::draw, Self::draw_leases, Self::draw_zones];
@@ -321,7 +323,7 @@ impl Options {
         }
     }
 
-    /// Leaders come and go quickly, each with entries of its own.
+    /// Leaders change quickly, each with entries of its own.
     fn divide(&mut self, prng: &mut Prng) {
         let min = prng.duration(Duration::from_millis(100)..Duration::from_millis(300));
         self.raft.lease = None;
@@ -333,7 +335,7 @@ impl Options {
         self.weights = weights.with("isolate", 8).with("split", 4).with("crash", 4);
     }
 
-    /// The longest lease that is allowed, and few writes, so that it is leaned on.
+    /// The longest allowed lease and few writes, so that reads depend on it.
     fn lease_to_the_limit(&mut self, prng: &mut Prng) {
         let min = prng.duration(Duration::from_millis(200)..Duration::from_secs(1));
         let mut lease = Lease {
@@ -355,7 +357,7 @@ impl Options {
             .with("crash", 2);
     }
 
-    /// Members change as fast as they can, leaders often.
+    /// Membership changes as fast as possible, with frequent leader changes.
     fn change_all_the_time(&mut self, prng: &mut Prng) {
         self.fault_gap = prng.duration(Duration::from_millis(50)..Duration::from_millis(400));
         self.spares = prng.range(2..4);
@@ -381,7 +383,7 @@ impl Options {
     }
 }
 
-/// Nobody comes or goes.
+/// No membership changes.
 fn same_members(weights: Weights) -> Weights {
     let kinds = ["learner", "promote", "demote", "remove", "replace"];
     kinds
@@ -389,7 +391,7 @@ fn same_members(weights: Weights) -> Weights {
         .fold(weights, |weights, kind| weights.with(kind, 0))
 }
 
-/// Each knob is as at a real node, or so that it matters among a few clients.
+/// Each setting has its production value, or one that has an effect with few clients.
 fn draw_group(seed: u64) -> group_core::Config {
     let mut prng = Prng::from_seed(seed ^ 0x0067_7009);
     let millis = Duration::from_millis;
@@ -457,7 +459,7 @@ fn draw_disk(prng: &mut Prng) -> DiskOptions {
     }
 }
 
-/// A lease policy, mostly of those that are the group's own.
+/// Draws a lease policy, mostly a group-wide one.
 #[must_use]
 pub fn draw_policy(draw: u64, election: Duration, drift_ppm: u32) -> LeasePolicy {
     let mut prng = Prng::from_seed(draw);

@@ -1,9 +1,8 @@
-//! What each lease policy costs and gives where members are far apart, in the simulated world.
+//! Simulated latency and availability of each lease policy across regions.
 //!
-//! Five members in three regions, whose distances are exact, and no fault but the one that is
-//! looked at. A client is as near to its leader as a process on the same machine, and handling
-//! costs no processor time, so what is measured is what the protocol waits for: round trips,
-//! disks and old leases.
+//! Five members are in three regions with fixed distances, and the only fault is the one under
+//! study. Clients are local to their leader and processing takes no CPU time, so this measures what
+//! the protocol waits for: round trips, disks and old leases.
 
 use core::fmt::Write as _;
 use core::time::Duration;
@@ -29,7 +28,7 @@ const ROUND_TRIPS_US: [[u64; 3]; 3] = [
     [30_000, 200, 100_000],
     [100_000, 100_000, 200],
 ];
-/// Members by how far their nearest majority is: 0.2, 30 and 100 ms there and back.
+/// Members with the round trip to their nearest majority: 0.2, 30 and 100 ms.
 pub const PLACES: [(NodeId, f64); 3] = [
     (NodeId::new(1), 0.2),
     (NodeId::new(4), 30.0),
@@ -42,16 +41,16 @@ const LEASE: Lease = Lease {
     drift_ppm: 500,
 };
 const KEYS: u64 = 10_000;
-/// How long it takes a client to be answered and to ask again.
+/// A client's time from one reply to its next request.
 const CLIENT_TURN: Duration = Duration::from_micros(200);
-/// Successes around a leader's death are counted in spans of this length.
+/// The width of the buckets in which successes around a leader's crash are counted.
 pub const BUCKET: Duration = Duration::from_millis(10);
-/// A read that took no longer waited for nobody.
+/// A read that is at most this slow did not wait.
 const AT_ONCE: Duration = Duration::from_millis(10);
 /// Reads within this span after an election show what a new leader serves at once.
 const NEW_LEADER_SPAN: Duration = Duration::from_secs(1);
 
-/// The policies that are compared, by the names that operators know them by.
+/// The policies that are compared, with their command-line names.
 pub const POLICIES: [(&str, LeasePolicy); 4] = [
     ("off", LeasePolicy::Off),
     ("wait-out", LeasePolicy::WaitOut(LEASE)),
@@ -59,7 +58,7 @@ pub const POLICIES: [(&str, LeasePolicy); 4] = [
     ("log", LeasePolicy::Log(LEASE, LeaseClock::Drift)),
 ];
 
-/// A client's operation, from when it was asked for.
+/// A client's pending operation.
 #[derive(Clone, Copy, Debug)]
 struct Call {
     client: usize,
@@ -75,7 +74,7 @@ struct Answer {
     at: Instant,
 }
 
-/// How long operations took.
+/// Operation latencies.
 #[derive(Clone, Debug, Default)]
 pub struct Latencies {
     reads: Vec<Duration>,
@@ -83,13 +82,13 @@ pub struct Latencies {
 }
 
 impl Latencies {
-    /// Of a thousand reads, how long this many took at most.
+    /// A quantile of the read latency, in thousandths.
     #[must_use]
     pub fn read(&self, per_mille: usize) -> Duration {
         quantile(&self.reads, per_mille)
     }
 
-    /// The same of writes.
+    /// The same for writes.
     #[must_use]
     pub fn write(&self, per_mille: usize) -> Duration {
         quantile(&self.writes, per_mille)
@@ -103,20 +102,20 @@ fn quantile(spans: &[Duration], per_mille: usize) -> Duration {
     sorted.get(at).copied().unwrap_or(Duration::MAX)
 }
 
-/// What happened around a leader's death; spans count from there.
+/// The effects of a leader's crash. Durations count from the crash.
 #[derive(Clone, Debug)]
 pub struct Failover {
     /// Reads that succeeded in each [`BUCKET`], from one second before.
     pub reads: Vec<u32>,
-    /// Writes that did.
+    /// The same for writes.
     pub writes: Vec<u32>,
-    /// Until somebody else led.
+    /// Until another node led.
     pub leader: Duration,
-    /// Until somebody else answered a read.
+    /// Until another node served a read.
     pub read: Duration,
-    /// Until somebody else acknowledged a write.
+    /// Until another node acknowledged a write.
     pub write: Duration,
-    /// Of the reads in the new leader's first second, how many in a thousand waited for nobody.
+    /// The thousandths of the reads in the new leader's first second that did not wait.
     pub at_once_per_mille: u32,
 }
 
@@ -186,7 +185,7 @@ impl Regions {
         regions
     }
 
-    /// Waits for a leader, makes it hand over, and lets old leases end.
+    /// Waits for a leader, transfers leadership to `wanted`, and lets old leases expire.
     fn lead(&mut self, wanted: NodeId) {
         for _ in 0..10 {
             self.run_for(LEASE.duration * 2);
@@ -230,7 +229,7 @@ impl Regions {
         let mut answered = Vec::new();
         for entry in applied.into_iter().map(|applied| applied.entry) {
             let key = (entry.index, entry.term);
-            // Whoever took the write answers, and nobody else.
+            // Only the node that accepted the write replies.
             if self.writes.get(&key).is_some_and(|call| call.to == id) {
                 answered.extend(self.writes.remove(&key));
             }
@@ -250,7 +249,7 @@ impl Regions {
         self.world.schedule(CLIENT_TURN, call.client);
     }
 
-    /// Lets everything happen for a span; clients whose turn comes are returned to.
+    /// Runs all events within a duration, including the clients' next requests.
     fn run_for(&mut self, span: Duration) {
         self.run(span, |_, _| {});
     }
@@ -267,7 +266,7 @@ impl Regions {
         }
     }
 
-    /// Reads or writes a random key at a node. Says whether it was taken.
+    /// Reads or writes a random key at a node. Returns whether the request was accepted.
     fn call(&mut self, client: usize, write: bool, to: NodeId) -> bool {
         let key = self.prng.below(KEYS).to_le_bytes();
         let since = self.world.now();
@@ -327,7 +326,7 @@ fn serves(raft: &Raft, now: Instant, key: &[u8]) -> bool {
 ///
 /// # Panics
 ///
-/// When the cluster doesn't come to the state that is asked for.
+/// When the cluster does not reach the required state.
 #[must_use]
 pub fn latencies(policy: LeasePolicy, leader: NodeId) -> Latencies {
     let mut regions = Regions::new(policy, leader);
@@ -349,12 +348,11 @@ pub fn latencies(policy: LeasePolicy, leader: NodeId) -> Latencies {
     }
 }
 
-/// Writes a second that `clients` reach who each do one operation after the other, nine in ten
-/// of them reads.
+/// The writes per second of closed-loop `clients`, nine in ten of whose operations are reads.
 ///
 /// # Panics
 ///
-/// When the cluster doesn't come to the state that is asked for.
+/// When the cluster does not reach the required state.
 #[must_use]
 pub fn mixed_writes(policy: LeasePolicy, leader: NodeId, clients: usize) -> u64 {
     const SECONDS: u64 = 5;
@@ -371,11 +369,11 @@ pub fn mixed_writes(policy: LeasePolicy, leader: NodeId, clients: usize) -> u64 
     writes.filter(|it| it.at > began).count() as u64 / SECONDS
 }
 
-/// Kills the first member, which leads, under a steady load on whoever leads.
+/// Kills the first member, which leads, under a steady load on the current leader.
 ///
 /// # Panics
 ///
-/// When the cluster doesn't come to the state that is asked for.
+/// When the cluster does not reach the required state.
 #[must_use]
 pub fn failover(policy: LeasePolicy) -> Failover {
     const BEFORE: Duration = Duration::from_secs(1);
@@ -437,7 +435,7 @@ pub fn failover(policy: LeasePolicy) -> Failover {
     }
 }
 
-/// Everything that is compared, as one line of JSON for each policy.
+/// All measurements, as one line of JSON per policy.
 #[must_use]
 pub fn report(clients: usize) -> String {
     let mut text = String::new();

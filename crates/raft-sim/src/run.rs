@@ -16,25 +16,25 @@ use crate::coverage::Coverage;
 use crate::options::Options;
 use crate::users::Told;
 
-/// Runs that shrinking may cost.
+/// The most runs that shrinking may take.
 const SHRINK_RUNS_MAX: usize = 80;
 /// Lines of the trace that a failure shows.
 const TRACE_LINES: usize = 60;
 
-/// What a run that passed was.
+/// The statistics of a run that passed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Summary {
-    /// Hash of everything that happened.
+    /// The hash of the whole trace.
     pub hash: u64,
     /// Events in the trace.
     pub events: u64,
     /// The world's time at the end.
     pub ended: Instant,
-    /// What clients were told.
+    /// The clients' counters.
     pub served: Served,
-    /// What happened.
+    /// The coverage counters.
     pub coverage: Coverage,
-    /// What users of the database were told.
+    /// The counters of the database's users.
     pub told: Told,
     /// How long the healed cluster took to converge and serve.
     pub healed_in: Duration,
@@ -54,25 +54,25 @@ impl fmt::Display for Summary {
     }
 }
 
-/// What a caller may choose besides the seed.
+/// The caller's choices besides the seed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RunOptions {
     /// Stop after so many steps of the world, without a liveness phase.
     pub steps_max: Option<u64>,
-    /// Draw options for leases that belong to the group.
+    /// Draw options for group-wide lease policies.
     pub leases: bool,
-    /// Draw options for groups that know where their members are.
+    /// Draw options for zone-aware groups.
     pub zones: bool,
-    /// Draw options for the database's promises.
+    /// Draw options for the database's guarantees.
     pub database: bool,
 }
 
-/// Runs a seed with the options drawn from it. A failure is shrunk, and comes with the end
-/// of its trace.
+/// Runs a seed with the options drawn from it. A failure is shrunk, and includes the end of its
+/// trace.
 ///
 /// # Errors
 ///
-/// What didn't hold, and how to see it again.
+/// The violation, with the command that replays it.
 pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failure>> {
     let (system, mut options) = if run_options.leases {
         ("leases", Options::draw_leases(seed))
@@ -87,11 +87,11 @@ pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failu
     run_and_shrink(system, seed, &options)
 }
 
-/// The same for a group that dozes whenever it can.
+/// The same for a group that quiesces whenever it can.
 ///
 /// # Errors
 ///
-/// What didn't hold, and how to see it again.
+/// The violation, with the command that replays it.
 pub fn run_dozing(seed: u64, steps_max: Option<u64>) -> Result<Summary, Box<Failure>> {
     let options = Options {
         steps_max,
@@ -125,7 +125,7 @@ fn run_and_shrink(
 ///
 /// # Errors
 ///
-/// What didn't hold.
+/// The first violation.
 pub fn run(seed: u64, options: &Options) -> Result<Summary, Box<Failure>> {
     let plan = draw_plan(seed, options);
     run_plan(seed, options, &plan, Recording::Off)
@@ -147,7 +147,7 @@ pub fn draw_plan(seed: u64, options: &Options) -> Plan {
 ///
 /// # Errors
 ///
-/// What didn't hold.
+/// The first violation.
 pub fn run_plan(
     seed: u64,
     options: &Options,
@@ -158,7 +158,7 @@ pub fn run_plan(
     for step in &plan.steps {
         cluster.world.schedule(step.at, Task::Fault(*step));
     }
-    // An assertion of the core that doesn't hold is a finding like any other.
+    // A failed assertion in the core is reported like any other violation.
     let result = catch_unwind(AssertUnwindSafe(|| drive(&mut cluster)));
     let violation = match result {
         Ok(Ok(healed_in)) => {

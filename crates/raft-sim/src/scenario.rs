@@ -1,8 +1,7 @@
-//! Stories told by hand: the helpers that the scenario tests share.
+//! The helpers that scripted scenario tests share.
 //!
-//! They mean what the helpers of the original tests mean: "one leader" is looked for ten
-//! times, half a second apart; "one" agreement has ten seconds, two per attempt. All time
-//! is virtual.
+//! They match the helpers of the original tests: "one leader" is checked ten times, half a second
+//! apart; "one" agreement has ten seconds, two per attempt. All time is virtual.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -22,19 +21,19 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 const AGREEMENT_MAX: Duration = Duration::from_secs(10);
 /// How long one attempt at it may take.
 const ATTEMPT_MAX: Duration = Duration::from_secs(2);
-/// Lines of the trace that a broken story shows.
+/// Lines of the trace that a failed scenario shows.
 const TRACE_LINES: usize = 100;
-/// How often progress is looked at.
+/// The polling period.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A cluster whose links and processes a test cuts, kills and mends by hand.
+/// A cluster whose links and processes a test controls.
 ///
-/// Every helper panics when a checker finds something, and says what.
+/// Every helper panics with the violation when a checker finds one.
 #[derive(Debug)]
 pub struct Scenario {
     /// The cluster.
     pub cluster: Cluster,
-    /// Randomness for the story's own choices.
+    /// Randomness for the scenario's own choices.
     pub prng: Prng,
     nodes: Vec<NodeId>,
     connected: BTreeSet<NodeId>,
@@ -90,11 +89,11 @@ impl Scenario {
         }
     }
 
-    /// Lets time pass.
+    /// Advances virtual time.
     ///
     /// # Panics
     ///
-    /// When a checker finds something.
+    /// When a checker finds a violation.
     pub fn run(&mut self, span: Duration) {
         let result = self.cluster.run_for(span);
         self.must_hold(result);
@@ -106,7 +105,7 @@ impl Scenario {
         self.nodes.clone()
     }
 
-    /// The server `distance` after another, counted round.
+    /// The server `distance` after another, wrapping around.
     ///
     /// # Panics
     ///
@@ -118,7 +117,7 @@ impl Scenario {
         self.nodes[(position + distance) % self.nodes.len()]
     }
 
-    /// Some server.
+    /// A random server.
     pub fn random(&mut self) -> NodeId {
         self.nodes[self.prng.index(self.nodes.len())]
     }
@@ -140,11 +139,11 @@ impl Scenario {
         panic!("no leader for five seconds");
     }
 
-    /// Nobody who is connected leads.
+    /// Asserts that no connected server leads.
     ///
     /// # Panics
     ///
-    /// When somebody does.
+    /// When one does.
     pub fn no_leader(&mut self) {
         let leaders = self.leaders();
         assert!(leaders.is_empty(), "{leaders:?} lead without a quorum");
@@ -169,7 +168,7 @@ impl Scenario {
         terms.first().copied().unwrap_or_default()
     }
 
-    /// Cuts a server off.
+    /// Partitions a server from all others.
     pub fn disconnect(&mut self, id: NodeId) {
         self.connected.remove(&id);
         let nodes = self.nodes.clone();
@@ -219,7 +218,7 @@ impl Scenario {
         self.cluster.world.liveness(id) == Liveness::Up
     }
 
-    /// Asks a server to replicate bytes: where they stand, if it leads.
+    /// Proposes bytes at a server. Returns their log position, if it leads.
     pub fn propose(&mut self, id: NodeId, bytes: &Bytes) -> Option<(LogIndex, Term)> {
         let bytes = bytes.clone();
         let proposed = self
@@ -240,7 +239,7 @@ impl Scenario {
         (applied.count(), entry.and_then(|entry| entry.data.clone()))
     }
 
-    /// Gets bytes committed on so many servers, whoever leads; says where they stand.
+    /// Commits bytes on this many servers, through any leader, and returns their index.
     ///
     /// # Panics
     ///
@@ -265,7 +264,7 @@ impl Scenario {
         panic!("no agreement on {bytes:?} by {servers} servers in {AGREEMENT_MAX:?}");
     }
 
-    /// Bytes of the story's own randomness, never the same twice.
+    /// Random bytes that no earlier call returned.
     pub fn draw(&mut self, len: usize) -> Bytes {
         let mut bytes = vec![0; len];
         self.prng.fill(&mut bytes);
@@ -276,13 +275,13 @@ impl Scenario {
         bytes.into()
     }
 
-    /// Proposes to every connected server; the last one that takes it counts.
+    /// Proposes at every connected server, and returns the last acceptance.
     pub fn propose_anywhere(&mut self, bytes: &Bytes) -> Option<(LogIndex, Term)> {
         let running = self.running();
         running.into_iter().find_map(|id| self.propose(id, bytes))
     }
 
-    /// What the network carried so far.
+    /// The network's traffic counters.
     #[must_use]
     pub fn traffic(&self) -> LinkCounters {
         self.cluster.world.network().total()

@@ -31,11 +31,11 @@ struct Sending {
 }
 
 impl Snapshots {
-    /// Looks at the disk.
+    /// Recovers the snapshot from the disk.
     ///
     /// # Errors
     ///
-    /// When the snapshot there is damaged.
+    /// When it is damaged.
     pub fn recover(context: &Context<'_, Packet>, bootstrap: &LogBase) -> Result<Self, String> {
         let (_, bytes) = context.disk.read(FILE);
         let stored = if bytes.is_empty() {
@@ -120,7 +120,7 @@ impl Snapshots {
         })
     }
 
-    /// The follower needs no more of it.
+    /// Releases a snapshot that a follower no longer needs.
     pub fn release(&mut self, to: NodeId, snapshot: SnapshotId) {
         if self
             .sending

@@ -38,7 +38,7 @@ struct Slot {
     is_membership: bool,
 }
 
-/// What is on the disk, and where.
+/// The index of the log file.
 #[derive(Debug)]
 pub struct LogStore {
     base: LogBase,
@@ -296,8 +296,8 @@ impl LogStore {
         disk.read(FILE).1.len() as u64
     }
 
-    /// Turns a bit round at a place where recovery is bound to notice; says whether there
-    /// is such a place yet.
+    /// Flips a bit at a place where recovery must detect it. Returns whether there is such a place
+    /// yet.
     ///
     /// # Panics
     ///

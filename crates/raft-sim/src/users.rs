@@ -26,23 +26,23 @@ use crate::options::Options;
 
 /// Where the numbers of users' requests begin: far from those of [`crate::Clients`].
 const FIRST_NUMBER: u64 = 1 << 32;
-/// After so long a user that was refused asks somebody else.
+/// The pause before a refused user retries at another node.
 const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
-/// What users were told, in numbers.
+/// The outcomes of users' requests, counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Told {
     /// Transactions of sessions.
     pub transactions: u64,
-    /// Requests that were sent again, since nobody had answered.
+    /// Requests that were retried for lack of a reply.
     pub repeated: u64,
-    /// Counts that were written by whoever held the lock.
+    /// Counter writes by the lock's holder.
     pub counted: u64,
-    /// Counts that came too late, and were refused.
+    /// Counter writes that were refused for a stale fencing token.
     pub fenced: u64,
-    /// Changes that watches were told.
+    /// Changes delivered to watches.
     pub changes: u64,
-    /// How often a watch was told that changes are gone.
+    /// Watches that ended because their history was gone.
     pub gone: u64,
 }
 
@@ -86,9 +86,9 @@ enum Kind {
 #[derive(Debug)]
 struct User {
     kind: Kind,
-    /// Of its latest request, or of when it goes on.
+    /// Identifies its latest request or wake-up.
     number: u64,
-    /// Whether what it wants to know now was asked already.
+    /// Whether its current request was already sent.
     asked: bool,
 }
 
@@ -105,7 +105,7 @@ pub struct Users {
 }
 
 impl Users {
-    /// Users that are about to begin, as many of each kind as the options say.
+    /// Creates the users, as many of each kind as the options say.
     #[must_use]
     pub fn new(seed: u64, options: &Options) -> Self {
         let kinds = (0..options.users).flat_map(|number| {
@@ -132,24 +132,25 @@ impl Users {
         }
     }
 
-    /// Lets every user begin.
+    /// Starts all users.
     pub fn begin(&mut self, world: &mut World<RaftNode, Task>) {
         for at in 0..self.users.len() {
             self.think(world, at);
         }
     }
 
-    /// What users were told, in numbers.
+    /// The outcome counters.
     #[must_use]
     pub const fn told(&self) -> Told {
         self.told
     }
 
-    /// A user goes on, unless it did so already: it looks at a node, or sends its request, perhaps again.
+    /// Runs a user's next step, unless that has already happened: a read at a node, a request or a
+    /// retry.
     ///
     /// # Errors
     ///
-    /// When what it is told can't be.
+    /// When a reply is impossible.
     pub fn act(cluster: &mut Cluster, at: usize, number: u64) -> Result<(), Violation> {
         let hosts = cluster.world.hosts().count();
         let users = &mut cluster.users;
@@ -180,15 +181,15 @@ impl Users {
         Ok(())
     }
 
-    /// What a node put out: answers, of which some get lost.
+    /// Delivers the replies among a node's outputs, and loses some.
     ///
     /// # Errors
     ///
-    /// When one of them can't be.
+    /// When a reply is impossible.
     ///
     /// # Panics
     ///
-    /// When a command was applied and has no reply.
+    /// When an applied command has no reply.
     pub fn hear(
         &mut self,
         world: &mut World<RaftNode, Task>,
@@ -226,7 +227,7 @@ impl Users {
         }
     }
 
-    /// What a user wants to know now.
+    /// A user's current request.
     fn ask(&self, at: usize) -> Batch {
         let mut batch = Batch::new();
         match &self.users[at].kind {
@@ -237,8 +238,8 @@ impl Users {
         batch
     }
 
-    /// Lets a user go on after a while. Some think for longer than they hold a lock, or than changes are
-    /// kept.
+    /// Schedules a user's next step. Some pause for longer than their lock's TTL, or than the
+    /// history is kept.
     fn think(&mut self, world: &mut World<RaftNode, Task>, at: usize) {
         let mut pause = self
             .prng
@@ -249,7 +250,7 @@ impl Users {
         self.wake(world, at, pause);
     }
 
-    /// Lets a user go on then, unless something happens before; under a new number.
+    /// Schedules a wake-up under a new number, which an earlier event supersedes.
     fn wake(&mut self, world: &mut World<RaftNode, Task>, at: usize, pause: Duration) -> u64 {
         let number = self.next_number;
         self.next_number += 1;

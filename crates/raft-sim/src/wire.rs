@@ -6,8 +6,8 @@ use kv_core::ClockReport;
 use raft::{Message, Pulse};
 use stdx::NodeId;
 
-/// The label of what is no message of the group, but of its node.
-const PULSE: &str = "pulse";
+/// The label of a node heartbeat, which is not a message of the group.
+const HEARTBEAT: &str = "pulse";
 
 /// A message as it travels.
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub struct Packet {
     label: &'static str,
     is_reply: bool,
     words: [u64; 3],
-    /// Now and then, what the sender's clocks show.
+    /// The sender's clock readings, sent periodically.
     pub(crate) report: Option<ClockReport>,
 }
 
@@ -36,19 +36,19 @@ impl Packet {
         }
     }
 
-    pub(crate) fn of_pulse(pulse: &Pulse) -> Self {
+    pub(crate) fn of_heartbeat(pulse: &Pulse) -> Self {
         Self {
             bytes: pulse.bytes().clone(),
-            label: PULSE,
+            label: HEARTBEAT,
             is_reply: false,
             words: [0, pulse.bytes().len() as u64, 0],
             report: None,
         }
     }
 
-    /// The pulse, if it is one.
+    /// The node heartbeat, if it is one.
     pub(crate) fn pulse(&self) -> Option<Pulse> {
-        let pulse = (self.label == PULSE).then(|| Pulse::decode(self.bytes.clone()))?;
+        let pulse = (self.label == HEARTBEAT).then(|| Pulse::decode(self.bytes.clone()))?;
         Some(pulse.expect("the codec reads what it wrote"))
     }
 
@@ -122,7 +122,7 @@ fn describe(message: &Message) -> (&'static str, bool, u64, u64) {
     }
 }
 
-/// Whom a message grants a vote, if it does.
+/// The candidate to which a message grants a vote, if any.
 pub(crate) fn granted_vote(to: NodeId, message: &Message) -> Option<(stdx::Term, NodeId)> {
     match message {
         Message::RequestVoteReply(reply) if reply.granted => Some((reply.term, to)),

@@ -29,7 +29,7 @@ use kv_core::{
 use stdx::GroupId;
 
 use self::attempt::Attempt;
-use self::locks::Trouble;
+use self::locks::Abort;
 use self::rewrite::{Rewrite, needs_rewrite, remaining};
 pub use self::shares::merge;
 use crate::configuration::HOME;
@@ -41,26 +41,26 @@ const RETRY: Reply = Reply::Error(ReplyError::Held);
 /// Some node does not support the command across groups yet.
 const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
 
-/// Keys that are held for so long are let go of, one way or the other.
+/// A prepared part that has held its locks this long is resolved by its group.
 pub const HELD_MAX: Duration = Duration::from_secs(2);
 
-/// For how long a group keeps the reply to its part: until whoever asked has put the whole together.
+/// How long a group saves the reply of its part, for the coordinator to collect.
 const KEPT_MS: u64 = 60_000;
 
-/// What whoever runs a command in several groups can do: a node, or a simulated one.
+/// The environment of a two-phase commit's coordinator: a node, or a simulated one.
 pub trait Coordinator: Sync {
-    /// Why a group didn't answer.
+    /// A failure to get a reply from a group.
     type Error: PartialEq + Send;
-    /// How long something is tried again.
+    /// The backoff state and deadline of a retry loop.
     type Patience: Send;
 
-    /// The error after which something may have happened.
+    /// The error that leaves the outcome unknown.
     const UNKNOWN: Self::Error;
 
-    /// Where to look for a slot, after so many attempts in vain.
+    /// The group to ask for a slot, after `attempt` failed attempts.
     fn holder(&self, slot: u16, attempt: usize) -> GroupId;
 
-    /// Has a group run commands in one entry.
+    /// Runs commands in a group, in one log entry.
     fn ask(
         &self,
         group: GroupId,
@@ -70,13 +70,13 @@ pub trait Coordinator: Sync {
     /// Calls [`ask_slot`] without waiting for it.
     fn tell(&self, slot: u16, commands: Batch);
 
-    /// Begins to try something.
+    /// Starts a retry loop.
     fn patience(&self) -> Self::Patience;
 
-    /// Waits a little; false if the patience is used up.
+    /// Backs off. Returns false once the deadline has passed.
     fn wait(&self, patience: &mut Self::Patience) -> impl Future<Output = bool> + Send;
 
-    /// Bytes that nobody else ever has.
+    /// A globally unique id.
     fn unique(&self) -> [u8; 16];
 
     /// The latest configuration that this node has seen. Keyspace-wide commands need it.
@@ -93,7 +93,7 @@ pub trait Coordinator: Sync {
 /// A command as a transaction.
 struct Request<'a> {
     name: Option<RequestName<'a>>,
-    /// The lock that must be held for it. Only the home group knows who holds it.
+    /// The fencing token to check. Only the home group knows the lock's holder.
     fence: Option<Fence<'a>>,
     transaction: Transaction<'a>,
     shape: Shape<'a>,
@@ -106,7 +106,7 @@ enum Shape<'a> {
     Succeeded,
     /// That of its only command.
     Only,
-    /// The transaction was made from what was read before, and runs only if that is still so.
+    /// The transaction was built from an earlier read, and commits only if that is still valid.
     Foreseen(Reply),
     /// The same for a transaction with several commands.
     Rewritten(&'a Rewrite<'a>),
@@ -124,7 +124,8 @@ impl Shape<'_> {
     }
 }
 
-/// Whether the same command may succeed in a moment. It changed nothing.
+/// Whether a command was refused because its keys are locked or have moved. It changed nothing, and
+/// a retry may succeed.
 #[must_use]
 pub const fn is_moving(reply: &Reply) -> bool {
     matches!(
@@ -133,19 +134,19 @@ pub const fn is_moving(reply: &Reply) -> bool {
     )
 }
 
-/// Makes an attempt at a command whose keys are in several groups, or where its lock isn't, after so many in vain. Another one
-/// is due if the reply [`is_moving`].
+/// Makes one attempt at a command that spans groups, through its keys or through its lock.
+/// `attempt` counts earlier ones. The caller retries if the reply [`is_moving`].
 ///
 /// # Errors
 ///
-/// When a group doesn't answer. What was decided is done all the same, sooner or later.
+/// When a group does not answer. A decided transaction still completes eventually.
 pub async fn run_across<C: Coordinator>(
     coordinator: &C,
     command: &Command<'_>,
     attempt: usize,
 ) -> Result<Reply, C::Error> {
     let (name, command) = match command {
-        // What only looks may be done as often as one likes.
+        // A read can be repeated freely, so its reply need not be saved.
         Command::Once(once) => (
             (!once.command.is_read_only()).then_some(once.name),
             &once.command,
@@ -241,7 +242,7 @@ async fn read<C: Coordinator>(
     command: &Command<'_>,
     fence: Option<Fence<'_>>,
     attempt: usize,
-) -> Result<Reply, Trouble<C>> {
+) -> Result<Reply, Abort<C>> {
     let (transaction, within, shape) = match command {
         Command::Transaction(transaction) => ((**transaction).clone(), None, Shape::Same),
         Command::Read(read) => {
@@ -263,7 +264,7 @@ async fn read<C: Coordinator>(
 }
 
 /// Asks the home group whether a lock is held with a fencing token.
-async fn check_fence<C: Coordinator>(coordinator: &C, fence: Fence<'_>) -> Result<(), Trouble<C>> {
+async fn check_fence<C: Coordinator>(coordinator: &C, fence: Fence<'_>) -> Result<(), Abort<C>> {
     let mut batch = Batch::new();
     let command = Command::Transaction(Box::default());
     batch.push(&Command::Fenced(Box::new(Fenced { fence, command })));
@@ -274,11 +275,12 @@ async fn check_fence<C: Coordinator>(coordinator: &C, fence: Fence<'_>) -> Resul
     }
 }
 
-/// Ends a part whose keys a group has held for [`HELD_MAX`]: does what was decided, or decides that nothing happens.
+/// Resolves a part that has held its locks for [`HELD_MAX`]: applies the recorded decision, or
+/// records an abort.
 ///
 /// # Errors
 ///
-/// When a group doesn't answer.
+/// When a group does not answer.
 pub async fn end_part<C: Coordinator>(
     coordinator: &C,
     group: GroupId,
@@ -299,7 +301,8 @@ pub async fn end_part<C: Coordinator>(
     Ok(())
 }
 
-/// Has whichever group serves a slot run commands that may be repeated. The reply to the last one, if there is any in time.
+/// Runs idempotent commands in the group that serves a slot. Returns the reply to the last one, or
+/// `None` on timeout.
 pub async fn ask_slot<C: Coordinator>(
     coordinator: &C,
     slot: u16,
@@ -310,20 +313,24 @@ pub async fn ask_slot<C: Coordinator>(
     found.map(|(reply, _)| reply)
 }
 
-/// Asks until there is a reply that will do, and tells how often that was in vain.
+/// Retries until a reply is acceptable. Returns it with the number of failed attempts.
 async fn ask_until<C: Coordinator>(
     coordinator: &C,
     group: impl Fn(usize) -> GroupId,
     commands: &Batch,
-    will_do: fn(&Reply) -> bool,
+    is_acceptable: fn(&Reply) -> bool,
 ) -> Option<(Reply, usize)> {
-    let (mut patience, mut attempt) = (coordinator.patience(), 0);
+    let (mut backoff, mut attempt) = (coordinator.patience(), 0);
     loop {
         let replies = coordinator.ask(group(attempt), commands.clone()).await;
-        if let Some(reply) = replies.ok().and_then(|mut it| it.pop()).filter(will_do) {
+        if let Some(reply) = replies
+            .ok()
+            .and_then(|mut it| it.pop())
+            .filter(is_acceptable)
+        {
             return Some((reply, attempt));
         }
-        if !coordinator.wait(&mut patience).await {
+        if !coordinator.wait(&mut backoff).await {
             return None;
         }
         attempt += 1;
@@ -336,7 +343,7 @@ async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> 
     ask_slot(coordinator, hash_slot(key), &batch).await
 }
 
-/// Writes under the new name what the old one had, if it still has it then.
+/// A rename as a transaction that commits only if the source is unchanged.
 fn rename<'a>(
     (source, old): (&'a [u8], &'a Seen),
     (target, new): (&'a [u8], &Seen),
@@ -347,7 +354,7 @@ fn rename<'a>(
     };
     let mut compares = vec![unchanged(source, old)];
     compares.extend(only_if_absent.then(|| unchanged(target, new)));
-    // Also what changes nothing takes the whole way: it may be the repetition of what did.
+    // A no-op is committed too: it may be the retry of a rename that took effect.
     let (then, reply) = match &old.record {
         None => (Vec::new(), Reply::Error(ReplyError::NoSuchKey)),
         Some(_) if only_if_absent && new.record.is_some() => (Vec::new(), Reply::Integer(0)),

@@ -13,7 +13,7 @@ pub(crate) fn balanced(owners: &[GroupId], groups: &[GroupId]) -> Vec<GroupId> {
     for (slot, owner) in owners.iter().enumerate() {
         slots.get_mut(owner).unwrap_or(&mut free).push(slot);
     }
-    // Who has most keeps one more, where they can't all be equal.
+    // If the shares cannot be equal, the largest groups keep one more.
     let mut order: Vec<GroupId> = groups.to_vec();
     order.sort_by_key(|group| (core::cmp::Reverse(slots[group].len()), *group));
     let (least, larger) = (owners.len() / groups.len(), owners.len() % groups.len());
@@ -22,7 +22,7 @@ pub(crate) fn balanced(owners: &[GroupId], groups: &[GroupId]) -> Vec<GroupId> {
         .map(|(nth, group)| (*group, least + usize::from(nth < larger)))
         .collect();
     for (group, slots) in &mut slots {
-        // From the end, so that what stays is one run as long as possible.
+        // Take from the end, to keep the remaining slots contiguous.
         free.extend(slots.split_off(slots.len().min(shares[group])));
     }
     free.sort_unstable();

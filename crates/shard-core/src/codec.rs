@@ -1,19 +1,19 @@
-//! Configurations as bytes:
+//! The binary encoding of configurations:
 //!
 //! ```text
-//! version u8    | number u64 | last hand-over u64
-//! groups u32    | each: group u64, takes part u8, nodes; with CHANGED its founders and the nodes before
-//! holders u32   | each: group u64, the slots that it should have, the slots that it has
-//! hand-overs u32| each: id u64, slots, from u64, to u64; with PASSING whether it passes, u8
+//! version u8    | number u64 | last migration u64
+//! groups u32    | each: group u64, active u8, nodes; with CHANGED its founders and the nodes before
+//! holders u32   | each: group u64, its assigned slots, its current slots
+//! migrations u32| each: id u64, slots, from u64, to u64; with PASSING whether it passes, u8
 //! with SIZED    | fewest groups u32, most u32, a full one's requests a second u64, its bytes u64
 //! with EMPTY    | the newcomers, and the nodes that are drained
 //! with TARGETS  | groups u32, each: group u64, the replicas that it should have u32
 //! nodes         | count u32, each u64
 //! ```
 //!
-//! The version is 1, and PASSING more while slots are passing, CHANGED more once a group has other nodes than it began
-//! with, `BY_LOAD` more if slots are spread by load, SIZED more if the number of groups follows it, EMPTY more while nodes
-//! are new or drained, TARGETS more while groups lack replicas. A node that doesn't know it keeps to what it knew before.
+//! The version is 1 plus the flags below that apply. A node that does not know a flag keeps its
+//! previous configuration.
+//!
 //! Integers are little-endian, slots as `kv_core::SlotSet::encode` writes them.
 
 use std::collections::BTreeMap;
@@ -27,22 +27,22 @@ use crate::sizing::Sizing;
 
 const VERSION: u8 = 1;
 
-/// What is added to the version if hand-overs pass.
+/// Version flag: migrations are passing.
 const PASSING: u8 = 1;
 
-/// What is added if a group has other nodes than it began with.
+/// Version flag: a group has other nodes than its initial ones.
 const CHANGED: u8 = 2;
 
-/// What is added if slots are spread by load.
+/// Version flag: slots are balanced by load.
 const BY_LOAD: u8 = 4;
 
-/// What is added if the number of groups follows the load.
+/// Version flag: the number of groups follows the load.
 const SIZED: u8 = 8;
 
-/// What is added while nodes are new or drained.
+/// Version flag: nodes are new or drained.
 const EMPTY: u8 = 16;
 
-/// Added while groups have fewer replicas than they should.
+/// Version flag: groups are below their target replica count.
 const TARGETS: u8 = 32;
 
 impl Configuration {
@@ -117,11 +117,11 @@ impl Configuration {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote, all of it.
+    /// Decodes the output of [`Self::encode`], which must be the whole input.
     ///
     /// # Errors
     ///
-    /// When the bytes are something else.
+    /// When the input is malformed.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut input;
         let version = input.try_get_u8().map_err(truncated)?;
@@ -183,7 +183,7 @@ impl Configuration {
     }
 }
 
-/// The owners of all slots, if each has one.
+/// The owners of all slots, provided that each has one.
 fn all_of(owners: Vec<Option<GroupId>>) -> Result<Vec<GroupId>, DecodeError> {
     let known = owners.iter().flatten().count() as u64;
     let owners: Option<Vec<_>> = owners.into_iter().collect();

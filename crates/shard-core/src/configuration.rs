@@ -10,25 +10,27 @@ use crate::balance::balanced;
 use crate::error::ChangeError;
 use crate::sizing::Sizing;
 
-/// The group that keeps the configurations. It is on all nodes, has no slots, and no configuration names it.
+/// The group that stores the configurations. It has a replica on every node, owns no slots, and
+/// appears in no configuration.
 pub const CONTROLLER: GroupId = GroupId::ZERO;
 
-/// The group that a cluster begins with. Every node belongs to it, so it can't be taken away: it can only have no slots.
+/// The cluster's first group. Every node is a member, so it cannot be removed; it can only lose its
+/// slots.
 pub(crate) const HOME: GroupId = GroupId::new(1);
 
-/// Groups in a configuration, whether they take part or have left.
+/// The most groups in a configuration, including those that have left.
 pub(crate) const GROUPS_KNOWN_MAX: usize = 1_024;
 
-/// One group.
+/// The placement and status of one group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Group {
-    /// The nodes that have its replicas, in ascending order. None: it has ended.
+    /// The nodes with a replica, in ascending order. Empty once the group has ended.
     pub nodes: Vec<NodeId>,
-    /// Whether it is to have slots. One that left keeps none.
+    /// Whether the group is active, that is, may be assigned slots. False after it has left.
     pub takes_part: bool,
-    /// The nodes that it began with; none once one of them has left the cluster.
+    /// The group's initial members. Empty once one of them has left the cluster.
     pub founders: Vec<NodeId>,
-    /// While its nodes change, those that had its replicas before; else none.
+    /// The previous placement while replicas are being moved; otherwise empty.
     pub before: Vec<NodeId>,
 }
 
@@ -42,14 +44,14 @@ impl Group {
         }
     }
 
-    /// The nodes that may have a replica.
+    /// The nodes of the current and the previous placement.
     pub fn hosts(&self) -> impl Iterator<Item = NodeId> {
         let before = self.before.iter().filter(|it| !self.nodes.contains(it));
         self.nodes.iter().chain(before).copied()
     }
 
-    /// Whom a node takes for the members when it has nothing of the group yet: those that it began with, if it is one
-    /// of them. Others are told.
+    /// The membership with which a node bootstraps an empty replica: the initial members, if it is
+    /// one of them. Other nodes learn the membership from the leader.
     #[must_use]
     pub fn first_members(&self, node: NodeId) -> &[NodeId] {
         match self.founders.contains(&node) {
@@ -59,60 +61,61 @@ impl Group {
     }
 }
 
-/// Slots on their way from one group to another.
+/// A slot migration from one group to another.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Handover {
-    /// Its number: a later one is greater.
+    /// The migration's id. Later migrations have greater ones.
     pub id: u64,
-    /// Which slots.
+    /// The migrating slots.
     pub slots: SlotSet,
-    /// Who has them.
+    /// The source group.
     pub from: GroupId,
-    /// Who gets them.
+    /// The target group.
     pub to: GroupId,
-    /// The other group is about to take them: only it can tell whether it has.
+    /// The migration is *passing*: the target is about to take the slots, and only its log shows
+    /// whether it has.
     pub passes: bool,
 }
 
-/// What a group does with slots whose hand-over is over.
+/// The final step of a group in a migration that is over.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Ending {
-    /// They came, and are served.
+    /// The target serves the slots.
     Take,
-    /// They never left, and are served again.
+    /// The source unfreezes the slots and serves them again.
     Thaw,
-    /// They are another group's.
+    /// The group deletes its copy, because another group owns the slots.
     Drop,
 }
 
-/// Who has which slots, and who should.
+/// The current and the assigned owner of every slot, and the placement of every group.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Configuration {
-    /// Counts what administrators changed, from 1.
+    /// Counts administrative changes, from 1.
     pub number: u64,
-    /// All groups that there were.
+    /// Every group that has ever joined.
     pub groups: BTreeMap<GroupId, Group>,
-    /// The hand-overs that are under way.
+    /// The migrations in progress.
     pub handovers: Vec<Handover>,
-    /// The number of the last hand-over that began.
+    /// The id of the latest migration.
     pub last_handover: u64,
-    /// Whether slots are spread by their load, again and again, and not only by their number.
+    /// Whether slots are continuously rebalanced by load, rather than by count.
     pub by_load: bool,
-    /// How the number of groups follows their load, if it does.
+    /// The autoscaling policy, if the number of groups follows the load.
     pub sizing: Option<Sizing>,
-    /// Members that came later, and have yet to get their part of the groups: see [`Self::fill`].
+    /// New members that have not received their share of replicas yet: see [`Self::fill`].
     pub newcomers: BTreeSet<NodeId>,
-    /// Members that get no replica unless an administrator gives them one.
+    /// Members that get a replica only if an administrator places one there.
     pub drained: BTreeSet<NodeId>,
     /// The replica counts of groups that have fewer for lack of nodes.
     pub(crate) replica_targets: BTreeMap<GroupId, usize>,
-    // Invariant of both: SLOT_COUNT groups that are in `groups`.
+    // Invariant of both: `SLOT_COUNT` entries, all of which are in `groups`.
     pub(crate) wanted: Vec<GroupId>,
     pub(crate) held: Vec<GroupId>,
 }
 
 impl Configuration {
-    /// What a cluster begins with: one group, which has everything.
+    /// The initial configuration: one group that owns all slots.
     #[must_use]
     pub fn first(mut nodes: Vec<NodeId>) -> Self {
         nodes.sort_unstable();
@@ -131,49 +134,49 @@ impl Configuration {
         }
     }
 
-    /// The group that should have a slot.
+    /// The group to which a slot is assigned.
     #[must_use]
     pub fn wanted(&self, slot: u16) -> GroupId {
         self.wanted[usize::from(slot)]
     }
 
-    /// The group that has a slot.
+    /// The group that currently owns a slot.
     #[must_use]
     pub fn holder(&self, slot: u16) -> GroupId {
         self.held[usize::from(slot)]
     }
 
-    /// The slots that a group should have.
+    /// The slots that are assigned to a group.
     #[must_use]
     pub fn wanted_of(&self, group: GroupId) -> SlotSet {
         slots_of(&self.wanted, group)
     }
 
-    /// The slots that a group has.
+    /// The slots that a group currently owns.
     #[must_use]
     pub fn held_by(&self, group: GroupId) -> SlotSet {
         slots_of(&self.held, group)
     }
 
-    /// The slots of all groups that have any.
+    /// The current slots of every group that owns any.
     #[must_use]
     pub fn held_by_each(&self) -> BTreeMap<GroupId, SlotSet> {
         slots_of_each(&self.held)
     }
 
-    /// The slots of all groups that should have any.
+    /// The assigned slots of every group that is assigned any.
     #[must_use]
     pub fn wanted_of_each(&self) -> BTreeMap<GroupId, SlotSet> {
         slots_of_each(&self.wanted)
     }
 
-    /// Whether every slot is where it should be.
+    /// Whether every slot is owned by its assigned group.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.wanted == self.held
     }
 
-    /// The slots that are to leave their group.
+    /// The slots that must still migrate.
     #[must_use]
     pub fn unsettled(&self) -> SlotSet {
         (0..SLOT_COUNT)
@@ -181,7 +184,7 @@ impl Configuration {
             .collect()
     }
 
-    /// How many slots each group has yet to give away; who has none isn't there.
+    /// The number of slots that must still leave each group. Groups with none are omitted.
     #[must_use]
     pub fn leaving(&self) -> BTreeMap<GroupId, u64> {
         let mut leaving = BTreeMap::new();
@@ -191,7 +194,7 @@ impl Configuration {
         leaving
     }
 
-    /// Whether anybody but the first group has slots, gives or gets some.
+    /// Whether any group but the first owns slots or takes part in a migration.
     #[must_use]
     pub fn is_spread(&self) -> bool {
         let is_home = |group: &GroupId| *group == HOME;
@@ -200,21 +203,22 @@ impl Configuration {
             && self.wanted.iter().all(is_home))
     }
 
-    /// Whether a group has slots, is to have some, or gives or gets some.
+    /// Whether a group owns slots, is assigned some, or takes part in a migration.
     pub(crate) fn needs_nodes(&self, id: GroupId) -> bool {
         let takes_part = self.groups.get(&id).is_some_and(|it| it.takes_part);
         let mut handovers = self.handovers.iter();
         takes_part || handovers.any(|it| it.from == id || it.to == id) || self.held.contains(&id)
     }
 
-    /// What remains when a node goes: groups that it belonged to have ended. `None` if that changes nothing.
+    /// The configuration after a node is removed: groups with a replica on it end. `None` if
+    /// nothing changes.
     ///
     /// # Errors
     ///
-    /// When one of them is still needed.
+    /// When one of those groups is still needed.
     pub fn without(&self, node: NodeId) -> Result<Option<Self>, ChangeError> {
         let mut next = self.next();
-        // Else it might be filled just before it goes.
+        // Otherwise it might get replicas just before its removal.
         let mut is_changed = next.newcomers.remove(&node) && next.drained.insert(node);
         let others = next.groups.iter_mut().filter(|(id, _)| **id != HOME);
         for (id, group) in others.filter(|(_, group)| group.hosts().any(|it| it == node)) {
@@ -226,7 +230,8 @@ impl Configuration {
             }
             is_changed = true;
         }
-        // It may come back with an empty disk. Two such founders would elect each other, beside the group as it is by now.
+        // The node may return with an empty disk. Two such founders would elect each other and form
+        // a second instance of the group.
         let others = next.groups.iter_mut().filter(|(id, _)| **id != HOME);
         for (_, group) in others.filter(|(_, group)| group.founders.contains(&node)) {
             group.founders.clear();
@@ -235,11 +240,12 @@ impl Configuration {
         Ok(is_changed.then_some(next))
     }
 
-    /// Takes a group in, and gives it its share. The fewest slots move that make all shares equal, give or take one.
+    /// Adds a group and assigns it its share. The fewest slots move that make all shares equal,
+    /// give or take one.
     ///
     /// # Errors
     ///
-    /// When the group takes part already, or did with other nodes.
+    /// When the group is already active, or was before on other nodes.
     pub fn join(&self, group: GroupId, mut nodes: Vec<NodeId>) -> Result<Self, ChangeError> {
         nodes.sort_unstable();
         nodes.dedup();
@@ -267,11 +273,11 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Takes in so many groups in one configuration, from `first` on, each by `join`.
+    /// Adds several groups in one configuration change, numbered from `first`, each with `join`.
     ///
     /// # Errors
     ///
-    /// What `join` returns.
+    /// The first error of `join`.
     pub fn join_several(
         &self,
         first: GroupId,
@@ -280,7 +286,7 @@ impl Configuration {
     ) -> Result<Self, ChangeError> {
         let mut groups = (0..count).map(|nth| GroupId::new(first.get().saturating_add(nth.into())));
         let joined = groups.try_fold(self.clone(), |it, group| join(&it, group))?;
-        // Spread once: then each new group gets slots that are neighbours.
+        // Balance once, so that each new group gets contiguous slots.
         let mut next = Self {
             groups: joined.groups,
             drained: joined.drained,
@@ -290,11 +296,11 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Chooses the nodes that have a group's replicas. It serves meanwhile.
+    /// Moves a group's replicas to these nodes. The group keeps serving meanwhile.
     ///
     /// # Errors
     ///
-    /// When there is no such group, or nothing to choose.
+    /// When there is no such group, or the placement is empty or unchanged.
     pub fn place(&self, group: GroupId, mut nodes: Vec<NodeId>) -> Result<Self, ChangeError> {
         nodes.sort_unstable();
         nodes.dedup();
@@ -326,7 +332,8 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Says that a group's replicas are on these nodes and on no others. `None` if that is known, or not what was chosen.
+    /// Records that a group's replicas are on exactly these nodes. `None` if that is already
+    /// recorded, or is not the chosen placement.
     #[must_use]
     pub fn placed(&self, group: GroupId, nodes: &[NodeId]) -> Option<Self> {
         let mut next = self.clone();
@@ -338,11 +345,11 @@ impl Configuration {
         Some(next)
     }
 
-    /// Takes a group's slots away and spreads them over the others.
+    /// Deactivates a group and spreads its slots over the others.
     ///
     /// # Errors
     ///
-    /// When it takes no part, or is the last one.
+    /// When the group is not active, or is the last active one.
     pub fn leave(&self, group: GroupId) -> Result<Self, ChangeError> {
         self.check(group)?;
         if self.taking_part().count() == 1 {
@@ -356,11 +363,11 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Gives slots to a group, until groups come or go, or shares are made equal again.
+    /// Assigns slots to a group, until the next join, leave or rebalance.
     ///
     /// # Errors
     ///
-    /// When the group takes no part.
+    /// When the group is not active.
     pub fn assign(&self, slots: &SlotSet, group: GroupId) -> Result<Self, ChangeError> {
         self.check(group)?;
         let mut next = self.next();
@@ -379,7 +386,7 @@ impl Configuration {
         next
     }
 
-    /// From now on slots go where less is asked: see [`Self::relieve`].
+    /// Enables rebalancing by load: see [`Self::relieve`].
     #[must_use]
     pub fn balance_by_load(&self) -> Self {
         let mut next = self.next();
@@ -416,8 +423,9 @@ impl Configuration {
         self.wanted = balanced(&self.wanted, &groups);
     }
 
-    /// Begins to hand over slots that `from` has and another group should have: at most `count_max`, all to the
-    /// same one. What was under way from there is given up. `None` if there is nothing to do, or slots are passing.
+    /// Starts migrating at most `count_max` slots of `from` to one of their assigned groups, and
+    /// aborts any earlier migration from there. `None` if no slot must move, or a migration is
+    /// passing.
     #[must_use]
     pub fn begin_handover(&self, from: GroupId, count_max: usize) -> Option<(Self, Handover)> {
         if self.is_settled() || self.passing(from).is_some() {
@@ -426,7 +434,7 @@ impl Configuration {
         let leaves = |slot: &u16| self.holder(*slot) == from && self.wanted(*slot) != from;
         let slots = || (0..SLOT_COUNT).filter(leaves);
         let others: BTreeSet<_> = slots().map(|slot| self.wanted(slot)).collect();
-        // One after the other has its turn: if one of them is down, the others needn't wait for it.
+        // Targets take turns, so that one that is down does not block the others.
         let turn = self.last_handover % (others.len() as u64).max(1);
         let to = others.into_iter().nth(usize::try_from(turn).ok()?)?;
         let handover = Handover {
@@ -446,15 +454,15 @@ impl Configuration {
         Some((next, handover))
     }
 
-    /// The slots of a group that are about to be taken by another one.
+    /// The passing migration out of a group, if any.
     #[must_use]
     pub fn passing(&self, from: GroupId) -> Option<&Handover> {
         let mut handovers = self.handovers.iter();
         handovers.find(|it| it.from == from && it.passes)
     }
 
-    /// Says that the other group is about to take the slots. From now on nobody gives the hand-over up who hasn't made
-    /// sure that it never will. `None` if it was given up.
+    /// Marks a migration as passing. From now on it may be aborted only after the target has been
+    /// prevented from taking the slots. `None` if it was aborted.
     #[must_use]
     pub fn pass_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
@@ -463,7 +471,7 @@ impl Configuration {
         Some(next)
     }
 
-    /// Says that slots belong to whom they were handed over. `None` if this hand-over was given up, or has ended.
+    /// Records that the target owns the slots. `None` if the migration was aborted or has ended.
     #[must_use]
     pub fn end_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
@@ -474,7 +482,7 @@ impl Configuration {
         Some(next)
     }
 
-    /// Gives up a hand-over. `None` if that is done, or it has ended, or the slots are passing.
+    /// Aborts a migration. `None` if it is already aborted, has ended, or is passing.
     #[must_use]
     pub fn give_up_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
@@ -482,8 +490,8 @@ impl Configuration {
         (!given_up.passes).then_some(next)
     }
 
-    /// Gives up a hand-over of slots that were passing, which the other group will certainly never take. `None` if that
-    /// is done, or it has ended.
+    /// Aborts a passing migration whose target can no longer take the slots. `None` if it is
+    /// already aborted or has ended.
     #[must_use]
     pub fn undo_handover(&self, id: u64) -> Option<Self> {
         let mut next = self.clone();
@@ -496,8 +504,8 @@ impl Configuration {
         Some(self.handovers.remove(at))
     }
 
-    /// What it becomes when the slots that are passing have been taken; `None` if none are. Whoever doesn't find a slot where it
-    /// was finds it there.
+    /// The configuration once all passing migrations have completed; `None` if there are none. A
+    /// router looks here for a slot that its recorded owner refuses.
     #[must_use]
     pub fn expected(&self) -> Option<Self> {
         let passing = self.handovers.iter().filter(|it| it.passes);
@@ -507,8 +515,8 @@ impl Configuration {
         })
     }
 
-    /// How a group ends its part in a hand-over that nobody drives any more. `None` if it isn't over, or begun later than this
-    /// configuration.
+    /// The step that ends a group's part in an orphaned migration. `None` if the migration is still
+    /// in progress, or is newer than this configuration.
     #[must_use]
     pub fn ending(&self, group: GroupId, shift: &Underway) -> Option<Ending> {
         let is_known = shift.id <= self.last_handover;
@@ -524,7 +532,8 @@ impl Configuration {
         })
     }
 
-    /// Leaves all slots where they are; what is under way is given up, unless it is passing. `None` if nothing moves.
+    /// Assigns every slot to its current owner, and aborts all migrations that are not passing.
+    /// `None` if no slot has to move.
     #[must_use]
     pub fn stay(&self) -> Option<Self> {
         if self.is_settled() {
@@ -537,7 +546,7 @@ impl Configuration {
     }
 }
 
-/// The slots of each owner, all with one look.
+/// The slots of each owner, in one pass.
 pub(crate) fn slots_of_each(owners: &[GroupId]) -> BTreeMap<GroupId, SlotSet> {
     let mut sets: BTreeMap<GroupId, SlotSet> = BTreeMap::new();
     let mut slots = 0..SLOT_COUNT;

@@ -5,16 +5,16 @@ use stdx::{GroupId, NodeId};
 use crate::configuration::GROUPS_KNOWN_MAX;
 use crate::sizing::Sizing;
 
-/// Why a configuration can't be changed like this.
+/// An invalid configuration change.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ChangeError {
     /// Groups are numbered from 1.
     #[error("groups are numbered from 1 to {}; 0 is the controller", u32::MAX)]
     NoNumber,
-    /// Group 0 was named.
+    /// The change names group 0.
     #[error("group 0 is the controller: it has no slots, and is on all nodes")]
     Controller,
-    /// A configuration has to fit into a record.
+    /// Too many groups: a configuration must fit into one record.
     #[error(
         "a cluster has {GROUPS_KNOWN_MAX} groups at most, with those that left and may come back"
     )]
@@ -22,7 +22,7 @@ pub enum ChangeError {
     /// A group needs nodes.
     #[error("a group needs at least one node")]
     NoNodes,
-    /// A group comes back as it was.
+    /// A group that rejoins must do so on its former nodes.
     #[error("group {} has the nodes {}: it can come back only with them", group.get(), list(nodes))]
     OtherNodes {
         /// The group.
@@ -30,7 +30,7 @@ pub enum ChangeError {
         /// Its nodes.
         nodes: Vec<NodeId>,
     },
-    /// There is nothing to change.
+    /// The group already has this placement.
     #[error("group {} is on the nodes {} already", group.get(), list(nodes))]
     SameNodes {
         /// The group.
@@ -38,16 +38,16 @@ pub enum ChangeError {
         /// Its nodes.
         nodes: Vec<NodeId>,
     },
-    /// The first group has the cluster's members.
+    /// The first group's nodes are the cluster's members, and cannot be placed.
     #[error("group 1 is on all nodes: `kontiki member` adds and removes them")]
     Everywhere,
-    /// A node that is gone had a replica.
+    /// The group ended when one of its nodes was removed.
     #[error("group {} has ended, because one of its nodes is gone: choose another number", group.get())]
     Ended {
         /// The group.
         group: GroupId,
     },
-    /// A node can't go.
+    /// The node cannot be removed, because a group needs its replica.
     #[error("node {} has a replica of group {}: first `kontiki shard drain {}`, or `kontiki shard leave {}`; if it has lost its data, `kontiki member replace {}`", node.get(), group.get(), node.get(), group.get(), node.get())]
     Needed {
         /// The node.
@@ -55,25 +55,25 @@ pub enum ChangeError {
         /// The group.
         group: GroupId,
     },
-    /// Each replica of a group is on a node of its own.
+    /// There are fewer nodes than replicas.
     #[error("group {} can't have {replicas} replicas: there are {nodes} nodes for them{}", group.get(), beside(drained))]
     FewNodes {
         /// The group.
         group: GroupId,
-        /// How many replicas it is to have.
+        /// The requested replica count.
         replicas: usize,
-        /// The nodes that there are.
+        /// The number of available nodes.
         nodes: usize,
-        /// Those that don't count.
+        /// Nodes that are unavailable because they are drained.
         drained: Vec<NodeId>,
     },
-    /// Only members have replicas.
+    /// The node is not a member of the cluster.
     #[error("node {} is no member of the cluster", node.get())]
     NoMember {
         /// The node.
         node: NodeId,
     },
-    /// The group takes part already.
+    /// The group is already active.
     #[error("group {} takes part already", group.get())]
     Joined {
         /// The group.
@@ -85,30 +85,30 @@ pub enum ChangeError {
         /// The group.
         group: GroupId,
     },
-    /// There can't be so many groups.
+    /// The autoscaling range is invalid.
     #[error(
         "from {least} to {most} groups: choose from 1 to {}, the smaller number first",
         Sizing::GROUPS_MAX
     )]
     Range {
-        /// The fewest.
+        /// The minimum number of groups.
         least: u32,
-        /// The most.
+        /// The maximum number of groups.
         most: u32,
     },
-    /// A group would be full with next to nothing.
+    /// An autoscaling threshold is too low.
     #[error(
         "a group full at {requests} requests a second or {bytes} bytes: choose {} and {} at least",
         Sizing::REQUESTS_MIN,
         Sizing::BYTES_MIN
     )]
     Full {
-        /// Requests a second.
+        /// Requests per second.
         requests: u64,
         /// Bytes of data.
         bytes: u64,
     },
-    /// Somebody must have the slots.
+    /// The last active group cannot leave.
     #[error("group {} is the last one: nobody else could have its slots", group.get())]
     Last {
         /// The group.

@@ -1,9 +1,10 @@
 //! Minimum-cost flow.
 
-/// What a unit costs on its way.
+/// The cost of one unit of flow.
 pub(crate) type Cost = i128;
 
-/// Three costs, of which any number of a later one is less than an earlier one, as far as sums stay below 2^40.
+/// Three lexicographic ranks: any multiple of a later one is less than an earlier one, as long as
+/// sums stay below 2^40.
 pub(crate) const RANKS: [Cost; 3] = [1 << 80, 1 << 40, 1];
 
 #[derive(Clone, Copy, Debug)]
@@ -12,7 +13,7 @@ struct Edge {
     to: usize,
     limit: i64,
     flow: i64,
-    /// What the first unit costs, and how much more each further one.
+    /// The cost of the first unit, and the increase for each further one.
     cost: Cost,
     rise: Cost,
 }
@@ -23,7 +24,7 @@ impl Edge {
     }
 }
 
-/// A graph, and what flows through it.
+/// A flow network.
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     vertices: usize,
@@ -36,8 +37,8 @@ impl Flow {
         self.vertices - 1
     }
 
-    /// Lets up to `limit` units go from one vertex to another; each costs `rise` more than the one before, which isn't less
-    /// than nothing.
+    /// Adds an edge with capacity `limit`. Each unit costs `rise`, which is not negative, more than
+    /// the previous one.
     pub(crate) fn edge(&mut self, ends: [usize; 2], limit: i64, cost: Cost, rise: Cost) -> usize {
         let [from, to] = ends;
         self.edges.push(Edge {
@@ -51,13 +52,12 @@ impl Flow {
         self.edges.len() - 1
     }
 
-    /// Whether anything goes along an edge.
+    /// Whether an edge carries any flow.
     pub(crate) fn carries(&self, edge: usize) -> bool {
         self.edges[edge].flow > 0
     }
 
-    /// Sends as much as possible, one unit after the other, each the cheapest way that is left. Who went before may have to go
-    /// another way: no flow of as many units is cheaper then.
+    /// Finds a maximum flow of minimum cost by successive shortest paths, one unit at a time.
     pub(crate) fn fill(&mut self, source: usize, sink: usize) {
         while let Some(way) = self.cheapest(source, sink) {
             for (edge, units) in way {
@@ -66,7 +66,7 @@ impl Flow {
         }
     }
 
-    /// The edges of a way, and what is added to each.
+    /// The edges of the cheapest augmenting path, and the change of flow on each.
     fn cheapest(&self, source: usize, sink: usize) -> Option<Vec<(usize, i64)>> {
         let mut reached: Vec<Option<(Cost, usize, i64)>> = vec![None; self.vertices];
         reached[source] = Some((Cost::default(), 0, 0));

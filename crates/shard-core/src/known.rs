@@ -7,22 +7,22 @@ use stdx::{GroupId, NodeId};
 
 use crate::configuration::Configuration;
 
-/// A configuration, as it was written.
+/// A stored configuration.
 #[derive(Debug)]
 pub struct Known {
     /// The version of its record.
     pub version: u64,
-    /// What the record says.
+    /// The decoded record.
     pub configuration: Configuration,
-    /// The groups that have slots for others.
+    /// The source groups of pending migrations.
     pub givers: BTreeSet<GroupId>,
-    /// The same when all slots have been taken that are about to be.
+    /// The configuration once all passing migrations have completed.
     expected: Option<Configuration>,
     leaders: OnceLock<BTreeMap<GroupId, NodeId>>,
 }
 
 impl Known {
-    /// What a record with this version says.
+    /// Wraps the configuration of a record with this version.
     #[must_use]
     pub fn new(version: u64, configuration: Configuration) -> Self {
         Self {
@@ -34,10 +34,11 @@ impl Known {
         }
     }
 
-    /// Where to look for keys after so many attempts in vain: where they are, or where they may have gone just now.
+    /// The configuration to route by after `attempt` failed attempts: the recorded one, or the
+    /// expected one.
     ///
-    /// Who is turned away from passing slots nearly always finds them frozen. The other group has them one entry later, so it is asked
-    /// twice before the first one is asked again.
+    /// A request that is refused for a passing slot nearly always found it frozen. The target
+    /// serves it one entry later, so it is asked twice before the source is asked again.
     #[must_use]
     pub fn at(&self, attempt: usize) -> &Configuration {
         let expected = self
@@ -47,13 +48,13 @@ impl Known {
         expected.unwrap_or(&self.configuration)
     }
 
-    /// Who should lead each group.
+    /// The preferred leader of each group.
     #[must_use]
     pub fn leaders(&self) -> &BTreeMap<GroupId, NodeId> {
         self.leaders.get_or_init(|| self.configuration.leaders())
     }
 
-    /// Whether nothing moves, and nothing is left of what did.
+    /// Whether no migration is pending or in progress.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         self.givers.is_empty() && self.configuration.handovers.is_empty()

@@ -9,61 +9,62 @@ use kv_core::shards::{ShiftStep, Underway};
 use stdx::{GroupId, Instant};
 
 use crate::configuration::{Configuration, Ending, Handover};
-use crate::hand_over::Outcome;
+use crate::migration::Outcome;
 
-/// The pause before slots are handed over again that could not be: the other group may have to clean up, or has no leader.
+/// The pause before a failed migration is retried: the target may have to clean up, or has no
+/// leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The longest that a leader stands back.
-const STANDING_BACK_MAX: Duration = Duration::from_secs(5);
+/// The longest backoff after a lost compare-and-set.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Whoever changes configurations: a node, or a simulated one.
+/// The environment for changing configurations: a node, or a simulated one.
 pub trait Configurer: Sync {
-    /// Why something may or may not have happened.
+    /// A failure that leaves the outcome unknown.
     type Error: Send;
 
-    /// A configuration, and what it takes to write over it.
+    /// A configuration with the version that a compare-and-set needs.
     type Latest: AsRef<Configuration> + Send;
 
-    /// The configuration that counts.
+    /// Reads the latest configuration, linearizably.
     fn latest(&self) -> impl Future<Output = Result<Self::Latest, Self::Error>> + Send;
 
-    /// Writes a configuration over the one that it was made from; false if that is not the latest any more.
+    /// Replaces `latest` by compare-and-set. Returns false if it is no longer the latest.
     fn replace(
         &self,
         latest: Self::Latest,
         next: &Configuration,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
-    /// The time.
+    /// The current time.
     fn now(&self) -> Instant;
 
-    /// Any number.
+    /// A random number.
     fn random(&self) -> u64;
 
-    /// Lets time pass.
+    /// Sleeps.
     fn rest(&self, span: Duration) -> impl Future<Output = ()> + Send;
 }
 
-/// The leader of a group, or who takes itself for that.
+/// The environment of a group's leader, which may have been deposed without knowing it.
 pub trait Leader: Configurer {
     /// Its group.
     fn group(&self) -> GroupId;
 
-    /// The hand-overs that its replica takes part in.
+    /// The migrations that its replica takes part in.
     fn shifts(&self) -> Vec<Underway>;
 
-    /// Has its group do a step, which may be repeated.
+    /// Runs an idempotent migration step in its group.
     fn shift(
         &self,
         id: u64,
         step: ShiftStep<'_>,
     ) -> impl Future<Output = Result<Reply, Self::Error>> + Send;
 
-    /// Has its group drop the records of a hand-over, a few at a time.
+    /// Deletes the records of a migration from its group, in small batches.
     fn drop_records(&self, id: u64) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// How many of the slots that its group has go together.
+    /// How many of the group's `held` slots one migration moves.
     fn slots_at_once(&self, held: usize) -> usize;
 
     /// Runs [`hand_over()`](crate::hand_over()).
@@ -73,19 +74,19 @@ pub trait Leader: Configurer {
     ) -> impl Future<Output = Result<Outcome<Self::Error>, Self::Error>> + Send;
 }
 
-/// Does what is next, for a leader that has `heard` of a configuration in which its group `gives` slots or not. Tells whether there may
-/// be more.
+/// Runs one round of a leader's background work. `heard` is its cached configuration, and `gives`
+/// says whether its group has slots to migrate. Returns whether more work may be left.
 ///
 /// # Errors
 ///
-/// When something isn't known. The next call goes on from wherever that is.
+/// When an outcome is unknown. The next call resumes from the recorded state.
 pub async fn lead<L: Leader>(
     leader: &L,
     heard: &Configuration,
     gives: bool,
 ) -> Result<bool, L::Error> {
     let mut gone = Vec::new();
-    // Those that nobody drives any more end as the configuration says.
+    // Orphaned migrations end as the configuration says.
     for underway in leader.shifts() {
         match heard.ending(leader.group(), &underway) {
             None => {}
@@ -100,15 +101,15 @@ pub async fn lead<L: Leader>(
         }
         Ok(())
     };
-    let giving = async { Ok(gives && give(leader).await?) };
+    let giving = async { Ok(gives && migrate_next(leader).await?) };
     let (dropped, given) = join(dropping, giving).await;
     dropped.and(given)
 }
 
-/// Hands over some slots that others should have; whether there may be more.
-async fn give<L: Leader>(leader: &L) -> Result<bool, L::Error> {
+/// Migrates some slots that are assigned to other groups. Returns whether more may be left.
+async fn migrate_next<L: Leader>(leader: &L) -> Result<bool, L::Error> {
     let group = leader.group();
-    // Something may have happened since it last heard.
+    // The cached configuration may be stale.
     let latest = leader.latest().await?;
     let configuration = latest.as_ref();
     let handover = if let Some(passing) = configuration.passing(group).cloned() {
@@ -131,11 +132,12 @@ async fn give<L: Leader>(leader: &L) -> Result<bool, L::Error> {
     Ok(true)
 }
 
-/// Makes the next configuration of the one that counts, whatever others do at the same time. False if `change` makes none.
+/// Applies a change to the latest configuration, retrying on conflicts. Returns false if `change`
+/// returns `None`.
 ///
 /// # Errors
 ///
-/// When it isn't known what became of it.
+/// When the outcome is unknown.
 pub async fn configure<C: Configurer>(
     configurer: &C,
     change: impl Fn(&Configuration) -> Option<Configuration>,
@@ -152,7 +154,7 @@ pub async fn configure<C: Configurer>(
     }
 }
 
-/// Tries once to write a configuration, while so many may try the same. Who comes too late stands back for a while.
+/// Makes one compare-and-set in competition with `rivals` others, and backs off if it loses.
 async fn attempt<C: Configurer>(
     configurer: &C,
     latest: C::Latest,
@@ -163,18 +165,19 @@ async fn attempt<C: Configurer>(
     let is_written = configurer.replace(latest, next).await?;
     if !is_written {
         let took = configurer.now().since(began);
-        let span = standing_back(rivals, took, configurer.random());
+        let span = backoff(rivals, took, configurer.random());
         configurer.rest(span).await;
     }
     Ok(is_written)
 }
 
-/// How long one of so many `rivals` waits whose attempt `took` so long, and came too late.
+/// The randomized backoff after a lost attempt that `took` so long.
 ///
-/// One configuration follows the other. If all tried again at once, each new one would cost an entry for every rival.
-fn standing_back(rivals: usize, took: Duration, random: u64) -> Duration {
+/// Configurations are written one at a time. If all rivals retried at once, each write would cost
+/// an entry per rival.
+fn backoff(rivals: usize, took: Duration, random: u64) -> Duration {
     let turns = u32::try_from(random % rivals.max(1) as u64).unwrap_or(u32::MAX);
-    took.saturating_mul(turns).min(STANDING_BACK_MAX)
+    took.saturating_mul(turns).min(BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -182,10 +185,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_more_rivals_the_longer_one_may_stand_back() {
+    fn the_backoff_grows_with_the_number_of_rivals() {
         let ms = Duration::from_millis;
         for (rivals, random, span) in [(0, 7, 0), (1, 7, 0), (5, 7, 20), (900, 899, 5_000)] {
-            assert_eq!(standing_back(rivals, ms(10), random), ms(span));
+            assert_eq!(backoff(rivals, ms(10), random), ms(span));
         }
     }
 }

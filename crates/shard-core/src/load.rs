@@ -10,36 +10,36 @@ use stdx::GroupId;
 use crate::configuration::Configuration;
 use crate::sizing::Sizing;
 
-/// Slots that are counted one by one; the others share what is asked of them.
+/// The hottest slots are counted individually; the others share one counter.
 const SLOTS_MAX: usize = 1_000;
 
-/// So few requests say nothing about where there will be more.
+/// Fewer requests than this are not a meaningful sample.
 const REQUESTS_LEAST: u64 = 10_000;
 
-/// So little data is no burden to anybody.
+/// Less data than this is not worth balancing.
 const BYTES_LEAST: u64 = 256 << 20;
 
-/// All that is asked, or all data, half of each of which makes a slot's load; or what makes a group full.
+/// The unit of load: all requests, all data (each makes half of a slot's load), or one full group.
 pub(crate) const WHOLE: u64 = 1 << 40;
 
 const VERSION: u8 = 1;
 
-/// What is asked of slots, and how much data groups have.
+/// The request counts of slots and the sizes of groups.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Loads {
-    /// Requests in [`Self::SPAN`] to the slots that are asked most.
+    /// Requests per [`Self::SPAN`] to each of the hottest slots.
     pub slots: BTreeMap<u16, u64>,
-    /// Requests to all others.
+    /// Requests to all other slots.
     pub others: u64,
-    /// Bytes of data.
+    /// The size of each group.
     pub bytes: BTreeMap<GroupId, u64>,
 }
 
 impl Loads {
-    /// Requests are those of so long.
+    /// The period over which requests are counted.
     pub const SPAN: Duration = Duration::from_secs(10);
 
-    /// From the number of requests to each slot.
+    /// Summarizes the request count of every slot.
     #[must_use]
     pub fn new(requests: &[u64], bytes: BTreeMap<GroupId, u64>) -> Self {
         let asked = (0..SLOT_COUNT).zip(requests.iter().copied());
@@ -53,13 +53,13 @@ impl Loads {
         }
     }
 
-    /// Adds what another node has counted.
+    /// Merges the counts of another node.
     pub fn add(&mut self, other: &Self) {
         for (slot, count) in &other.slots {
             *self.slots.entry(*slot).or_default() += count;
         }
         self.others += other.others;
-        // Only a group's leader says how much it has, and a new one may know more.
+        // Only a group's leader reports its size, and a new leader may know more.
         for (group, bytes) in &other.bytes {
             let known = self.bytes.entry(*group).or_default();
             *known = (*known).max(*bytes);
@@ -87,11 +87,11 @@ impl Loads {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
     ///
-    /// When the bytes are something else.
+    /// When the input is malformed.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let input = &mut input;
         let truncated = |_| DecodeError::Truncated { what: "a load" };
@@ -119,12 +119,12 @@ impl Loads {
         Ok(loads)
     }
 
-    /// The load of each slot: half of it is its share of all requests, half its share of all data; or, where the number of groups
-    /// follows it, what part of a full group it is. `None` if there is too little of both.
+    /// The load of each slot: the mean of its shares of all requests and of all data or, with
+    /// autoscaling, its fraction of a full group. `None` if there is too little of both.
     fn of_slots(&self, configuration: &Configuration) -> Option<Vec<u64>> {
         if let Some(sizing) = &configuration.sizing {
             let parts = self.parts_of_full(configuration, sizing);
-            // Groups that are all but empty need no relief.
+            // Nearly idle groups need no rebalancing.
             return (parts.iter().sum::<u64>() >= WHOLE / 4).then_some(parts);
         }
         let requests = self.slots.values().sum::<u64>() + self.others;
@@ -134,19 +134,20 @@ impl Loads {
         (requests.is_some() || bytes.is_some()).then(|| self.weigh(configuration, requests, bytes))
     }
 
-    /// Which part of a full group each slot is.
+    /// The load of each slot as a fraction of a full group.
     pub(crate) fn parts_of_full(&self, configuration: &Configuration, sizing: &Sizing) -> Vec<u64> {
         let requests = sizing.requests().saturating_mul(Self::SPAN.as_secs());
         let mut parts = self.weigh(configuration, Some(requests), Some(sizing.bytes()));
-        // All slots together are a hundredth at least, so that those which nobody asks are spread as well. None is more than a full
-        // group, since it can't be divided.
+        // All slots together weigh at least a hundredth, so that idle ones are spread too. A slot
+        // cannot be split, so none weighs more than a full group.
         for part in &mut parts {
             *part = (*part + WHOLE / 100 / u64::from(SLOT_COUNT)).min(WHOLE);
         }
         parts
     }
 
-    /// The load of each slot, where so many requests are [`WHOLE`], and so many bytes are. What is `None` doesn't count.
+    /// The load of each slot, given the requests and the bytes that each equal [`WHOLE`]. A
+    /// dimension that is `None` is ignored.
     fn weigh(
         &self,
         configuration: &Configuration,
@@ -154,7 +155,7 @@ impl Loads {
         bytes: Option<u64>,
     ) -> Vec<u64> {
         let mut loads = vec![0; usize::from(SLOT_COUNT)];
-        // What one of `among` slots has that have something together.
+        // The load of each of `among` slots that share a total.
         let share = |together: u64, among: usize, whole: u64| {
             let whole = u128::from(whole.max(1)) * (among as u128).max(1);
             let share = u128::from(together) * u128::from(WHOLE) / whole;
@@ -183,11 +184,11 @@ impl Loads {
 }
 
 impl Configuration {
-    /// Has groups that carry much more than others give some of it away: as few slots as possible, those that carry most
-    /// first. `None` if it isn't much more, or if moving them would change little.
+    /// Moves slots off groups whose load is far above the others': as few as possible, hottest
+    /// first. `None` if the imbalance is small, or moving would change little.
     ///
-    /// A slot goes only where there is less than where it was, even with it. So what went doesn't come back while loads stay as
-    /// they are, and a single slot that is hotter than all others together stays.
+    /// A slot moves only to a group that stays less loaded than its source was. So it does not move
+    /// back under a steady load, and a slot that is hotter than all others together stays.
     #[must_use]
     pub fn relieve(&self, loads: &Loads) -> Option<Self> {
         if !self.is_settled() || !self.handovers.is_empty() {
@@ -207,7 +208,7 @@ impl Configuration {
         (gained >= fair / 5).then_some(next)
     }
 
-    /// What each group that takes part carries. `None` if another one is to have slots.
+    /// The load of each active group. `None` if slots are assigned to an inactive one.
     pub(crate) fn carried(&self, loads: &[u64]) -> Option<BTreeMap<GroupId, u64>> {
         let mut carried: BTreeMap<GroupId, u64> = self.taking_part().map(|id| (id, 0)).collect();
         for slot in 0..SLOT_COUNT {
@@ -216,17 +217,17 @@ impl Configuration {
         Some(carried)
     }
 
-    /// Has groups that carry more than `enough` give slots to whoever carries least, as long as that makes them more alike.
+    /// Moves slots from groups above `enough` to the least loaded one, while that narrows the gap.
     pub(crate) fn level(
         &mut self,
         loads: &[u64],
         carried: &mut BTreeMap<GroupId, u64>,
         enough: u64,
     ) {
-        // What carries less than half of the average isn't worth its way.
+        // A slot with less than half the average load is not worth moving.
         let mut least = loads.iter().sum::<u64>() / u64::from(SLOT_COUNT) / 2;
         if self.sizing.is_some() {
-            // It is if all slots like it would fill a quarter of a group, however hot a few others are.
+            // Unless all such slots would fill a quarter of a group, however hot a few others are.
             least = least.min(WHOLE / 4 / u64::from(SLOT_COUNT));
         }
         let mut slots: Vec<u16> = (0..SLOT_COUNT).collect();
@@ -246,7 +247,8 @@ impl Configuration {
         }
     }
 
-    /// Has slots of a group count the same that carry little beside `part`: which of them was asked more was chance.
+    /// Gives equal weight to a group's slots that are cold compared with `part`: their differences
+    /// are noise.
     pub(crate) fn even_out(&self, loads: &mut [u64], part: u64) {
         let is_plain = |load: u64| load < part / 64;
         let mut plain: BTreeMap<GroupId, (u64, u64)> = BTreeMap::new();

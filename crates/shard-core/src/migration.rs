@@ -21,85 +21,88 @@ use stdx::GroupId;
 
 use crate::configuration::{Configuration, Handover};
 
-/// So few records that changed meanwhile may be left when the slots are frozen.
+/// The slots are frozen once at most this many changed records are left to send.
 const REST_MAX: usize = 500;
 
-/// Rounds of changes, after which the slots are frozen however much is left.
+/// The most catch-up rounds before the slots are frozen regardless.
 const ROUNDS_MAX: usize = 100;
 
-/// Attempts to have slots opened. Few: the other group's leader may be waiting in the same way for this one to drop something.
+/// Attempts to open the slots in the target. Few, because its leader may be waiting in the same way
+/// for this one to drop records.
 const OPEN_ATTEMPTS: usize = 16;
 
-/// Records dropped in one entry: others wait while that is done.
+/// Records deleted per entry; other commands wait meanwhile.
 pub const DROPPED_MAX: u64 = 1_024;
 
-/// The name under which a group is asked whether it serves a slot.
-const QUESTION: &[u8] = b"hand-over";
+/// The transaction id that is used to probe whether a group serves a slot.
+const PROBE_ID: &[u8] = b"hand-over";
 
-/// What whoever hands slots over can do: a node, or a simulated one.
+/// The environment of a migration's source leader: a node, or a simulated one.
 pub trait Hands: Sync {
-    /// Why something may or may not have happened.
+    /// A failure that leaves the outcome unknown.
     type Error: Send;
 
-    /// Has a group run commands in one entry. They may run more than once.
+    /// Runs commands in a group, in one log entry. They may run more than once.
     fn run(
         &self,
         group: GroupId,
         commands: Batch,
     ) -> impl Future<Output = Result<Vec<Reply>, Self::Error>> + Send;
 
-    /// Notes from now on which records of the slots change here, and sends all that there are, in round 0. False if the other
-    /// group doesn't take them.
+    /// Starts tracking changes to the slots, and sends all their records as round 0. Returns false
+    /// if the target refuses them.
     fn copy(&self, handover: &Handover) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
-    /// The keys of records that changed since this was last asked; `None` if that can't be told.
+    /// The keys that changed since the last call; `None` if tracking was interrupted.
     fn changed(&self) -> Option<Vec<Box<[u8]>>>;
 
-    /// A step that brings what is here now of the first of these keys, as many as fit into an entry, and how many those are.
+    /// Encodes a step with the current records of as many of `keys` as fit into an entry. Returns
+    /// it with that number.
     ///
     /// # Errors
     ///
-    /// When they can't be read.
+    /// When the records cannot be read.
     fn bring(&self, id: u64, round: u64, keys: &[Box<[u8]>])
     -> Result<(Batch, usize), Self::Error>;
 
-    /// The versions above which new keys of these slots begin.
+    /// The version floors of these slots.
     fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)>;
 
-    /// Waits until everything is applied here that the group had answered before. Another node may lead it by now.
+    /// Waits until this replica has applied everything that the group has acknowledged. Another
+    /// node may lead it by now.
     fn catch_up(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Waits a little; false if that took too long altogether.
+    /// Backs off. Returns false once the deadline has passed.
     fn wait(&self) -> impl Future<Output = bool> + Send;
 
-    /// Makes the next configuration of the one that counts. False if `change` makes none.
+    /// Applies a change to the latest configuration. Returns false if `change` returns `None`.
     fn configure(
         &self,
         change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
-/// What became of a hand-over.
+/// The outcome of a migration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outcome<E> {
-    /// The slots are the other group's; their records can be dropped here.
+    /// The target owns the slots; the source can delete their records.
     Moved,
-    /// They stay for now, and why, if an error was the reason.
+    /// The migration was aborted, possibly because of this error.
     Stayed(Option<E>),
-    /// The other group can't tell yet. It has to be asked again.
+    /// The target cannot tell yet, and must be asked again.
     Open,
 }
 
-/// Hands over slots, or ends what somebody else began.
+/// Migrates slots, or resolves a passing migration that an earlier leader began.
 ///
 /// # Errors
 ///
-/// When it isn't known what became of it. Whoever looks at the configuration later sees what is left to do.
+/// When the outcome is unknown. The configuration shows a later caller what is left to do.
 pub async fn hand_over<H: Hands>(
     hands: &H,
     handover: &Handover,
 ) -> Result<Outcome<H::Error>, H::Error> {
-    let mut way = Way {
+    let mut migration = Migration {
         hands,
         handover,
         round: 0,
@@ -107,7 +110,7 @@ pub async fn hand_over<H: Hands>(
     let id = handover.id;
     let mut reason = None;
     if !handover.passes {
-        match way.approach().await {
+        match migration.copy_and_catch_up().await {
             Ok(true) => {}
             other => {
                 hands.configure(|it| it.give_up_handover(id)).await?;
@@ -117,7 +120,7 @@ pub async fn hand_over<H: Hands>(
         if !hands.configure(|it| it.pass_handover(id)).await? {
             return Ok(Outcome::Stayed(None));
         }
-        match way.pass().await {
+        match migration.pass().await {
             Ok(true) => {
                 hands.configure(|it| it.end_handover(id)).await?;
                 return Ok(Outcome::Moved);
@@ -125,7 +128,7 @@ pub async fn hand_over<H: Hands>(
             other => reason = other.err(),
         }
     }
-    match way.is_taken().await? {
+    match migration.is_taken().await? {
         None => Ok(Outcome::Open),
         Some(true) => {
             hands.configure(|it| it.end_handover(id)).await?;
@@ -139,7 +142,7 @@ pub async fn hand_over<H: Hands>(
 }
 
 impl Configuration {
-    /// The groups whose leaders have something to do: they have slots for others.
+    /// The source groups of pending and passing migrations.
     #[must_use]
     pub fn givers(&self) -> BTreeSet<GroupId> {
         let passing = self.handovers.iter().filter(|it| it.passes);
@@ -147,8 +150,9 @@ impl Configuration {
         leaving.chain(passing.map(|it| it.from)).collect()
     }
 
-    /// Gives up hand-overs of slots that the other group should not have any more, unless they are passing. For whoever has changed
-    /// who should have which: no leader would begin another one there, and so end what an earlier one left half done.
+    /// Aborts migrations whose target is no longer assigned their slots, unless they are passing.
+    /// Call it after changing the assignment: no leader would start another migration there, which
+    /// is what cleans up an interrupted one.
     #[must_use]
     pub fn recall(mut self) -> Self {
         let mut handovers = core::mem::take(&mut self.handovers);
@@ -158,13 +162,13 @@ impl Configuration {
     }
 }
 
-struct Way<'h, H> {
+struct Migration<'h, H> {
     hands: &'h H,
     handover: &'h Handover,
     round: u64,
 }
 
-impl<H: Hands> Way<'_, H> {
+impl<H: Hands> Migration<'_, H> {
     async fn step(&self, group: GroupId, step: ShiftStep<'_>) -> Result<Reply, H::Error> {
         let mut batch = Batch::new();
         push(&mut batch, self.handover.id, step);
@@ -172,15 +176,16 @@ impl<H: Hands> Way<'_, H> {
         Ok(replies.pop().unwrap_or(Reply::Nil))
     }
 
-    /// Sends all records, and what changes meanwhile, until little is left. The slots are served.
-    async fn approach(&mut self) -> Result<bool, H::Error> {
+    /// Copies all records, then their changes, until few are left. The source keeps serving.
+    async fn copy_and_catch_up(&mut self) -> Result<bool, H::Error> {
         if !self.open().await? || !self.hands.copy(self.handover).await? {
             return Ok(false);
         }
-        self.draw_near().await
+        self.send_rounds().await
     }
 
-    /// Has the other group open the slots. If they have just left it, it is still dropping their records.
+    /// Opens the slots in the target. If they have just left it, it is still deleting their
+    /// records.
     async fn open(&self) -> Result<bool, H::Error> {
         for _ in 0..OPEN_ATTEMPTS {
             let slots = self.handover.slots.clone();
@@ -198,14 +203,14 @@ impl<H: Hands> Way<'_, H> {
         Ok(false)
     }
 
-    /// Sends what has changed, again and again, until little is left.
-    async fn draw_near(&mut self) -> Result<bool, H::Error> {
+    /// Sends rounds of changes until few are left.
+    async fn send_rounds(&mut self) -> Result<bool, H::Error> {
         let mut before = usize::MAX;
         for _ in 0..ROUNDS_MAX {
             let Some(count) = self.send_changed(false).await? else {
                 return Ok(false);
             };
-            // As much as is written while it is sent is left however often that is done.
+            // Further rounds do not help if clients write as fast as changes are sent.
             if count <= REST_MAX || count > before / 2 {
                 break;
             }
@@ -214,10 +219,11 @@ impl<H: Hands> Way<'_, H> {
         Ok(true)
     }
 
-    /// Has the other group serve the slots instead of this one. If that isn't certain, it has to be asked.
+    /// Freezes the slots and lets the target take them. Unless this returns true, the target must
+    /// be asked whether it did.
     async fn pass(&mut self) -> Result<bool, H::Error> {
-        // The configuration may have taken long, and what changed meanwhile needn't wait until all writes do.
-        if !self.draw_near().await? {
+        // Catch up again before the freeze: updating the configuration may have taken long.
+        if !self.send_rounds().await? {
             return Ok(false);
         }
         loop {
@@ -225,7 +231,7 @@ impl<H: Hands> Way<'_, H> {
             let freeze = ShiftStep::Freeze { slots };
             match self.step(self.handover.from, freeze).await? {
                 Reply::Ok => break,
-                // A command in several groups holds some of the keys.
+                // A cross-shard transaction has locked some of the keys.
                 Reply::Integer(_) if self.hands.wait().await => {
                     if self.send_changed(false).await?.is_none() {
                         return Ok(false);
@@ -238,12 +244,12 @@ impl<H: Hands> Way<'_, H> {
         Ok(self.send_changed(true).await?.is_some())
     }
 
-    /// Sends what has changed since the last time; how many records, or `None` if that was in vain. With the last of them, the
-    /// other group takes the slots.
+    /// Sends the changes since the last round. Returns the number of records, or `None` if the
+    /// migration failed. With the last round, the target takes the slots.
     async fn send_changed(&mut self, is_last: bool) -> Result<Option<usize>, H::Error> {
         let Handover { id, slots, to, .. } = self.handover;
         let Some(keys) = self.hands.changed() else {
-            // What is there now has nothing to do with what was sent.
+            // A snapshot or a flush has replaced the records that were sent.
             return Ok(None);
         };
         let mut rest = &keys[..];
@@ -268,7 +274,7 @@ impl<H: Hands> Way<'_, H> {
         Ok(Some(keys.len()))
     }
 
-    /// Whether the other group took the slots. If not, it never will. `None` if it can't tell.
+    /// Whether the target took the slots. If not, it never will. `None` if it cannot tell.
     async fn is_taken(&self) -> Result<Option<bool>, H::Error> {
         let Handover { slots, to, .. } = self.handover;
         let count_max = DROPPED_MAX;
@@ -280,9 +286,9 @@ impl<H: Hands> Way<'_, H> {
             }
         }
         let mut batch = Batch::new();
-        // Nobody decides under this name: the group says only whether the slot is there.
+        // No transaction has this id, so the reply shows only whether the group serves the slot.
         batch.push(&Command::Part(Box::new(Part {
-            id: QUESTION,
+            id: PROBE_ID,
             step: PartStep::Forget {
                 slot: slots.iter().next().unwrap_or(0),
             },

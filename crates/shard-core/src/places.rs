@@ -8,25 +8,25 @@ use crate::configuration::{Configuration, HOME};
 use crate::error::ChangeError;
 use crate::flow::{Cost, Flow, RANKS};
 
-/// Replicas of a group for which nobody said how many there are to be.
+/// The default replica count of a group.
 const REPLICAS: usize = 3;
 
-/// The zones of nodes. Who isn't here shares its zone with nobody.
+/// The zone of each node. A node without an entry counts as a zone of its own.
 pub type Homes = BTreeMap<NodeId, String>;
 
-/// What matters more.
+/// The objective of a placement.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Aim<'a> {
-    /// That zones and nodes are used evenly.
+    /// Use zones and nodes evenly.
     Even,
-    /// The same, but replicas go to none but these nodes.
+    /// The same, but only these nodes may get new replicas.
     Fill(&'a BTreeSet<NodeId>),
-    /// That replicas stay where they are.
+    /// Move as few replicas as possible.
     Still,
 }
 
 impl Aim<'_> {
-    /// The cost of two replicas in one zone, of two on one node, and of one that moves.
+    /// The costs of two replicas in one zone, of two on one node, and of moving one.
     fn costs(self) -> [Cost; 3] {
         let [most, less, least] = RANKS;
         match self {
@@ -36,22 +36,22 @@ impl Aim<'_> {
     }
 }
 
-/// What a group has, and how many it is to have.
-struct Wish {
+/// A group's current nodes and its target replica count.
+struct Demand {
     nodes: Vec<NodeId>,
     replicas: usize,
 }
 
-/// Chooses among `nodes`, of which there are as many as any group wants.
+/// Places all groups on `nodes`, which must be enough for the largest replica count.
 fn choose(
-    wishes: &BTreeMap<GroupId, Wish>,
+    demands: &BTreeMap<GroupId, Demand>,
     nodes: &[NodeId],
     homes: &Homes,
     aim: Aim<'_>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
     let [in_zone, on_node, moves] = aim.costs();
     let free = Cost::default();
-    let many = i64::try_from(wishes.len()).unwrap_or(i64::MAX);
+    let many = i64::try_from(demands.len()).unwrap_or(i64::MAX);
     let mut flow = Flow::default();
     let (source, sink) = (flow.vertex(), flow.vertex());
     let places: Vec<usize> = nodes.iter().map(|_| flow.vertex()).collect();
@@ -59,13 +59,13 @@ fn choose(
         flow.edge([*place, sink], many, free, on_node);
     }
     let mut choices = Vec::new();
-    for (id, wish) in wishes {
+    for (id, demand) in demands {
         let group = flow.vertex();
-        let replicas = i64::try_from(wish.replicas).unwrap_or(i64::MAX);
+        let replicas = i64::try_from(demand.replicas).unwrap_or(i64::MAX);
         flow.edge([source, group], replicas, free, free);
         let mut zones = BTreeMap::new();
         for (node, place) in nodes.iter().zip(&places) {
-            let is_new = !wish.nodes.contains(node);
+            let is_new = !demand.nodes.contains(node);
             if is_new && matches!(aim, Aim::Fill(empty) if !empty.contains(node)) {
                 continue;
             }
@@ -81,7 +81,7 @@ fn choose(
         }
     }
     flow.fill(source, sink);
-    let mut chosen: BTreeMap<_, Vec<_>> = wishes.keys().map(|id| (*id, Vec::new())).collect();
+    let mut chosen: BTreeMap<_, Vec<_>> = demands.keys().map(|id| (*id, Vec::new())).collect();
     for (id, node, edge) in choices {
         if flow.carries(edge) {
             chosen.entry(id).or_default().push(node);
@@ -91,13 +91,13 @@ fn choose(
 }
 
 impl Configuration {
-    /// The members of the cluster: the first group is on all of them.
+    /// The members of the cluster, which are the nodes of the first group.
     #[must_use]
     pub fn members(&self) -> &[NodeId] {
         self.groups.get(&HOME).map_or(&[], |home| &home.nodes)
     }
 
-    /// The members that may get replicas without being named.
+    /// The members that may get replicas automatically.
     fn candidates(&self) -> Vec<NodeId> {
         let members = self.members().iter().copied();
         members.filter(|it| !self.drained.contains(it)).collect()
@@ -112,29 +112,29 @@ impl Configuration {
         }
     }
 
-    /// The groups that need their nodes, but for the first, with as many replicas as they have.
-    fn wishes(&self) -> BTreeMap<GroupId, Wish> {
+    /// The groups that need replicas, except the first, with their current replica counts.
+    fn demands(&self) -> BTreeMap<GroupId, Demand> {
         let groups = self.groups.iter();
         let needed = groups.filter(|(id, _)| **id != HOME && self.needs_nodes(**id));
-        let wishes = needed.map(|(id, group)| {
+        let demands = needed.map(|(id, group)| {
             let (nodes, replicas) = (group.nodes.clone(), group.nodes.len());
-            (*id, Wish { nodes, replicas })
+            (*id, Demand { nodes, replicas })
         });
-        wishes.collect()
+        demands.collect()
     }
 
     fn place_all(
         &self,
-        wishes: &BTreeMap<GroupId, Wish>,
+        demands: &BTreeMap<GroupId, Demand>,
         nodes: &[NodeId],
         homes: &Homes,
         aim: Aim<'_>,
     ) -> Result<Self, ChangeError> {
-        if let Some((group, wish)) = wishes.iter().find(|(_, it)| it.replicas > nodes.len()) {
-            return Err(self.few_nodes(*group, wish.replicas, nodes.len()));
+        if let Some((group, demand)) = demands.iter().find(|(_, it)| it.replicas > nodes.len()) {
+            return Err(self.few_nodes(*group, demand.replicas, nodes.len()));
         }
         let mut next = self.clone();
-        for (group, nodes) in choose(wishes, nodes, homes, aim) {
+        for (group, nodes) in choose(demands, nodes, homes, aim) {
             if next.groups[&group].nodes != nodes {
                 next = next.place(group, nodes)?;
                 // One change, however many groups move.
@@ -144,8 +144,8 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Who should lead each group that takes part: of its nodes the one that leads fewest so far. The first group is counted for
-    /// the first node, though any may lead it.
+    /// The preferred leader of each active group: its node with the fewest leaderships so far. The
+    /// first group counts for the first node, although any node may lead it.
     #[must_use]
     pub fn leaders(&self) -> BTreeMap<GroupId, NodeId> {
         let mut counts = BTreeMap::<NodeId, usize>::new();
@@ -160,7 +160,7 @@ impl Configuration {
         .collect()
     }
 
-    /// The same in a cluster that has these members now, in ascending order. Who wasn't one before is a newcomer.
+    /// Updates the cluster's members, given in ascending order. New ones become newcomers.
     #[must_use]
     pub fn with_members(mut self, members: &[NodeId]) -> Self {
         if let Some(home) = self.groups.get_mut(&HOME) {
@@ -175,44 +175,45 @@ impl Configuration {
         self
     }
 
-    /// Gives the newcomers among the `ready` nodes their part, as [`Self::spread_nodes`] would; no other node gets anything.
+    /// Gives the newcomers among the `ready` nodes their share of replicas, as
+    /// [`Self::spread_nodes`] would. No other node gains a replica.
     ///
-    /// `None` if there is none, or not yet: while something is on its way, or a node that has replicas isn't ready. A group would be
-    /// weaker if it gave up a node that is up, and kept one that is down.
+    /// `None` if there is no newcomer, while slots or replicas are moving, or while a node with
+    /// replicas is not ready: a group must not give up a live node and keep a dead one.
     #[must_use]
     pub fn fill(&self, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
-        let (wishes, empty) = (self.wishes(), &self.newcomers & ready);
-        let mut hosts = wishes.values().flat_map(|it| &it.nodes);
+        let (demands, empty) = (self.demands(), &self.newcomers & ready);
+        let mut hosts = demands.values().flat_map(|it| &it.nodes);
         if empty.is_empty() || !self.is_at_rest() || !hosts.all(|it| ready.contains(it)) {
             return None;
         }
-        let next = self.place_all(&wishes, self.members(), homes, Aim::Fill(&empty));
+        let next = self.place_all(&demands, self.members(), homes, Aim::Fill(&empty));
         Some(Self {
             newcomers: &self.newcomers - &empty,
             ..next.ok()?
         })
     }
 
-    /// Gives every node its part of the groups, also those that were drained: no two replicas of a group are in one zone if that
-    /// is possible, then no node has more than another if that is, and then the fewest move. With `replicas` each group gets so
-    /// many. The number stays if none moves.
+    /// Rebalances replicas over all nodes, including drained ones. In order of priority: distinct
+    /// zones within a group, equal counts per node, the fewest moves. `replicas` sets every group's
+    /// replica count. The configuration number is unchanged if nothing moves.
     ///
     /// # Errors
     ///
-    /// When a group is to have more replicas than there are nodes.
+    /// When a group needs more replicas than there are nodes.
     pub fn spread_nodes(
         &self,
         homes: &Homes,
         replicas: Option<usize>,
     ) -> Result<Self, ChangeError> {
-        let mut wishes = self.wishes();
-        for wish in wishes.values_mut() {
-            wish.replicas = replicas.unwrap_or(wish.replicas);
+        let mut demands = self.demands();
+        for demand in demands.values_mut() {
+            demand.replicas = replicas.unwrap_or(demand.replicas);
         }
         let next = Self {
             newcomers: BTreeSet::new(),
             drained: BTreeSet::new(),
-            ..self.place_all(&wishes, self.members(), homes, Aim::Even)?
+            ..self.place_all(&demands, self.members(), homes, Aim::Even)?
         };
         Ok(match replicas {
             Some(_) => next.without_replica_targets(),
@@ -220,15 +221,16 @@ impl Configuration {
         })
     }
 
-    /// Has other nodes take over all groups that a node has, but for the first. All other replicas stay. With `replicas` those
-    /// groups get so many. The node stays empty afterwards. The number stays if it has none.
+    /// Moves all replicas off a node, except that of the first group; other replicas stay.
+    /// `replicas` sets the replica count of the affected groups. The node stays empty afterwards.
+    /// The configuration number is unchanged if it had no replica.
     ///
     /// A group that shrinks because too few nodes are left grows again later: see
     /// [`Self::restore_replicas`].
     ///
     /// # Errors
     ///
-    /// When it is no member, or too few others are.
+    /// When the node is not a member, or too few other nodes are.
     pub fn drain(
         &self,
         node: NodeId,
@@ -238,20 +240,20 @@ impl Configuration {
         self.drain_with(node, homes, |present, _| replicas.unwrap_or(present))
     }
 
-    /// Like [`Self::drain`], but groups make do with the nodes that are left.
+    /// Like [`Self::drain`], but groups shrink to the nodes that are left.
     ///
     /// # Errors
     ///
-    /// When the node is no member, or the only one.
+    /// When the node is not a member, or is the only one.
     pub fn evacuate(&self, node: NodeId, homes: &Homes) -> Result<Self, ChangeError> {
         self.drain_with(node, homes, |present, nodes| present.min(nodes).max(1))
     }
 
-    /// Treats a member as a newcomer, also if it was drained.
+    /// Treats a member as a newcomer, even if it was drained.
     ///
     /// # Errors
     ///
-    /// When the node is no member.
+    /// When the node is not a member.
     pub fn refill(&self, node: NodeId) -> Result<Self, ChangeError> {
         self.check_member(node)?;
         let mut next = self.clone();
@@ -260,7 +262,7 @@ impl Configuration {
         Ok(next)
     }
 
-    /// The number of replicas that a group should have. It has fewer while nodes are lacking.
+    /// A group's target replica count. It has fewer replicas while nodes are lacking.
     #[must_use]
     pub fn replicas_wanted(&self, group: GroupId) -> usize {
         let present = self.groups.get(&group).map_or(0, |it| it.nodes.len());
@@ -269,14 +271,14 @@ impl Configuration {
         target.copied().unwrap_or(present)
     }
 
-    /// The same, with every group content with the replicas that it has.
+    /// Sets every group's target replica count to its current one.
     #[must_use]
     pub fn without_replica_targets(mut self) -> Self {
         self.replica_targets.clear();
         self
     }
 
-    /// Whether any group has fewer replicas than it should.
+    /// Whether any group is below its target replica count.
     #[must_use]
     pub fn lacks_replicas(&self) -> bool {
         self.replica_targets.keys().any(|id| self.needs_nodes(*id))
@@ -321,12 +323,12 @@ impl Configuration {
         self.check_member(node)?;
         let mut others = self.candidates();
         others.retain(|it| *it != node);
-        let mut wishes = self.wishes();
-        for wish in wishes.values_mut().filter(|it| it.nodes.contains(&node)) {
-            wish.replicas = replicas(wish.replicas, others.len());
+        let mut demands = self.demands();
+        for demand in demands.values_mut().filter(|it| it.nodes.contains(&node)) {
+            demand.replicas = replicas(demand.replicas, others.len());
         }
-        let mut next = self.place_all(&wishes, &others, homes, Aim::Still)?;
-        let targets = wishes.keys().map(|id| (*id, self.replicas_wanted(*id)));
+        let mut next = self.place_all(&demands, &others, homes, Aim::Still)?;
+        let targets = demands.keys().map(|id| (*id, self.replicas_wanted(*id)));
         next.replica_targets
             .extend(targets.filter(|(_, target)| *target > others.len()));
         next.newcomers.remove(&node);
@@ -334,12 +336,12 @@ impl Configuration {
         Ok(next)
     }
 
-    /// Takes a group in as [`Self::join`] does, on the nodes that have least, in different zones if that is possible. A group that
-    /// was there before comes back to its nodes.
+    /// Like [`Self::join`], on the least loaded nodes, in distinct zones if possible. A returning
+    /// group gets its former nodes.
     ///
     /// # Errors
     ///
-    /// When the group takes part already, or there are fewer nodes than replicas.
+    /// When the group is already active, or there are fewer nodes than replicas.
     pub fn join_anywhere(
         &self,
         group: GroupId,
@@ -355,8 +357,7 @@ impl Configuration {
         self.join(group, nodes)
     }
 
-    /// The nodes that a new group gets: of the members that may have it those that have least, in different zones if that is
-    /// possible.
+    /// The nodes of a new group: the least loaded candidates, in distinct zones if possible.
     pub(crate) fn nodes_for(
         &self,
         group: GroupId,
@@ -381,10 +382,10 @@ impl Configuration {
         replicas: usize,
         homes: &Homes,
     ) -> Vec<NodeId> {
-        // All others stay where they are, so the best node each time makes the best choice.
-        let wishes = self.wishes();
+        // No other replica moves, so the greedy choice is optimal.
+        let demands = self.demands();
         let load = |node| {
-            wishes
+            demands
                 .values()
                 .filter(|it| it.nodes.contains(&node))
                 .count()

@@ -14,37 +14,37 @@ use crate::configuration::{Configuration, Handover};
 
 const VERSION: u8 = 1;
 
-/// The rate is that of the last so many seconds: what else is done on the way changes.
+/// The rate is averaged over this window, because the competing load varies.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// What arrives sooner after a report belongs to it, so that there are few.
+/// Reports within this period are merged into one sample.
 const REPORT_PERIOD: Duration = Duration::from_millis(100);
 
-/// What went from a group to others since a configuration was made, and what will. Bytes are those of keys and values.
+/// A group's outgoing migrations since a configuration was made. Bytes count keys and values.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Progress {
-    /// The number of the configuration.
+    /// The configuration number.
     pub number: u64,
-    /// When the first slots set out, in milliseconds since 1970.
+    /// The start of the first migration, in Unix milliseconds.
     pub began_ms: u64,
-    /// When this was so.
+    /// The time of this report, in Unix milliseconds.
     pub told_ms: u64,
-    /// Slots that belong to others now.
+    /// Slots whose migration has completed.
     pub slots: u64,
-    /// Bytes that went with them.
+    /// The bytes of those slots.
     pub bytes: u64,
-    /// Bytes that others have of slots that are on their way.
+    /// Bytes copied so far in the current migration.
     pub copied: u64,
-    /// About how many bytes will follow.
+    /// An estimate of the bytes left to copy.
     pub left: u64,
-    /// Bytes that are copied in a second, lately.
+    /// The recent copy rate, in bytes per second.
     pub rate: u64,
-    /// For how long nobody served a slot, at most, in microseconds: writes to it waited.
+    /// The longest time for which a slot was unavailable, in microseconds. Writes to it waited.
     pub waited_us: u64,
 }
 
 impl Progress {
-    /// Nothing has gone yet.
+    /// Progress before the first migration.
     #[must_use]
     pub fn new(number: u64, began_ms: u64) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Progress {
         }
     }
 
-    /// About how long the rest will take; `None` if nothing moves.
+    /// An estimate of the remaining time; `None` if nothing is being copied.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         match (self.left, self.rate) {
@@ -82,11 +82,11 @@ impl Progress {
         }
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
     ///
-    /// When the bytes are something else.
+    /// When the input is malformed.
     pub fn decode(mut input: &[u8]) -> Result<Self, DecodeError> {
         let what = "a progress";
         let truncated = |_| DecodeError::Truncated { what };
@@ -112,15 +112,15 @@ impl Progress {
     }
 }
 
-/// What the leader of a group counts while it hands slots over, one hand-over after the other.
+/// A leader's progress counters over consecutive migrations.
 #[derive(Clone, Debug, Default)]
 pub struct Journey {
-    /// The present hand-over, and its slots.
+    /// The current migration, and its number of slots.
     handover: u64,
     slots: SlotSet,
-    /// What had gone when it began.
+    /// The progress at its start.
     before: Progress,
-    /// About how many bytes its slots have, and those that follow.
+    /// Estimated bytes of its slots, and of those that follow.
     here: u64,
     after: u64,
     copied: u64,
@@ -129,8 +129,8 @@ pub struct Journey {
 }
 
 impl Journey {
-    /// Begins to count for a hand-over, unless it does already. `before` was written last, and `data_bytes` is what the
-    /// group has.
+    /// Starts counting for a migration, unless it is the current one. `before` is the last stored
+    /// progress, and `data_bytes` the group's size.
     pub fn begin(
         &mut self,
         now: Instant,
@@ -152,33 +152,33 @@ impl Journey {
         let slots = handover.slots.len() as u64;
         self.here = share(slots);
         self.after = share(leaving.saturating_sub(slots));
-        // What passes has been copied, by whoever led before.
+        // An earlier leader has already copied the slots of a passing migration.
         self.copied = if handover.passes { self.here } else { 0 };
         self.waited = Duration::ZERO;
         if before.slots == 0 {
-            // What went earlier went elsewhere, or in vain.
+            // Earlier samples belong to another target, or to an aborted attempt.
             self.pace = Pace::default();
         }
         self.pace.note(now, 0);
     }
 
-    /// The other group has got so many bytes.
+    /// Records that the target has received this many bytes.
     pub fn copied(&mut self, now: Instant, bytes: u64) {
         self.copied += bytes;
         self.pace.note(now, bytes);
     }
 
-    /// Nobody served the slots for so long.
+    /// Records how long the slots were unavailable.
     pub fn waited(&mut self, pause: Duration) {
         self.waited = pause;
     }
 
-    /// How far it is, at a date, for the configuration with a number.
+    /// The progress at a given date, for configuration `number`.
     #[must_use]
     pub fn progress(&self, now: Instant, number: u64, date_ms: u64) -> Progress {
         let before = match self.before.number == number {
             true => self.before,
-            // Somebody wants something else since.
+            // The assignment has changed since.
             false => Progress::new(number, date_ms),
         };
         Progress {
@@ -190,7 +190,7 @@ impl Journey {
         }
     }
 
-    /// How far it is when the slots belong to the other group.
+    /// The progress once the target owns the slots.
     #[must_use]
     pub fn arrived(&self, now: Instant, number: u64, date_ms: u64) -> Progress {
         let progress = self.progress(now, number, date_ms);
@@ -206,7 +206,7 @@ impl Journey {
     }
 }
 
-/// What was copied when.
+/// Recent samples of the bytes copied.
 #[derive(Clone, Debug, Default)]
 struct Pace {
     reports: VecDeque<(Instant, u64)>,

@@ -10,15 +10,15 @@ use kv_core::system::SHARDS;
 
 use crate::configuration::Configuration;
 
-/// Configurations that can be looked at later.
+/// The number of superseded configurations that are kept.
 const KEPT: u64 = 1_000;
 
-/// The bytes that they may take together: loads, leaders and progress are records there, too.
+/// Their total size: loads, leaders and progress share the same system records.
 const KEPT_BYTES: usize = SYSTEM_BYTES_MAX / 2;
 
 impl Configuration {
-    /// What has to be written for this configuration to replace `present`: names of records, and what they are to hold, or
-    /// nothing. It counts only if the latest is still the one that `present` was read from.
+    /// The records to write, or with `None` to delete, for this configuration to replace `present`.
+    /// The write must be conditional on `present` still being the latest.
     #[must_use]
     pub fn records_over(
         &self,
@@ -31,7 +31,7 @@ impl Configuration {
             Some(bytes.freeze())
         };
         let mut records = vec![(SHARDS.to_vec(), encoded(self))];
-        // Groups that hand over slots make no new number.
+        // Migration steps do not change the number.
         if self.number != present.number {
             records.push((record_of(present.number), encoded(present)));
             let mut bytes = 0;
@@ -49,7 +49,7 @@ impl Configuration {
         records
     }
 
-    /// The configuration with a number, if it was replaced and is still known.
+    /// The superseded configuration with this number, if it is still kept.
     #[must_use]
     pub fn replaced(system: &SystemRecords, number: u64) -> Option<Self> {
         let record = system.get(&record_of(number))?;

@@ -16,7 +16,7 @@ use kv_core::{Batch, Command, Compare, Reply, ReplyError, Transaction};
 use stdx::GroupId;
 
 pub use self::plan::safe_to_retry;
-use self::plan::{Place, Step, place, plan};
+use self::plan::{Route, Step, place, plan};
 use crate::across::{Coordinator, is_moving, run_across};
 use crate::join::join_all;
 
@@ -144,13 +144,13 @@ impl<R: Router> Routing<'_, '_, R> {
         let all: Vec<_> = (0..self.items.len()).collect();
         let mut next = 0;
         while next < all.len() && !(self.is_degraded && self.order == Order::Strict) {
-            let mut patience = self.router.patience();
+            let mut backoff = self.router.patience();
             let (count, mut pending) = self.step(&all[next..], 0).await;
             next += count;
             let (mut attempt, mut was_refused) = (0, true);
             while !pending.is_empty() {
                 if was_refused {
-                    if self.is_degraded || !self.router.wait(&mut patience).await {
+                    if self.is_degraded || !self.router.wait(&mut backoff).await {
                         self.is_degraded = true;
                         break;
                     }
@@ -211,21 +211,21 @@ impl<R: Router> Routing<'_, '_, R> {
     async fn one(
         &mut self,
         command: &Command<'_>,
-        place: Place,
+        place: Route,
         attempt: usize,
     ) -> Result<Reply, R::Error> {
         if self.is_degraded {
             return Ok(NOT_RUN);
         }
         let outcome = match place {
-            Place::Group(group) | Place::Barrier(group) => {
+            Route::Group(group) | Route::Barrier(group) => {
                 let mut batch = Batch::new();
                 batch.push(command);
                 let replies = self.router.ask(group, batch).await;
                 replies.and_then(|mut it| it.pop().ok_or(R::UNKNOWN))
             }
-            Place::Across => run_across(self.router, command, attempt).await,
-            Place::Scatter => self.router.scatter(command).await,
+            Route::Across => run_across(self.router, command, attempt).await,
+            Route::Scatter => self.router.scatter(command).await,
         };
         self.is_degraded |= matches!(outcome, Err(_) | Ok(NOT_RUN));
         outcome

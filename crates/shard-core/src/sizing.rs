@@ -14,13 +14,13 @@ use crate::error::ChangeError;
 use crate::load::{Loads, WHOLE};
 use crate::places::Homes;
 
-/// Looks that must agree before another group takes part.
-const LOOKS_MORE: u32 = 3;
+/// Consecutive observations that must agree before a group is added.
+const OBSERVATIONS_TO_GROW: u32 = 3;
 
-/// Looks that must agree before one leaves. That can wait longer: nobody suffers meanwhile.
-const LOOKS_FEWER: u32 = 10;
+/// The same before a group is removed, which is less urgent.
+const OBSERVATIONS_TO_SHRINK: u32 = 10;
 
-/// Within which bounds the number of groups follows the load, and what makes a group full.
+/// An autoscaling policy: the range of the number of groups, and the load at which one is full.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Sizing {
     // Invariant: 1 <= least <= most <= GROUPS_MAX, requests >= REQUESTS_MIN, bytes >= BYTES_MIN.
@@ -31,26 +31,27 @@ pub struct Sizing {
 }
 
 impl Sizing {
-    /// More than that are a slip of the pen rather than a wish: each costs memory on its nodes.
+    /// The upper bound of the range. Every group costs memory on its nodes.
     pub const GROUPS_MAX: u32 = 100;
 
-    /// A group is full at so many requests a second if nothing else is said. One took three times as many on two cores.
+    /// The default request rate of a full group, per second. One group sustained three times this
+    /// on two cores.
     pub const REQUESTS: u64 = 100_000;
 
-    /// A group is full at so many bytes if nothing else is said: a new replica has them within minutes.
+    /// The default size of a full group. A new replica receives this much within minutes.
     pub const BYTES: u64 = 16 << 30;
 
-    /// Fewer requests a second are no work for a group.
+    /// The lowest allowed request threshold, per second.
     pub const REQUESTS_MIN: u64 = 100;
 
-    /// Less data than that is no burden to anybody.
+    /// The lowest allowed size threshold.
     pub const BYTES_MIN: u64 = 16 << 20;
 
-    /// From `least` to `most` groups, each of which is full at so many requests a second or so many bytes.
+    /// A policy for `least` to `most` groups, each full at `requests` per second or at `bytes`.
     ///
     /// # Errors
     ///
-    /// When a number is out of bounds.
+    /// When a number is out of range.
     pub fn new(
         least: u32,
         most: u32,
@@ -75,40 +76,41 @@ impl Sizing {
         })
     }
 
-    /// The fewest groups.
+    /// The minimum number of groups.
     #[must_use]
     pub const fn least(&self) -> u32 {
         self.least
     }
 
-    /// The most groups.
+    /// The maximum number of groups.
     #[must_use]
     pub const fn most(&self) -> u32 {
         self.most
     }
 
-    /// Requests a second that make a group full.
+    /// The request rate of a full group, per second.
     #[must_use]
     pub const fn requests(&self) -> u64 {
         self.requests
     }
 
-    /// Bytes that make a group full.
+    /// The size of a full group.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 }
 
-/// What the last looks at the loads had in common: groups come and go only for what lasts.
+/// Hysteresis for autoscaling: groups are added or removed only for a sustained load.
 #[derive(Clone, Debug, Default)]
 pub struct Trend {
-    /// Whether there should be more groups, and how many looks in a row said so.
+    /// Whether more groups are needed, and how many consecutive observations said so.
     wish: Option<(bool, u32)>,
 }
 
 impl Trend {
-    /// Looks once more. Returns the next configuration if it is time for it, and begins anew.
+    /// Records an observation. If a change is due, returns the next configuration and resets the
+    /// count.
     pub fn look(
         &mut self,
         present: &Configuration,
@@ -116,7 +118,7 @@ impl Trend {
         homes: &Homes,
         ready: &BTreeSet<NodeId>,
     ) -> Option<Configuration> {
-        // While something moves, loads say little.
+        // Loads are unreliable during a migration.
         if !present.is_at_rest() {
             return None;
         }
@@ -127,8 +129,12 @@ impl Trend {
         let is_more = next.count() > count;
         let looks = before.filter(|(more, _)| *more == is_more);
         let looks = looks.map_or(0, |(_, looks)| looks) + 1;
-        let enough = if is_more { LOOKS_MORE } else { LOOKS_FEWER };
-        // What the administrator wants needs no patience.
+        let enough = if is_more {
+            OBSERVATIONS_TO_GROW
+        } else {
+            OBSERVATIONS_TO_SHRINK
+        };
+        // A count outside the configured range is corrected at once.
         if looks < enough && (sizing.least..=sizing.most).contains(&count) {
             self.wish = Some((is_more, looks));
             return None;
@@ -138,7 +144,7 @@ impl Trend {
 }
 
 impl Configuration {
-    /// Spreads slots by load from now on, as [`Self::balance_by_load`] does, and has the number of groups follow it, too.
+    /// Enables rebalancing by load, as [`Self::balance_by_load`] does, and autoscaling.
     #[must_use]
     pub fn size_by_load(&self, sizing: Sizing) -> Self {
         Self {
@@ -147,22 +153,22 @@ impl Configuration {
         }
     }
 
-    /// Whether no slots and no replicas are on their way.
+    /// Whether no slot and no replica is moving.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
         let mut groups = self.groups.values();
         self.is_settled() && self.handovers.is_empty() && groups.all(|it| it.before.is_empty())
     }
 
-    /// How many groups take part.
+    /// The number of active groups.
     fn count(&self) -> u32 {
         u32::try_from(self.taking_part().count()).unwrap_or(u32::MAX)
     }
 
-    /// Has a group take part if all are full, or one leave if the others have room for what it carries. `None` if it is well
-    /// as it is, something is still on its way, or nobody knows how much a group has.
+    /// Adds a group if all are full, or removes one if the others have room for its load. `None` if
+    /// no change is needed, something is still moving, or a group's size is unknown.
     ///
-    /// A new group goes to nodes that are `ready`, those that have least, in different zones if that is possible.
+    /// A new group goes to the least loaded `ready` nodes, in distinct zones if possible.
     #[must_use]
     pub fn resize(&self, loads: &Loads, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
         let sizing = self.sizing?;
@@ -178,7 +184,8 @@ impl Configuration {
             self.grow(weights, homes, ready)
         } else if count < sizing.most && carried.values().all(|it| *it >= WHOLE) {
             let next = self.grow(weights.clone(), homes, ready)?;
-            // Where a slot or two are most of the load, another group would take it from one that has nothing left then.
+            // If a slot or two carry most of the load, a new group would only leave their old one
+            // idle.
             let carried = next.carried(&weights)?;
             (*carried.values().min()? >= WHOLE / 4).then_some(next)
         } else if count > sizing.most || (count > sizing.least && without_one < WHOLE / 2) {
@@ -188,7 +195,7 @@ impl Configuration {
         }
     }
 
-    /// Takes a group in that gets its part of the load.
+    /// Adds a group and assigns it its share of the load.
     fn grow(&self, mut weights: Vec<u64>, homes: &Homes, ready: &BTreeSet<NodeId>) -> Option<Self> {
         let (group, nodes) = self.next_group(homes, ready)?;
         let mut next = self.join(group, nodes).ok()?;
@@ -200,7 +207,7 @@ impl Configuration {
         Some(next)
     }
 
-    /// The group that takes part next: one that left, if all of its nodes are there, else a new one.
+    /// The next group to add: a former one whose nodes are all available, or else a new one.
     fn next_group(
         &self,
         homes: &Homes,
@@ -220,9 +227,9 @@ impl Configuration {
         Some((group, nodes.ok()?))
     }
 
-    /// Has the group with the least data leave. Its slots go to the others, and no other slot moves.
+    /// Removes the group with the least data. Only its slots move.
     fn shrink(&self, weights: &[u64], loads: &Loads) -> Option<Self> {
-        // The first one stays on all nodes, with slots or without.
+        // The first group stays on all nodes, with or without slots.
         let others = self.taking_part().filter(|id| *id != HOME);
         let leaves = others.min_by_key(|id| (loads.bytes.get(id), core::cmp::Reverse(*id)))?;
         let mut next = self.next();
@@ -230,7 +237,7 @@ impl Configuration {
         let mut carried = self.carried(weights)?;
         carried.remove(&leaves)?;
         let fair = weights.iter().sum::<u64>() / carried.len() as u64;
-        // One after the other is filled up, so that neighbours stay together.
+        // Fill one group after the other, to keep slots contiguous.
         for slot in self.wanted_of(leaves).iter() {
             let has_room = carried.iter().find(|(_, has)| **has < fair);
             let least = || carried.iter().min_by_key(|(_, has)| **has);

@@ -1,4 +1,4 @@
-//! A leader that lets go of keys which have been held for long: what `kv::shards::parts` does.
+//! Resolves prepared parts whose coordinator has gone, as a node's leader does.
 
 use std::sync::Arc;
 
@@ -11,23 +11,24 @@ use crate::group::Server;
 use crate::leader::PERIOD;
 use crate::{Planted, Shared, lock, request, rest};
 
-/// Looks for such keys while the server leads its group. No part waits for another one, or for a hand-over.
+/// Checks for such parts while the server leads its group. Each is resolved independently of other
+/// parts and of migrations.
 pub(crate) async fn end_abandoned(world: Shared, server: Server) {
     let group = server.group;
     loop {
-        let haste = lock(&world).haste();
-        rest(&world, PERIOD / haste).await;
+        let speedup = lock(&world).speedup();
+        rest(&world, PERIOD / speedup).await;
         let router = Router::new(&world, server);
         let mut locked = lock(&world);
         if locked.groups[&group].leader() != Some(server.replica) {
             continue;
         }
-        let held_ms = u64::try_from((HELD_MAX / haste).as_millis()).expect("it is short");
+        let held_ms = u64::try_from((HELD_MAX / speedup).as_millis()).expect("it is short");
         let since_ms = locked.clock_ms(group) - held_ms;
         for part in locked.replica(server).machine.parts_since(since_ms) {
             if locked.ending.insert((server, part.id.clone())) {
-                let errand = end(Arc::clone(&world), server, router.clone(), part);
-                locked.errands.push(Box::pin(errand));
+                let task = end(Arc::clone(&world), server, router.clone(), part);
+                locked.background.push(Box::pin(task));
             }
         }
     }

@@ -1,14 +1,15 @@
-//! Money that moves between accounts in different groups: none is lost or made, and nobody sees half of a transfer.
+//! Transfers between accounts in different groups: the total stays constant, and no read sees half
+//! of a transfer.
 
 use core::time::Duration;
 
 use kv_core::{Batch, Command, Reply, ReplyError, Transaction};
 
 use crate::clients::{name, once};
-use crate::coordinator::{Router, insist};
+use crate::coordinator::{Router, retry_until_reply};
 use crate::{Shared, lock, rest};
 
-/// All begin with nothing, and may have less.
+/// Accounts start at zero, and may become negative.
 const ACCOUNTS: u64 = 5;
 
 /// Between two audits.
@@ -34,7 +35,8 @@ pub(crate) fn booking(amounts: &[(String, i64)]) -> Command<'_> {
     transaction(increments.collect())
 }
 
-/// Moves money until the world is calm. Each transfer is counted under a key of this client, so its reply says how many ran.
+/// Transfers money until faults stop. Each transfer also increments the client's counter, so its
+/// reply shows how many have run.
 pub(crate) async fn transfer(world: Shared, client: usize) {
     lock(&world).busy += 1;
     let own = format!("teller-{client}");
@@ -52,12 +54,12 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
         let name = name(own.as_bytes(), nth.unsigned_abs(), None);
         let batch = once(name, booking(&amounts));
         if is_impatient {
-            // A server that the client has given up on is still at it.
+            // A duplicate keeps running at a server that the client has given up on.
             let (router, batch) = (Router::anywhere(&world), batch.clone());
-            let errand = async move { drop(router.run(&batch).await) };
-            lock(&world).errands.push(Box::pin(errand));
+            let task = async move { drop(router.run(&batch).await) };
+            lock(&world).background.push(Box::pin(task));
         }
-        let reply = insist(&world, &batch).await;
+        let reply = retry_until_reply(&world, &batch).await;
         let mut world = lock(&world);
         world.summary.writes += 1;
         for (key, by) in amounts {
@@ -65,7 +67,7 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
         }
         match reply {
             Reply::Transaction(done) if done.replies.last() == Some(&Reply::Integer(nth)) => {}
-            // It ran, its server failed, and its keys have come together in one group since.
+            // It ran, its coordinator failed, and its keys have moved into one group since.
             Reply::Error(ReplyError::AnswerNotKept) => {}
             reply => world.violation = Some(format!("transfer {nth} of {own}: {reply:?}")),
         }
@@ -73,7 +75,7 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
     lock(&world).busy -= 1;
 }
 
-/// Reads all accounts at once, again and again, until the world is calm.
+/// Reads all accounts atomically, until faults stop.
 pub(crate) async fn audit(world: Shared) {
     let accounts: Vec<_> = (0..ACCOUNTS).map(account).collect();
     let reads = accounts.iter().map(|key| Command::Get {
@@ -83,7 +85,7 @@ pub(crate) async fn audit(world: Shared) {
     batch.push(&transaction(reads.collect()));
     lock(&world).busy += 1;
     while !lock(&world).is_calm {
-        let reply = insist(&world, &batch).await;
+        let reply = retry_until_reply(&world, &batch).await;
         if total(&reply) != Some(0) {
             lock(&world).violation = Some(format!("the accounts don't add up: {reply:?}"));
         }

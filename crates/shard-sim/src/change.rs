@@ -1,4 +1,4 @@
-//! Who changes configurations, whatever others do at the same time.
+//! Administrators that change the configuration concurrently.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::group::Server;
 use crate::world::{World, nodes};
 use crate::{Lost, Shared, lock, queue, turn};
 
-/// The configuration that counts, as soon as a server can read it. It gives up at some time.
+/// Reads the latest configuration, retrying until a deadline.
 pub(crate) async fn read(
     world: &Shared,
     server: Server,
@@ -28,7 +28,7 @@ pub(crate) async fn read(
     }
 }
 
-/// Has an administrator change who should have which slots; false if `change` changes nothing.
+/// Changes the slot assignment as an administrator. Returns false if `change` returns `None`.
 pub(crate) async fn command(
     world: &Shared,
     server: Server,
@@ -41,7 +41,7 @@ pub(crate) async fn command(
     Ok(is_changed)
 }
 
-/// Makes the next configuration of the one that counts; false if `change` makes none.
+/// Applies a change to the latest configuration. Returns false if `change` returns `None`.
 async fn configure(
     world: &Shared,
     server: Server,
@@ -51,7 +51,7 @@ async fn configure(
     let mut written = None;
     loop {
         let present = read(world, server, until).await?;
-        // Only the answer was lost.
+        // Only the reply was lost.
         if written.as_ref() == Some(&present.configuration) {
             return Ok(true);
         }
@@ -62,14 +62,14 @@ async fn configure(
         let replaced = lock(world).replace(server, &present, &next);
         match replaced {
             Some(true) => return Ok(true),
-            // Somebody else was faster: there is a new one to change.
+            // Another write won; retry on the new configuration.
             Some(false) => {}
             None => written = Some(next),
         }
     }
 }
 
-/// Changes its mind again and again.
+/// Makes random changes until faults stop.
 pub(crate) async fn administrate(world: Shared) {
     loop {
         turn().await;
@@ -81,9 +81,9 @@ pub(crate) async fn administrate(world: Shared) {
             if !world.prng.chance(1, 8) {
                 continue;
             }
-            (world.random_server(), world.patience(), draw(&mut world))
+            (world.random_server(), world.deadline(), draw(&mut world))
         };
-        // Whether or not it was possible, something else comes next.
+        // The next change follows whatever the outcome.
         let _is_known = command(&world, server, until, change).await;
     }
 }

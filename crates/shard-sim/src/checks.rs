@@ -1,4 +1,4 @@
-//! What must hold: always, and when everything has come to rest.
+//! The invariants: those that always hold, and those that hold once the cluster has settled.
 
 use kv_core::{SLOT_COUNT, SlotSet, hash_slot};
 use sim::linear::Verdict;
@@ -10,7 +10,7 @@ use crate::world::{HOME, World};
 const STATES_MAX: u64 = 2_000_000;
 
 impl World {
-    /// Nobody serves what another group does.
+    /// No slot is served by two groups.
     pub(crate) fn check_owners(&mut self) {
         let mut served = SlotSet::default();
         for (id, group) in &self.groups {
@@ -18,7 +18,7 @@ impl World {
             let slots = match group.led().machine.slots() {
                 Some(slots) => slots,
                 None if *id == HOME => &all,
-                // It wasn't told yet that it has none.
+                // The group has not been initialized yet, and serves no slot.
                 None => continue,
             };
             if !served.is_disjoint(slots) {
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// Whether everything has come to rest.
+    /// Whether all clients, migrations and transactions have finished.
     pub(crate) fn is_settled(&self) -> bool {
         let mut groups = self.groups.values();
         self.busy == 0
@@ -42,7 +42,7 @@ impl World {
             })
     }
 
-    /// Why it hasn't.
+    /// Describes what has not finished.
     pub(crate) fn unsettled(&self) -> String {
         let latest = &self.latest().configuration;
         let groups = self.groups.iter();
@@ -66,7 +66,7 @@ impl World {
         )
     }
 
-    /// Every slot is where the configuration says, and every key what clients were told.
+    /// Every slot has its assigned owner, and every key its acknowledged value.
     pub(crate) fn check_end(&mut self) -> Result<(), String> {
         let ids: Vec<_> = self.groups.keys().copied().collect();
         for id in ids {

@@ -1,4 +1,4 @@
-//! Who reads and writes.
+//! Clients of single keys.
 
 use core::time::Duration;
 
@@ -11,19 +11,20 @@ use sim::linear::{Call, Operation, Outcome};
 use crate::world::World;
 use crate::{Shared, lock, rest, turn};
 
-/// Keys under which somebody counts, each in a slot of its own.
+/// The number of counters, each in a slot of its own.
 const COUNTED: usize = 8;
 
 /// Keys that clients share.
 const KEYS_SHARED: u64 = 10;
 
-/// How long a client thinks at most that shares keys. There is an order to be found of what all did.
-const THOUGHT_MAX: Duration = Duration::from_millis(100);
+/// The longest think time of a client of shared keys. It bounds the search for a linearization.
+const THINK_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// For longer than a run.
+/// Longer than a run.
 const KEPT_MS: u64 = 1_000_000;
 
-/// Counts until the world is calm. Each client has keys of its own, so it knows every answer.
+/// Increments counters until faults stop. Each client has its own keys, so it can predict every
+/// reply.
 pub(crate) async fn count(world: Shared, client: usize) {
     let clients = {
         let mut world = lock(&world);
@@ -36,7 +37,7 @@ pub(crate) async fn count(world: Shared, client: usize) {
         }
         let number = client + clients * (nth % COUNTED.div_ceil(clients));
         let key = format!("count-{number}");
-        // A session for each key, so its answers are in one slot and replace each other.
+        // One session per key, so that each saved reply replaces the previous one.
         let session = format!("{client} {key}");
         let done = lock(&world).sums.get(&key).copied().unwrap_or(0);
         let name = name(session.as_bytes(), done.unsigned_abs() + 1, None);
@@ -56,12 +57,12 @@ pub(crate) async fn count(world: Shared, client: usize) {
     lock(&world).busy -= 1;
 }
 
-/// Reads and writes keys that others do, too, until the world is calm, and notes the answers.
+/// Reads and writes shared keys until faults stop, and records the history.
 pub(crate) async fn share(world: Shared, client: usize) {
     lock(&world).busy += 1;
     let (mut session, mut previous) = (format!("sharer {client}"), None);
     for sequence in 1_u64.. {
-        let thought = lock(&world).prng.duration(Duration::ZERO..THOUGHT_MAX);
+        let thought = lock(&world).prng.duration(Duration::ZERO..THINK_TIME_MAX);
         rest(&world, thought).await;
         let (key, operation, called) = {
             let mut world = lock(&world);
@@ -85,7 +86,7 @@ pub(crate) async fn share(world: Shared, client: usize) {
         let name = name(session.as_bytes(), sequence, previous);
         let (reply, copies) = ask(&world, slot, &once(name, command)).await;
         if copies > 1 {
-            // One may still be on its way, and its answer has to stay for it.
+            // A duplicate may still be in flight, so its saved reply must stay.
             (session, previous) = (format!("sharer {client} from {sequence}"), None);
         } else if !is_read {
             previous = Some(slot);
@@ -138,8 +139,8 @@ pub(crate) fn once(name: RequestName<'_>, command: Command<'_>) -> Batch {
     batch
 }
 
-/// Asks wherever the slot may be, through any server that can be reached, until there is an answer. How often that took effect, or
-/// may yet.
+/// Retries through random servers until the slot's group replies. Also returns how many copies of
+/// the request may have been delivered.
 pub(crate) async fn ask(world: &Shared, slot: u16, batch: &Batch) -> (Reply, usize) {
     let mut copies = 0;
     for attempt in 0_usize.. {

@@ -15,7 +15,7 @@ use crate::{Lost, Network, Planted, Shared, lock, queue, request, rest, turn};
 /// Long enough for a whole transaction to run in between.
 const DELAY_MAX: Duration = Duration::from_millis(120);
 
-/// A server, until it fails.
+/// One incarnation of a server.
 #[derive(Clone)]
 pub(crate) struct Router {
     world: Shared,
@@ -118,14 +118,14 @@ impl Coordinator for Router {
 
     fn tell(&self, slot: u16, commands: Batch) {
         let router = self.clone();
-        lock(&self.world).errands.push(Box::pin(async move {
+        lock(&self.world).background.push(Box::pin(async move {
             // Nothing depends on it.
             let _is_heard = ask_slot(&router, slot, &commands).await;
         }));
     }
 
     fn patience(&self) -> Instant {
-        lock(&self.world).patience()
+        lock(&self.world).deadline()
     }
 
     async fn wait(&self, until: &mut Instant) -> bool {
@@ -165,8 +165,8 @@ impl shard_core::Router for Router {
     }
 }
 
-/// Has any server run a command, and another one, until one answers.
-pub(crate) async fn insist(world: &Shared, batch: &Batch) -> Reply {
+/// Retries a command through random servers until one replies.
+pub(crate) async fn retry_until_reply(world: &Shared, batch: &Batch) -> Reply {
     loop {
         turn().await;
         let router = Router::anywhere(world);

@@ -1,4 +1,4 @@
-//! A group: a log that is perfect, and replicas that aren't.
+//! A group: a perfect log, and replicas that lag, crash and get partitioned.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -13,10 +13,10 @@ use stdx::{GroupId, Instant};
 /// Replicas of a group.
 pub const REPLICAS: usize = 3;
 
-/// A replica that lacks more entries gets a snapshot instead: the log doesn't go back that far.
+/// A replica that lags by more entries gets a snapshot, because the log is compacted.
 const LOG_MAX: usize = 8;
 
-/// How long a group has no leader when it lost one.
+/// The duration of an election.
 const ELECTION: Duration = Duration::from_millis(300);
 
 /// One replica of a group, and the node that has it.
@@ -24,21 +24,21 @@ const ELECTION: Duration = Duration::from_millis(300);
 pub struct Server {
     /// The group.
     pub group: GroupId,
-    /// Which of its replicas, from 0.
+    /// The replica's index, from 0.
     pub replica: usize,
 }
 
-/// Whom a server reaches, and who reaches it.
+/// A server's connectivity.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Reach {
-    /// Everybody.
+    /// Fully connected.
     #[default]
     All,
-    /// All but group 0: it hears of no configuration, and can't change any.
+    /// Partitioned from group 0: it learns of no configuration, and cannot change one.
     NotController,
-    /// Nobody, and it knows nothing of that.
+    /// Partitioned from all others, without knowing it.
     Nobody,
-    /// It is down. When it starts, it has what it had written to its disk some time ago.
+    /// Crashed. It restarts from an older state on its disk.
     Down,
 }
 
@@ -55,12 +55,12 @@ pub(crate) struct Replica {
     pub(crate) table: MapTable,
     pub(crate) changes: Recording,
     pub(crate) reach: Reach,
-    /// How often it was started: whatever it did before has ended.
+    /// Its incarnation. The tasks of earlier ones have ended.
     pub(crate) starts: u32,
     applied: usize,
 }
 
-/// All that a replica has, as it goes to a disk or to others.
+/// A replica's whole state, for its disk or for another replica.
 struct Snapshot {
     machine: BytesMut,
     records: Vec<u8>,
@@ -78,7 +78,7 @@ impl Replica {
             .machine
             .apply_entry(&mut table, entry, Some(&mut replies));
         applied.expect("it was encoded here");
-        // Nobody watches.
+        // There are no watches.
         drop(self.changes.take());
         self.applied += 1;
         replies
@@ -104,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Replaces all that is here, as the storage engine does.
+    /// Replaces the whole state, as the storage engine does.
     fn install(&mut self, snapshot: &Snapshot) {
         let machine = StateMachine::decode(&snapshot.machine);
         self.machine = machine.expect("it was encoded here");
@@ -155,12 +155,12 @@ impl View for Replica {
 pub(crate) struct Group {
     log: Vec<Bytes>,
     pub(crate) replicas: [Replica; REPLICAS],
-    /// Who leads, or did last. It has applied everything.
+    /// The current or last leader, which has applied every entry.
     front: usize,
     leads: bool,
-    /// When there will be a leader, if there is none and a majority is in touch.
+    /// When a leader is elected, if there is none and a majority is connected.
     election: Instant,
-    /// When it has done what it was asked so far.
+    /// When it has served the requests queued so far.
     pub(crate) busy_until: Instant,
 }
 
@@ -176,12 +176,12 @@ impl Group {
         }
     }
 
-    /// Who leads, if anybody does.
+    /// The leader, if any.
     pub(crate) fn leader(&self) -> Option<usize> {
         self.leads.then_some(self.front)
     }
 
-    /// The replica that has everything.
+    /// The replica that has applied every entry.
     pub(crate) fn led(&self) -> &Replica {
         &self.replicas[self.front]
     }
@@ -193,7 +193,7 @@ impl Group {
         replies
     }
 
-    /// Has a replica learn what others have applied.
+    /// Brings a replica up to date.
     pub(crate) fn catch_up(&mut self, replica: usize) {
         if self.log.len() - self.replicas[replica].applied > LOG_MAX {
             let snapshot = self.led().snapshot();
@@ -210,7 +210,7 @@ impl Group {
         }
     }
 
-    /// Makes a replica the leader, if it can be. Nobody serves before everything is applied that was committed.
+    /// Makes a replica the leader, if it has a quorum. It first applies all committed entries.
     pub(crate) fn lead(&mut self, replica: usize) -> bool {
         let can_lead = self.is_quorate() && self.replicas[replica].reach.is_in_touch();
         if can_lead {
@@ -220,7 +220,7 @@ impl Group {
         can_lead
     }
 
-    /// Whether it is time for another leader.
+    /// Whether an election is due.
     pub(crate) fn elects(&self, now: Instant) -> bool {
         !self.leads && now >= self.election
     }
@@ -230,7 +230,7 @@ impl Group {
         in_touch.count() > REPLICAS / 2
     }
 
-    /// Changes whom a replica reaches.
+    /// Sets a replica's connectivity.
     pub(crate) fn set_reach(&mut self, now: Instant, replica: usize, reach: Reach) {
         let before = core::mem::replace(&mut self.replicas[replica].reach, reach);
         if before == Reach::Down && reach != Reach::Down {
@@ -242,7 +242,7 @@ impl Group {
         }
     }
 
-    /// Starts a replica with what was on its disk: as much as the one has that lags most.
+    /// Restarts a replica from its disk, which is as old as the replica that lags most.
     fn start(&mut self, replica: usize) {
         let replicas = self.replicas.iter();
         let oldest = replicas.min_by_key(|it| it.applied);
@@ -259,7 +259,7 @@ impl Group {
         }
     }
 
-    /// The bytes that all replicas keep, when they have applied everything.
+    /// The total size of the replicas once they are up to date.
     pub(crate) fn kept_bytes(&mut self) -> usize {
         let replicas = 0..REPLICAS;
         let sizes = replicas.map(|replica| {
@@ -272,7 +272,7 @@ impl Group {
         sizes.sum()
     }
 
-    /// Whether all replicas have the same when they have applied everything.
+    /// Whether all replicas are equal once they are up to date.
     pub(crate) fn agrees(&mut self) -> bool {
         let replicas = 0..REPLICAS;
         let mut states = replicas.map(|replica| {

@@ -9,7 +9,7 @@ use core::time::Duration;
 use kv_core::{Batch, Command, ListQuery, Put, Reply, ReplyError, Transaction};
 
 use crate::clients::{name, once};
-use crate::coordinator::{Router, insist};
+use crate::coordinator::{Router, retry_until_reply};
 use crate::{Shared, lock, rest};
 
 const TOKENS: usize = 6;
@@ -58,7 +58,7 @@ pub(crate) async fn refill(world: Shared) {
         let commands = [Command::Clear].into_iter().chain(puts.map(Command::Put));
         let commands = commands.chain([Command::Count]).collect();
         let batch = once(name(b"refill", generation, None), transaction(commands));
-        match insist(&world, &batch).await {
+        match retry_until_reply(&world, &batch).await {
             Reply::Transaction(done) if done.replies.last().is_some_and(is_whole) => {}
             Reply::Error(ReplyError::AnswerNotKept) => {}
             reply => lock(&world).violation = Some(format!("refill {generation}: {reply:?}")),
@@ -96,7 +96,7 @@ pub(crate) async fn inspect(world: Shared) {
     ];
     while pause(&world, INSPECT_PAUSE).await {
         let read = &reads[lock(&world).prng.index(reads.len())];
-        let reply = insist(&world, &batch_of(read)).await;
+        let reply = retry_until_reply(&world, &batch_of(read)).await;
         if !is_whole(&reply) {
             lock(&world).violation = Some(format!("{read:?} returned {reply:?}"));
         }

@@ -1,4 +1,5 @@
-//! The leader of a group, or who takes itself for that: what [`shard_core::lead()`] and [`shard_core::hand_over()`] need of it.
+//! A group's leader, possibly deposed: the environment of [`shard_core::lead()`] and
+//! [`shard_core::hand_over()`].
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::group::{Replica, Server};
 use crate::world::HOME;
 use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
 
-/// How often a leader looks for what was left half done, if it hears nothing.
+/// How often an idle leader checks for interrupted work.
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 
 /// Records in one entry, so that there are several.
@@ -31,8 +32,8 @@ struct Node {
     server: Server,
 }
 
-/// Hands over slots, and ends what others began, while the server leads its group. Whoever is replaced notices it when it has
-/// done what it was doing.
+/// Migrates slots and resolves interrupted migrations while the server leads its group. A deposed
+/// leader notices only after its current round.
 pub(crate) async fn tend(world: Shared, server: Server) {
     let leader = Node {
         world: Arc::clone(&world),
@@ -47,7 +48,7 @@ pub(crate) async fn tend(world: Shared, server: Server) {
         if let Ok(true) = leader.tend_once().await {
             continue;
         }
-        // There is nothing to do, or something isn't known: it is looked at again.
+        // There is no work, or an outcome is unknown: check again later.
         let until = lock(&world).now.after(PERIOD);
         while leader.leads() && leader.heard_version() == heard && lock(&world).now < until {
             turn().await;
@@ -72,7 +73,7 @@ impl Node {
         lock(&self.world).settings.planted
     }
 
-    /// Does what is next; whether there may be more.
+    /// Runs one round. Returns whether more work may be left.
     async fn tend_once(&self) -> Result<bool, Lost> {
         let group = self.server.group;
         if group != HOME && self.look(|it| it.machine.slots().is_none()) {
@@ -82,8 +83,8 @@ impl Node {
         lead(self, &heard.configuration, heard.givers.contains(&group)).await
     }
 
-    /// What a planted mistake makes of a question, if there is one.
-    fn mistake(&self, group: GroupId, commands: &Batch) -> Option<Vec<Reply>> {
+    /// The replies that a planted bug substitutes for a request, if any.
+    fn planted_replies(&self, group: GroupId, commands: &Batch) -> Option<Vec<Reply>> {
         let (first, _) = commands.each().next()?;
         let Command::Shift(shift) = first else {
             return None;
@@ -112,7 +113,7 @@ impl Configurer for Node {
     type Latest = Read;
 
     async fn latest(&self) -> Result<Read, Lost> {
-        let until = lock(&self.world).patience();
+        let until = lock(&self.world).deadline();
         read(&self.world, self.server, until).await.map(Read)
     }
 
@@ -121,7 +122,7 @@ impl Configurer for Node {
         let replaced = lock(&self.world).replace(self.server, &latest.0, next);
         match replaced {
             Some(is_written) => Ok(is_written),
-            // What is there now tells.
+            // The stored configuration shows whether the write took effect.
             None => Ok(self.latest().await?.as_ref() == next),
         }
     }
@@ -177,10 +178,10 @@ impl Hands for Node {
     type Error = Lost;
 
     async fn run(&self, group: GroupId, commands: Batch) -> Result<Vec<Reply>, Lost> {
-        let until = lock(&self.world).patience();
+        let until = lock(&self.world).deadline();
         loop {
             queue(&self.world, group).await;
-            if let Some(replies) = self.mistake(group, &commands) {
+            if let Some(replies) = self.planted_replies(group, &commands) {
                 return Ok(replies);
             }
             let mut world = lock(&self.world);
@@ -245,7 +246,7 @@ impl Hands for Node {
     }
 
     async fn catch_up(&self) -> Result<(), Lost> {
-        let until = lock(&self.world).patience();
+        let until = lock(&self.world).deadline();
         loop {
             turn().await;
             if self.planted() == Some(Planted::ReplicaLags) {

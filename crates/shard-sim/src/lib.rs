@@ -51,35 +51,35 @@ pub use story::Story;
 
 use crate::world::World;
 
-/// For so long everything may happen.
-const WILD: Duration = Duration::from_secs(2);
+/// The duration of the fault phase of [`run`].
+const FAULT_DURATION: Duration = Duration::from_secs(2);
 
-/// The same for a bank: a transaction takes many requests.
-const BANKING: Duration = Duration::from_secs(8);
+/// The same for workloads with transactions, which take many requests each.
+const TRANSACTION_FAULT_DURATION: Duration = Duration::from_secs(8);
 
 /// The same for [`run_model`], whose only writer waits for every reply.
 const MODEL_DURATION: Duration = Duration::from_secs(20);
 
-/// A mistake on purpose, which a run must find.
+/// A planted bug that a run must find.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Planted {
-    /// What is known of requests that may be repeated stays behind.
+    /// A migration leaves the saved replies of idempotent requests behind.
     SessionsStay,
-    /// Who gives slots serves them on.
+    /// The source keeps serving slots that have migrated.
     OldOwnerServes,
-    /// Slots that were frozen for a hand-over that was given up stay so.
+    /// Slots stay frozen after their migration is aborted.
     FreezeForgotten,
-    /// Whoever was the leader sends what its replica has, though others have written since.
+    /// A deposed leader sends the records of its stale replica.
     ReplicaLags,
-    /// Whoever got a snapshot while it copied slots sends only what it saw change.
+    /// A source that installs a snapshot during the copy sends only the changes that it tracked.
     SnapshotUnseen,
-    /// Whoever ends a hand-over asks whether the slots were taken, and doesn't keep them from being taken later.
+    /// A passing migration is aborted without preventing a later take.
     TakenLater,
-    /// A transaction in several groups runs as if it had no name.
+    /// A cross-shard transaction ignores its idempotency key.
     NameDropped,
-    /// Keys that were held for long are let go of without asking what was decided.
+    /// An abandoned prepared part is aborted without asking for the decision.
     DecisionUnasked,
-    /// Nobody lets go of them.
+    /// An abandoned prepared part keeps its locks forever.
     KeysHeldForEver,
     /// The first command of a pipeline races with the others.
     PipelineReordered,
@@ -89,20 +89,20 @@ pub enum Planted {
     ReadUnvalidated,
 }
 
-/// What happened in a run.
+/// The counters of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
-    /// Writes that were answered.
+    /// Requests that got a reply.
     pub writes: u64,
-    /// Transactions in several groups that were answered.
+    /// Cross-shard transactions that got a reply.
     pub across: u64,
-    /// Hand-overs that began.
+    /// Slot migrations that started.
     pub handovers: u64,
-    /// Leaders that were replaced.
+    /// Leader changes.
     pub leaders: u64,
-    /// Changes that administrators made.
+    /// Configuration changes by administrators.
     pub changes: u64,
-    /// Steps and configurations that came too late, and changed nothing.
+    /// Stale migration steps and configuration writes that were refused.
     pub refused: u64,
 }
 
@@ -117,18 +117,18 @@ impl AddAssign for Summary {
     }
 }
 
-/// The world, as each task sees it.
+/// The world, shared by all tasks.
 type Shared = Arc<Mutex<World>>;
 
 fn lock(world: &Shared) -> MutexGuard<'_, World> {
     world.lock().expect("no task panics")
 }
 
-/// Nothing is known about what was asked.
+/// A request without a reply; its outcome is unknown.
 #[derive(Clone, Debug, PartialEq)]
 struct Lost;
 
-/// Ends when it is the task's turn again.
+/// Yields to the scheduler once.
 async fn turn() {
     let mut is_asked = false;
     core::future::poll_fn(|_| {
@@ -141,7 +141,7 @@ async fn turn() {
     .await;
 }
 
-/// Lets time pass.
+/// Sleeps in virtual time.
 async fn rest(world: &Shared, span: Duration) {
     let until = lock(world).now.after(span);
     while lock(world).now < until {
@@ -149,7 +149,7 @@ async fn rest(world: &Shared, span: Duration) {
     }
 }
 
-/// Has a server ask a group, behind those who did before.
+/// Sends a request from a server to a group, behind those already queued.
 async fn request(
     world: &Shared,
     server: Server,
@@ -160,7 +160,7 @@ async fn request(
     lock(world).ask(server, group, batch)
 }
 
-/// Waits until a group has time for one more request.
+/// Waits until a group has served its queue.
 async fn queue(world: &Shared, group: GroupId) {
     turn().await;
     let wait = {
@@ -173,22 +173,22 @@ async fn queue(world: &Shared, group: GroupId) {
     rest(world, wait).await;
 }
 
-/// Runs a seed: everything fails that can, until nothing does any more.
+/// Runs a seed with counting clients: a phase with all kinds of faults, then recovery.
 ///
 /// # Errors
 ///
-/// What should never have happened.
+/// The first violated invariant.
 pub fn run(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
     let mut story = Story::new(seed, Settings::wild(planted));
-    story.run(WILD)?;
+    story.run(FAULT_DURATION)?;
     story.end()
 }
 
-/// The same with clients who move money between groups.
+/// The same with clients that move money between groups.
 ///
 /// # Errors
 ///
-/// What should never have happened.
+/// The first violated invariant.
 pub fn run_bank(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
     let settings = Settings {
         counters: 0,
@@ -196,7 +196,7 @@ pub fn run_bank(seed: u64, planted: Option<Planted>) -> Result<Summary, String> 
         ..Settings::wild(planted)
     };
     let mut story = Story::new(seed, settings);
-    story.run(BANKING)?;
+    story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()
 }
 
@@ -210,7 +210,7 @@ pub fn run_pipelines(seed: u64, planted: Option<Planted>) -> Result<Summary, Str
     for client in 0..3 {
         story.add_client(|world| pipelines::pipeline(world, client));
     }
-    story.run(BANKING)?;
+    story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()
 }
 
@@ -226,7 +226,7 @@ pub fn run_keyspace(seed: u64, planted: Option<Planted>) -> Result<Summary, Stri
     for _ in 0..3 {
         story.add_client(keyspace::rename);
     }
-    story.run(BANKING)?;
+    story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()
 }
 
@@ -251,6 +251,6 @@ fn without_counters(seed: u64, planted: Option<Planted>) -> Story {
         ..Settings::wild(planted)
     };
     let story = Story::new(seed, settings);
-    story.hasten();
+    story.resolve_early();
     story
 }

@@ -68,7 +68,7 @@ fn main() -> Result<ExitCode, String> {
         ..
     } = sum;
     println!(
-        "{seeds} seeds pass: {writes} writes, {across} transactions in several groups, {handovers} hand-overs, {leaders} leaders replaced"
+        "{seeds} seeds pass: {writes} writes, {across} cross-shard transactions, {handovers} migrations, {leaders} leader changes"
     );
     Ok(ExitCode::SUCCESS)
 }

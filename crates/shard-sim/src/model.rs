@@ -22,7 +22,7 @@ use stdx::Prng;
 pub use self::bugs::RoutingBug;
 use self::generator::{Generator, KEYS, LOCK, Request, WIDE_KEYS};
 use self::sequential::{Model, Outcome};
-use crate::coordinator::{Router, insist};
+use crate::coordinator::{Router, retry_until_reply};
 use crate::{Shared, lock, rest, turn};
 
 /// The longest pause between two transactions of a contending client.
@@ -76,7 +76,7 @@ async fn run(world: &Shared, bug: Option<RoutingBug>) -> Result<(), String> {
         ttl_ms: LOCK_TTL_MS,
         wait_ms: 0,
     }));
-    let token = match insist(world, &acquire).await {
+    let token = match retry_until_reply(world, &acquire).await {
         Reply::Version(token) => token,
         reply => return Err(format!("acquiring a free lock returned {reply:?}")),
     };

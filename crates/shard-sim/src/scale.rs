@@ -1,7 +1,7 @@
-//! What becomes of throughput and of moving slots when a cluster is larger than any machine here could hold.
+//! Throughput and migration time of clusters that are too large for one machine.
 //!
-//! Every group has three nodes of its own and takes one request after the other. So it is the protocol that is measured: its
-//! rounds, and what waits for what. Processors, disks and networks aren't.
+//! Every group has three nodes of its own and serves one request at a time. So this measures the
+//! protocol, its rounds and dependencies, and not CPUs, disks or networks.
 
 use core::time::Duration;
 
@@ -9,11 +9,11 @@ use kv_core::Batch;
 use stdx::GroupId;
 
 use crate::bank::booking;
-use crate::coordinator::insist;
+use crate::coordinator::retry_until_reply;
 use crate::world::nodes;
 use crate::{Settings, Shared, Story, lock};
 
-/// What a request takes of its group's time.
+/// The time that a group needs for one request.
 const REQUEST: Duration = Duration::from_millis(4);
 
 /// Clients for each group: enough to keep it busy.
@@ -22,28 +22,28 @@ const CLIENTS: u64 = 8;
 /// Keys for each group.
 const KEYS: u64 = 200;
 
-/// For so long writes are counted, after as long a start.
+/// The duration of the measurement, and of the warm-up before it.
 const SPAN: Duration = Duration::from_secs(2);
 
 const MOVING_MAX: Duration = Duration::from_secs(600);
 
-/// What a cluster of some size does.
+/// The measurements for one cluster size.
 #[derive(Clone, Copy, Debug)]
 pub struct Scale {
-    /// Writes a second to one key each.
+    /// Single-key writes per second.
     pub writes: u64,
-    /// Transactions a second on two keys, wherever they are.
+    /// Transactions on two random keys per second.
     pub transfers: u64,
-    /// From when one more group joins until it has its share, while clients write.
+    /// The time for a new group to receive its share, under write load.
     pub rebalance: Duration,
 }
 
 impl Scale {
-    /// Measures a cluster of so many groups.
+    /// Measures a cluster with this many groups.
     ///
     /// # Errors
     ///
-    /// What should never have happened.
+    /// The first violated invariant.
     pub fn of(groups: u32) -> Result<Self, String> {
         let (mut story, transfers) = busy(groups, 2)?;
         story.end()?;
@@ -60,7 +60,7 @@ impl Scale {
     }
 }
 
-/// A cluster whose clients write so many keys at once, and how often they do in a second.
+/// A cluster whose clients write `keys_at_once` keys per request, and its requests per second.
 fn busy(groups: u32, keys_at_once: usize) -> Result<(Story, u64), String> {
     let count = u64::from(groups);
     let settings = Settings {
@@ -91,8 +91,8 @@ async fn write(world: Shared, keys: u64, at_once: usize) {
         let amounts: Vec<_> = (0..at_once).map(draw).collect();
         let mut batch = Batch::new();
         batch.push(&booking(&amounts));
-        // The sums are looked at in the end.
-        insist(&world, &batch).await;
+        // The sums are checked at the end.
+        retry_until_reply(&world, &batch).await;
         let mut world = lock(&world);
         world.summary.writes += 1;
         for (key, by) in amounts {

@@ -1,40 +1,40 @@
-//! What a world is like.
+//! The parameters of a simulated world.
 
 use core::time::Duration;
 
 use crate::Planted;
 
-/// How requests fare.
+/// The network's behaviour.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Network {
-    /// All arrive, and so do the answers.
+    /// All requests and replies arrive.
     Reliable,
-    /// One in twelve is lost or arrives late, perhaps after it was repeated, and as many answers are lost.
+    /// One request in twelve is lost or delayed, possibly past its retry. As many replies are lost.
     Unreliable,
 }
 
-/// What a world is like.
+/// The parameters of a simulated world.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Groups that there can be. The first one has everything at the beginning, and keeps the configurations.
+    /// The number of data groups. The first one initially owns all slots.
     pub groups: u64,
-    /// How requests fare.
+    /// The network's behaviour.
     pub network: Network,
-    /// Clients that count under keys of their own, so that they know every answer.
+    /// Clients that increment keys of their own, and so can predict every reply.
     pub counters: usize,
-    /// Clients that read and write the same keys. In the end all their answers must fit one order.
+    /// Clients that read and write shared keys. Their history must be linearizable.
     pub sharers: usize,
-    /// Clients that move money between accounts. One more adds them up.
+    /// Clients that move money between accounts. One more audits the total.
     pub tellers: usize,
-    /// What a request of a server takes of its group's time.
+    /// The time that a group needs for one request.
     pub request: Duration,
-    /// Administrators who change their minds all the time.
+    /// Administrators that keep changing the configuration.
     pub administrators: usize,
-    /// How long a leader leads, about, before another one does for no reason.
+    /// The mean time between spontaneous leader changes.
     pub reign: Option<Duration>,
-    /// How often, about, a server fails or is cut off for a while.
+    /// The mean time between crashes or partitions of a server.
     pub trouble: Option<Duration>,
-    /// A mistake on purpose.
+    /// A planted bug.
     pub planted: Option<Planted>,
 }
 
@@ -45,7 +45,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Three groups, and nothing happens by itself.
+    /// Three groups, without clients or faults.
     pub const QUIET: Self = Self {
         groups: 3,
         network: Network::Reliable,
@@ -59,7 +59,7 @@ impl Settings {
         planted: None,
     };
 
-    /// A world in which everything fails that can.
+    /// A world with all kinds of faults.
     #[must_use]
     pub const fn wild(planted: Option<Planted>) -> Self {
         Self {

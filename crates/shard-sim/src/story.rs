@@ -1,4 +1,4 @@
-//! A world that runs, and what tests do to it.
+//! The scheduler of a simulated world, and the operations that tests apply to it.
 
 use core::pin::Pin;
 use core::task::{Context, Waker};
@@ -21,27 +21,27 @@ use crate::settings::Settings;
 use crate::world::{World, nodes, servers_of};
 use crate::{Shared, Summary, lock, turn};
 
-/// How often a task has its turn, on average: about as long as a request takes that a majority has to write.
+/// The mean time between two polls of a task: about the latency of a replicated write.
 const ACTION: Duration = Duration::from_millis(5);
 
-/// For so long a change may wait for group 0.
+/// The timeout of a configuration change.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 
-/// Within so long everything must be well when nothing fails any more.
-const REST_MAX: Duration = Duration::from_secs(30);
+/// The time within which the cluster must settle once faults have stopped.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
 
-/// How often it is looked whether something has happened that is waited for.
-const LOOK: Duration = Duration::from_millis(10);
+/// The polling period while a test waits for a condition.
+const POLL_PERIOD: Duration = Duration::from_millis(10);
 
-/// Whose task it is.
+/// What bounds the lifetime of a task.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Owner {
-    /// It goes on for as long as it likes.
-    Nobody,
-    /// It ends when the server does, which has started so often.
+    /// It runs to completion.
+    Detached,
+    /// It ends with this incarnation of the server.
     Server(Server, u32),
-    /// It ends when nobody waits for it any more.
-    Visitor,
+    /// It ends when the test stops waiting for it.
+    Request,
 }
 
 struct Task {
@@ -49,17 +49,18 @@ struct Task {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// A world that runs. What should never happen ends each of its methods with an error, which says what that was.
+/// A running simulation. Its methods return a description of the first violated invariant as their
+/// error.
 #[expect(missing_debug_implementations, reason = "tasks are futures")]
 pub struct Story {
-    /// Says whose turn it is.
+    /// Chooses the next task.
     prng: Prng,
     world: Shared,
     tasks: Vec<Task>,
 }
 
 impl Story {
-    /// A world that does the same again whenever it is made from the same seed.
+    /// Creates a world. The same seed gives the same run.
     #[must_use]
     pub fn new(seed: u64, settings: Settings) -> Self {
         let mut prng = Prng::from_seed(seed);
@@ -87,16 +88,16 @@ impl Story {
         story
     }
 
-    /// Has leaders abort prepared transactions early. See [`World::haste`].
-    pub(crate) fn hasten(&self) {
-        self.world().is_hasty = true;
+    /// Has leaders abort prepared transactions early. See [`World::speedup`].
+    pub(crate) fn resolve_early(&self) {
+        self.world().resolves_early = true;
     }
 
     pub(crate) fn add_client<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         client: impl FnOnce(Shared) -> F,
     ) {
-        self.spawn(Owner::Nobody, client(Arc::clone(&self.world)));
+        self.spawn(Owner::Detached, client(Arc::clone(&self.world)));
     }
 
     fn spawn(&mut self, owner: Owner, task: impl Future<Output = ()> + Send + 'static) {
@@ -108,7 +109,7 @@ impl Story {
         lock(&self.world)
     }
 
-    /// One task has its turn.
+    /// Polls one task.
     fn step(&mut self) -> Result<(), String> {
         let started = {
             let mut world = self.world();
@@ -137,25 +138,25 @@ impl Story {
                 let replica = world.replica(server);
                 replica.reach == Reach::Down || replica.starts != starts
             }
-            Owner::Nobody | Owner::Visitor => false,
+            Owner::Detached | Owner::Request => false,
         };
         let mut context = Context::from_waker(Waker::noop());
         let task = &mut self.tasks[at].future;
         if has_ended || task.as_mut().poll(&mut context).is_ready() {
             drop(self.tasks.swap_remove(at));
         }
-        let errands = core::mem::take(&mut self.world().errands);
-        for errand in errands {
-            self.spawn(Owner::Nobody, errand);
+        let background = core::mem::take(&mut self.world().background);
+        for task in background {
+            self.spawn(Owner::Detached, task);
         }
         self.world().violation.take().map_or(Ok(()), Err)
     }
 
-    /// Lets time pass.
+    /// Advances virtual time.
     ///
     /// # Errors
     ///
-    /// What should never have happened.
+    /// The first violated invariant.
     pub fn run(&mut self, span: Duration) -> Result<(), String> {
         let until = self.world().now.after(span);
         while self.world().now < until {
@@ -164,13 +165,13 @@ impl Story {
         Ok(())
     }
 
-    /// The time in this world.
+    /// The virtual time.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.world().now.as_nanos() / 1_000_000
     }
 
-    /// Lets time pass until something is so, and says how long that took. `None`: too long.
+    /// Runs until a condition holds, and returns the time taken; `None` on timeout.
     fn wait(
         &mut self,
         limit: Duration,
@@ -185,51 +186,52 @@ impl Story {
             if taken >= limit {
                 return Ok(None);
             }
-            self.run(LOOK)?;
+            self.run(POLL_PERIOD)?;
         }
     }
 
-    /// Waits until every slot is where it should be, and says how long that took. `None`: it takes longer than that.
+    /// Waits until all migrations have completed, and returns the time taken; `None` on timeout.
     ///
     /// # Errors
     ///
-    /// What should never have happened.
+    /// The first violated invariant.
     pub fn settle(&mut self, limit: Duration) -> Result<Option<Duration>, String> {
         self.wait(limit, |world| world.latest().is_at_rest())
     }
 
-    /// Has visitors do something, all at once, and waits until they have or the time is over. What they came to, in their order.
-    fn visit<T: Send + 'static>(
+    /// Runs requests concurrently until all have finished or the time is over. Returns their
+    /// results in order.
+    fn run_concurrently<T: Send + 'static>(
         &mut self,
         span: Duration,
-        visitors: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
+        requests: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
     ) -> Result<Vec<Option<T>>, String> {
         let outcomes = Arc::new(Mutex::new(Vec::new()));
-        for (nth, visitor) in visitors.enumerate() {
+        for (nth, request) in requests.enumerate() {
             outcomes.lock().expect("no task panics").push(None);
             let outcomes = Arc::clone(&outcomes);
-            self.spawn(Owner::Visitor, async move {
-                let outcome = visitor.await;
+            self.spawn(Owner::Request, async move {
+                let outcome = request.await;
                 outcomes.lock().expect("no task panics")[nth] = Some(outcome);
             });
         }
         let until = self.world().now.after(span);
-        let is_visitor = |task: &Task| task.owner == Owner::Visitor;
-        while self.world().now < until && self.tasks.iter().any(is_visitor) {
+        let is_request = |task: &Task| task.owner == Owner::Request;
+        while self.world().now < until && self.tasks.iter().any(is_request) {
             self.step()?;
         }
-        self.tasks.retain(|task| !is_visitor(task));
+        self.tasks.retain(|task| !is_request(task));
         let mut outcomes = outcomes.lock().expect("no task panics");
         Ok(core::mem::take(&mut *outcomes))
     }
 
-    /// The configuration that counts.
+    /// The latest configuration.
     #[must_use]
     pub fn configuration(&self) -> Configuration {
         self.world().latest().configuration.clone()
     }
 
-    /// The configuration with a number, as any replica of group 0 knows it that is in touch with the others.
+    /// The superseded configuration with this number, as group 0's leader stores it.
     #[must_use]
     pub fn replaced(&self, number: u64) -> Option<Configuration> {
         let world = self.world();
@@ -238,24 +240,24 @@ impl Story {
         Configuration::replaced(controller.led().machine.system(), number)
     }
 
-    /// Has an administrator change the configuration. False if `change` makes none.
+    /// Changes the configuration as an administrator. Returns false if `change` returns `None`.
     ///
     /// # Errors
     ///
-    /// What should never have happened, and when group 0 doesn't answer.
+    /// The first violated invariant, or a timeout of group 0.
     pub fn change(
         &mut self,
         change: impl Fn(&Configuration) -> Option<Configuration> + Send + Sync + 'static,
     ) -> Result<bool, String> {
         let world = Arc::clone(&self.world);
-        let visitor = async move {
+        let request = async move {
             loop {
                 turn().await;
                 let (server, until) = {
                     let mut world = lock(&world);
-                    (world.random_server(), world.patience())
+                    (world.random_server(), world.deadline())
                 };
-                // Nobody asks a node that is down, and another one may do what this one couldn't.
+                // A client skips a node that is down, and retries at another.
                 if lock(&world).reaches(server, CONTROLLER)
                     && let Ok(is_changed) = command(&world, server, until, &change).await
                 {
@@ -263,12 +265,13 @@ impl Story {
                 }
             }
         };
-        let mut changed = self.visit(CHANGE_MAX, core::iter::once(visitor))?;
+        let mut changed = self.run_concurrently(CHANGE_MAX, core::iter::once(request))?;
         let changed = changed.pop().flatten();
         changed.ok_or_else(|| "the configuration can't be changed".to_owned())
     }
 
-    /// The same through one server, without waiting for it. It is tried for as long as the server can't, but not again.
+    /// The same through one server, in the background. It waits for that server to recover, but
+    /// does not try another.
     pub fn begin_change(
         &mut self,
         server: Server,
@@ -276,16 +279,16 @@ impl Story {
     ) {
         let world = Arc::clone(&self.world);
         let until = self.world().now.after(CHANGE_MAX);
-        self.spawn(Owner::Nobody, async move {
+        self.spawn(Owner::Detached, async move {
             let _is_known = command(&world, server, until, change).await;
         });
     }
 
-    /// Takes groups in, one after the other, and waits until they have their slots.
+    /// Adds groups one after the other, and waits until they own their slots.
     ///
     /// # Errors
     ///
-    /// What should never have happened, and when that takes too long.
+    /// The first violated invariant, or a timeout.
     pub fn join(&mut self, groups: impl IntoIterator<Item = u64>) -> Result<(), String> {
         for id in groups {
             self.change(move |it| it.join(GroupId::new(id), nodes()).ok())?;
@@ -293,11 +296,11 @@ impl Story {
         self.settled()
     }
 
-    /// Takes groups out, one after the other, and waits until others have their slots.
+    /// Removes groups one after the other, and waits until others own their slots.
     ///
     /// # Errors
     ///
-    /// What should never have happened, and when that takes too long.
+    /// The first violated invariant, or a timeout.
     pub fn leave(&mut self, groups: impl IntoIterator<Item = u64>) -> Result<(), String> {
         for id in groups {
             self.change(move |it| it.leave(GroupId::new(id)).ok())?;
@@ -306,17 +309,18 @@ impl Story {
     }
 
     fn settled(&mut self) -> Result<(), String> {
-        match self.settle(REST_MAX)? {
+        match self.settle(SETTLE_MAX)? {
             Some(_) => Ok(()),
             None => Err(self.world().unsettled()),
         }
     }
 
-    /// Writes the same value under these keys, all at once. How many writes were acknowledged in time.
+    /// Writes a value to these keys concurrently. Returns how many writes were acknowledged in
+    /// time.
     ///
     /// # Errors
     ///
-    /// What should never have happened.
+    /// The first violated invariant.
     pub fn write(&mut self, keys: &[String], value: &str, span: Duration) -> Result<usize, String> {
         let world = Arc::clone(&self.world);
         let sequence = {
@@ -325,7 +329,7 @@ impl Story {
             world.written
         };
         let writes = keys.iter().map(|key| {
-            // A session for each key: its answers are where the key is, and replace each other.
+            // One session per key, so that each saved reply replaces the previous one.
             let session = format!("writer {key}");
             let name = name(session.as_bytes(), sequence, None);
             let put = Put::new(key.as_bytes(), value.as_bytes());
@@ -333,16 +337,16 @@ impl Story {
             let (world, slot) = (Arc::clone(&world), hash_slot(key.as_bytes()));
             async move { ask(&world, slot, &batch).await.0 }
         });
-        let replies = self.visit(span, writes)?;
+        let replies = self.run_concurrently(span, writes)?;
         let done = replies.iter().filter(|reply| **reply == Some(Reply::Ok));
         Ok(done.count())
     }
 
-    /// How many of these keys are found in time to have a value, if they are all read at once.
+    /// Reads these keys concurrently. Returns how many reads returned `value` in time.
     ///
     /// # Errors
     ///
-    /// What should never have happened, a wrong value among it.
+    /// The first violated invariant, or a wrong value.
     pub fn read(&mut self, keys: &[String], value: &str, span: Duration) -> Result<usize, String> {
         let world = Arc::clone(&self.world);
         let reads = keys.iter().map(|key| {
@@ -352,7 +356,7 @@ impl Story {
             let (world, slot) = (Arc::clone(&world), hash_slot(key));
             async move { ask(&world, slot, &batch).await.0 }
         });
-        let replies = self.visit(span, reads)?;
+        let replies = self.run_concurrently(span, reads)?;
         let expected = Reply::Value(Some(Bytes::copy_from_slice(value.as_bytes())));
         let found = keys.iter().zip(&replies);
         let mut wrong = found.filter(|(_, reply)| reply.as_ref().is_some_and(|it| *it != expected));
@@ -362,44 +366,44 @@ impl Story {
         Ok(replies.iter().flatten().count())
     }
 
-    /// What a group answers to a command, wherever its keys are. `None`: it has no leader.
+    /// Sends a command to a group, bypassing the router. `None` if the group has no leader.
     ///
     /// # Errors
     ///
-    /// What should never have happened.
+    /// The first violated invariant.
     pub fn ask(&mut self, group: GroupId, command: &Command<'_>) -> Result<Option<Reply>, String> {
         let mut batch = Batch::new();
         batch.push(command);
         let world = Arc::clone(&self.world);
-        let visitor = async move {
+        let request = async move {
             turn().await;
             let mut world = lock(&world);
             let server = world.random_server();
             world.ask(server, group, &batch)?.pop()
         };
-        let mut replies = self.visit(CHANGE_MAX, core::iter::once(visitor))?;
+        let mut replies = self.run_concurrently(CHANGE_MAX, core::iter::once(request))?;
         Ok(replies.pop().flatten().flatten())
     }
 
-    /// Who leads a group, or would if a majority were in touch.
+    /// A group's leader, if it has one.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<Server> {
         let replica = self.world().groups[&group].leader()?;
         Some(Server { group, replica })
     }
 
-    /// Changes whom a server reaches.
+    /// Sets a server's connectivity.
     pub fn set_reach(&mut self, server: Server, reach: Reach) {
         self.world().set_reach(server, reach);
     }
 
-    /// Changes whom all servers of some groups reach.
+    /// Sets the connectivity of all servers of some groups.
     pub fn set_groups(&mut self, groups: impl IntoIterator<Item = u64>, reach: Reach) {
         let servers = groups.into_iter().map(GroupId::new).flat_map(servers_of);
         servers.for_each(|server| self.set_reach(server, reach));
     }
 
-    /// The bytes that all replicas of some groups keep together.
+    /// The total size of all replicas of some groups.
     #[must_use]
     pub fn kept_bytes(&self, groups: impl IntoIterator<Item = u64>) -> usize {
         let mut world = self.world();
@@ -415,21 +419,21 @@ impl Story {
         slots.cloned().unwrap_or_default()
     }
 
-    /// What has happened so far.
+    /// The counters so far.
     #[must_use]
     pub fn summary(&self) -> Summary {
         self.world().summary
     }
 
-    /// Nothing fails any more, and nobody begins anything. Everything must come to rest, every slot be where it should be, and
-    /// every key what clients were told.
+    /// Stops faults and clients, waits for the cluster to settle, and checks that every slot has
+    /// its assigned owner and every key its acknowledged value.
     ///
     /// # Errors
     ///
-    /// What isn't so.
+    /// The first violated invariant.
     pub fn end(&mut self) -> Result<Summary, String> {
         self.world().calm_down();
-        if self.wait(REST_MAX, World::is_settled)?.is_none() {
+        if self.wait(SETTLE_MAX, World::is_settled)?.is_none() {
             let why = self.world().unsettled();
             return Err(format!("it never came to rest: {why}"));
         }

@@ -1,4 +1,4 @@
-//! Groups, what is on its way between them, and the configurations.
+//! The simulated world: groups, delayed requests and configurations.
 
 use core::pin::Pin;
 use core::time::Duration;
@@ -16,22 +16,22 @@ use crate::Summary;
 use crate::group::{Group, REPLICAS, Reach, Server};
 use crate::settings::{Network, Settings};
 
-/// The group that has everything at first.
+/// The group that initially owns all slots.
 pub(crate) const HOME: GroupId = GroupId::new(1);
 
-/// Requests that are still on their way, and may arrive at any time.
+/// The most delayed requests, which may arrive at any time.
 const LATE_MAX: usize = 20;
 
-/// For how long at most a server fails, or is cut off, in a world of trouble.
-const TROUBLE_MAX: Duration = Duration::from_millis(600);
+/// The longest crash or partition of a server.
+const FAULT_MAX: Duration = Duration::from_millis(600);
 
-/// For how long somebody asks who gets no answer: what `leader_wait` is for a node.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// The timeout of a retry loop, like a node's `leader_wait`.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same for half of those who ask in an unreliable world, so that more is left half done.
-const PATIENCE_SHORT: Duration = Duration::from_millis(10);
+/// The timeout of half of the retry loops in an unreliable world, so that more work is abandoned.
+const TIMEOUT_SHORT: Duration = Duration::from_millis(10);
 
-/// Everything.
+/// All simulated state.
 pub(crate) struct World {
     pub(crate) settings: Settings,
     pub(crate) prng: Prng,
@@ -40,26 +40,26 @@ pub(crate) struct World {
     latest: Arc<Known>,
     /// The latest configuration that each server has heard of.
     heard: BTreeMap<Server, Arc<Known>>,
-    /// The last one that somebody wanted to write, and its bytes: to read it takes longer than all else.
+    /// The last proposed configuration with its encoding, because decoding is the slowest step.
     draft: Option<(Bytes, Configuration)>,
     late: Vec<(GroupId, Batch)>,
-    /// When servers are well again.
+    /// The times at which failed servers recover.
     recoveries: Vec<(Instant, Server)>,
-    /// Servers that were started, whose leaders haven't begun yet.
+    /// Servers that have started, but whose background tasks have not.
     pub(crate) started: Vec<Server>,
-    /// What somebody began and doesn't wait for; each becomes a task.
-    pub(crate) errands: Vec<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    /// Parts of transactions that a server is about to end.
+    /// Background work; each future becomes a task.
+    pub(crate) background: Vec<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Abandoned parts that a server is resolving.
     pub(crate) ending: BTreeSet<(Server, Box<[u8]>)>,
-    /// Nothing fails any more, and nobody begins anything.
+    /// Faults have stopped, and clients start no more requests.
     pub(crate) is_calm: bool,
-    /// See [`Self::haste`].
-    pub(crate) is_hasty: bool,
-    /// What each key should be that somebody counts under.
+    /// See [`Self::speedup`].
+    pub(crate) resolves_early: bool,
+    /// The expected value of each counter.
     pub(crate) sums: BTreeMap<String, i64>,
     /// Writes that [`crate::Story::write`] began.
     pub(crate) written: u64,
-    /// What clients did to keys that they share.
+    /// The history of the shared keys.
     pub(crate) history: History,
     /// Clients that are still busy.
     pub(crate) busy: usize,
@@ -84,10 +84,10 @@ impl World {
             late: Vec::new(),
             recoveries: Vec::new(),
             started: servers,
-            errands: Vec::new(),
+            background: Vec::new(),
             ending: BTreeSet::new(),
             is_calm: false,
-            is_hasty: false,
+            resolves_early: false,
             sums: BTreeMap::new(),
             written: 0,
             history: History::new(),
@@ -97,12 +97,12 @@ impl World {
         }
     }
 
-    /// Time passes, and something happens by itself.
+    /// Advances time, and injects faults.
     pub(crate) fn pass(&mut self, turn: Duration) {
         self.now = self.now.after(turn);
         let server = self.random_server();
         self.hear(server);
-        // A group has its turn only so often.
+        // Each group is chosen only so often.
         let between = turn * u32::try_from(self.groups.len()).expect("there are few groups");
         let is_over = self.happens(between, self.settings.reign);
         let now = self.now;
@@ -111,7 +111,7 @@ impl World {
             self.summary.leaders += 1;
         }
         if self.happens(turn, self.settings.trouble) {
-            self.make_trouble(server);
+            self.inject_fault(server);
         }
         while let Some(at) = self.recoveries.iter().position(|(at, _)| *at <= now) {
             let (_, server) = self.recoveries.swap_remove(at);
@@ -124,7 +124,7 @@ impl World {
         }
     }
 
-    /// A server hears what others know, sooner or later.
+    /// Lets a server learn the latest configuration and catch up, with some delay.
     fn hear(&mut self, server: Server) {
         let is_quick = self.settings.network == Network::Reliable;
         let is_led = self.groups[&CONTROLLER].leader().is_some();
@@ -136,21 +136,21 @@ impl World {
         }
     }
 
-    /// Whether something happens in a span that happens every so often.
+    /// Draws whether an event with the mean period `every` occurs within `span`.
     fn happens(&mut self, span: Duration, every: Option<Duration>) -> bool {
         let nanos = |span: Duration| u64::try_from(span.as_nanos()).expect("it is short");
         every.is_some_and(|every| self.prng.chance(nanos(span), nanos(every)))
     }
 
-    fn make_trouble(&mut self, server: Server) {
+    fn inject_fault(&mut self, server: Server) {
         let reaches = [Reach::NotController, Reach::Nobody, Reach::Down];
         let reach = *self.prng.choose(&reaches).expect("there are some");
-        let end = self.prng.duration(Duration::ZERO..TROUBLE_MAX);
+        let end = self.prng.duration(Duration::ZERO..FAULT_MAX);
         self.set_reach(server, reach);
         self.recoveries.push((self.now.after(end), server));
     }
 
-    /// Changes whom a server reaches.
+    /// Sets a server's connectivity.
     pub(crate) fn set_reach(&mut self, server: Server, reach: Reach) {
         let now = self.now;
         let starts = self.replica(server).starts;
@@ -158,14 +158,14 @@ impl World {
             .set_reach(now, server.replica, reach);
         if self.replica(server).starts != starts {
             self.started.push(server);
-            // What it had heard by the time of what was on its disk.
+            // It restarts with the configuration that was on its disk.
             let oldest = self.heard.values().min_by_key(|known| known.version);
             let oldest = Arc::clone(oldest.expect("there are servers"));
             self.heard.insert(server, oldest);
         }
     }
 
-    /// From now on nothing fails any more, and who leads leads on.
+    /// Stops all faults and spontaneous leader changes.
     pub(crate) fn calm_down(&mut self) {
         self.is_calm = true;
         self.settings = Settings {
@@ -204,7 +204,7 @@ impl World {
         &mut self.group(server.group).replicas[server.replica]
     }
 
-    /// How many slots a leader hands over at once: in a reliable world all, since there is little data.
+    /// The slots per migration. A reliable world moves all at once, since there is little data.
     pub(crate) fn slots_at_once(&mut self) -> usize {
         let some = match self.settings.network {
             Network::Reliable => &[16_384][..],
@@ -213,14 +213,14 @@ impl World {
         *self.prng.choose(some).expect("there are some")
     }
 
-    /// Until when somebody asks who gets no answer.
-    pub(crate) fn patience(&mut self) -> Instant {
+    /// The deadline of a retry loop that starts now.
+    pub(crate) fn deadline(&mut self) -> Instant {
         let is_short = self.settings.network == Network::Unreliable && self.prng.chance(1, 2);
-        let span = if is_short { PATIENCE_SHORT } else { PATIENCE };
+        let span = if is_short { TIMEOUT_SHORT } else { TIMEOUT };
         self.now.after(span)
     }
 
-    /// Whether a server runs, and what it asks a group arrives, unless it gets lost.
+    /// Whether a server is up and connected to a group. Requests may still be lost.
     pub(crate) fn reaches(&self, server: Server, group: GroupId) -> bool {
         match self.groups[&server.group].replicas[server.replica].reach {
             Reach::All => true,
@@ -229,17 +229,17 @@ impl World {
         }
     }
 
-    /// What a server has heard of the configurations.
+    /// A server's cached configuration.
     pub(crate) fn heard(&self, server: Server) -> &Arc<Known> {
         &self.heard[&server]
     }
 
-    /// The configuration that counts.
+    /// The latest configuration.
     pub(crate) fn latest(&self) -> &Known {
         &self.latest
     }
 
-    /// The configuration that counts, if a server can read it.
+    /// The latest configuration, if a server can read it now.
     pub(crate) fn certain(&mut self, server: Server) -> Option<Arc<Known>> {
         let is_led = self.groups[&CONTROLLER].leader().is_some();
         let is_lost = self.is_lost();
@@ -247,8 +247,8 @@ impl World {
         is_read.then(|| Arc::clone(&self.latest))
     }
 
-    /// Writes a configuration over the one that it was made from; false if that is not the latest any more, and `None` if there is
-    /// no answer.
+    /// Replaces a configuration by compare-and-set. Returns false if it was not the latest, and
+    /// `None` without a reply.
     pub(crate) fn replace(
         &mut self,
         server: Server,
@@ -283,7 +283,7 @@ impl World {
         self.settings.network == Network::Unreliable && self.prng.chance(1, 12)
     }
 
-    /// Has a server ask a group. The question or the answer may be lost.
+    /// Sends a request from a server to a group. The request or its reply may be lost.
     pub(crate) fn ask(
         &mut self,
         server: Server,
@@ -321,19 +321,19 @@ impl World {
         replies.collect()
     }
 
-    /// A group's time. Those of two have nothing to do with each other.
+    /// A group's clock. The clocks of two groups are unrelated.
     pub(crate) const fn clock_ms(&self, id: GroupId) -> u64 {
         self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get()
     }
 
-    /// How much sooner than a node a leader looks for keys that are held, and lets go of them: where transactions are to go wrong,
-    /// while those who hold them are still at it.
-    pub(crate) const fn haste(&self) -> u32 {
+    /// The factor by which leaders resolve prepared parts sooner than a node does, so that they
+    /// race with coordinators that are still running.
+    pub(crate) const fn speedup(&self) -> u32 {
         if self.is_calm {
             1
         } else if self.settings.tellers > 0 {
             40
-        } else if self.is_hasty {
+        } else if self.resolves_early {
             10
         } else {
             1

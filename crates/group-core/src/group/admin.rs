@@ -4,18 +4,18 @@ use raft::{MembershipChange, MembershipError, TransferError, TransferOutcome};
 use stdx::{Instant, LogIndex, NodeId};
 
 use super::Group;
-use super::zones::Seeker;
+use super::zones::ZoneTransfer;
 use crate::error::AdminError;
 use crate::host::Host;
 
-/// An operator's change under way.
+/// A membership change in progress.
 pub(super) struct Change<C> {
     index: LogIndex,
     changer: C,
 }
 
 impl<H: Host> Group<H> {
-    /// Changes the members; answered when the change is committed.
+    /// Changes the membership. The request is answered when the change commits.
     pub fn change(&mut self, now: Instant, change: &MembershipChange, changer: H::Changer) {
         let error = match self.raft.propose_membership(now, change) {
             Ok(proposed) => {
@@ -28,7 +28,8 @@ impl<H: Host> Group<H> {
         self.host.answer_change(changer, Err(error));
     }
 
-    /// Hands leadership over; whoever waits is answered when somebody else leads, or not.
+    /// Transfers leadership. The request, if any, is answered when another node leads or the
+    /// transfer fails.
     pub fn transfer(&mut self, now: Instant, to: Option<NodeId>, mover: Option<H::Mover>) {
         let error = match self.raft.transfer_leadership(now, to) {
             Ok(()) => {
@@ -44,14 +45,14 @@ impl<H: Host> Group<H> {
         }
     }
 
-    /// Members are committed and final: changes up to here are done.
+    /// Answers the changes up to a committed, final membership.
     pub(super) fn members_committed(&mut self, index: LogIndex) {
         for change in self.changes.extract_if(.., |change| change.index <= index) {
             self.host.answer_change(change.changer, Ok(()));
         }
     }
 
-    /// A hand-over ended at this node.
+    /// Handles the end of a leadership transfer at this node.
     pub(super) fn transfer_ended(&mut self, outcome: TransferOutcome) {
         let error = match outcome {
             // The answer is the next leader, which isn't known yet.
@@ -72,7 +73,7 @@ impl<H: Host> Group<H> {
         }
     }
 
-    /// Another leader is known, or none.
+    /// Handles a change of the known leader.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if let Some(leader) = leader
             && !self.transferring
@@ -82,14 +83,14 @@ impl<H: Host> Group<H> {
         }
     }
 
-    /// This node no longer leads: what was asked of the leader is undecided.
+    /// Handles the loss of leadership: pending requests have an unknown outcome.
     pub(super) fn stepped_down(&mut self) {
         self.transferring = false;
         self.keeps_time = false;
-        // It may be cut off, and the log stay shorter for long.
+        // The node may be partitioned, so its log may not reach that index for long.
         self.tick = None;
         self.host.follow_time();
-        self.seeker = Seeker::default();
+        self.zone_transfer = ZoneTransfer::default();
         for change in self.changes.drain(..) {
             self.host
                 .answer_change(change.changer, Err(AdminError::Unknown));

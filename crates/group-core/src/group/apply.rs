@@ -5,15 +5,15 @@ use raft::{Committed, Entry, Fate, SnapshotId};
 use stdx::{Instant, LogIndex};
 
 use super::Group;
+use crate::batch_window::BatchWindow;
 use crate::error::ExecuteError;
-use crate::gather::Comeback;
 use crate::host::Host;
 
 /// An entry of this node that isn't applied yet.
 pub(super) struct Proposal<W> {
     pub(super) since: Instant,
     pub(super) deadline: Instant,
-    /// Who waits for how many of the entry's replies, in order.
+    /// Each reply handle with its number of replies, in order.
     pub(super) parts: Vec<(W, usize)>,
 }
 
@@ -38,7 +38,8 @@ impl<W> Proposal<W> {
 }
 
 impl<H: Host> Group<H> {
-    /// Applies committed entries and answers who waits for them. That takes time, so `now` is asked afterwards.
+    /// Applies committed entries and delivers their replies. That takes time, so `now` is read
+    /// afterwards.
     ///
     /// # Errors
     ///
@@ -56,13 +57,13 @@ impl<H: Host> Group<H> {
             answered += self.apply_entry(&entry, &now)?;
         }
         self.raft.on_applied(last);
-        // Clients who wait for each answer before they ask again come back all at once.
+        // Closed-loop clients send their next requests all at once.
         if answered > 1 && self.proposals.oldest().is_none() {
             let held = self.held.submissions.len();
-            self.comeback = Some(Comeback::new(now(), answered, held, self.patience.pause()));
+            self.window = Some(BatchWindow::new(now(), answered, held, self.timing.pause()));
         }
         self.mark(last);
-        self.look_for_room(now);
+        self.check_room(now);
         self.expiry = self.host.next_deadline();
         if !self.keeps_time {
             self.catch_up_time();
@@ -70,7 +71,7 @@ impl<H: Host> Group<H> {
         Ok(())
     }
 
-    /// A snapshot has replaced the state machine: everything before it is gone.
+    /// Reports that a snapshot has replaced the state machine and the log before it.
     pub fn installed(&mut self, now: Instant, snapshot: SnapshotId, index: LogIndex) {
         self.raft.on_snapshot_installed(now, snapshot);
         self.marks.clear();
@@ -80,14 +81,14 @@ impl<H: Host> Group<H> {
         self.catch_up_time();
     }
 
-    /// Answers those whose outcome this node will never know.
-    pub(super) fn tell_unknown(&mut self) {
+    /// Fails the proposals whose outcome this node will never learn.
+    pub(super) fn fail_unknown(&mut self) {
         while let Some(proposal) = self.proposals.poll_unknown() {
             proposal.answer_all(ExecuteError::Unknown, &mut self.host);
         }
     }
 
-    /// Tells how many submissions got their replies.
+    /// Returns the number of submissions that were answered.
     fn apply_entry(&mut self, entry: &Entry, now: impl Fn() -> Instant) -> Result<usize, H::Error> {
         let proposal = match self.proposals.on_committed(entry) {
             Some(Fate::Committed(proposal)) => proposal,
@@ -107,7 +108,7 @@ impl<H: Host> Group<H> {
             "the state machine answers every command"
         );
         let answered = proposal.parts.len();
-        self.patience.applied(now().since(proposal.since));
+        self.timing.applied(now().since(proposal.since));
         proposal.answer(replies, &mut self.host);
         Ok(answered)
     }

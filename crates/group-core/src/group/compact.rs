@@ -8,17 +8,19 @@ use stdx::LogIndex;
 use super::Group;
 use crate::host::Host;
 
-/// Entries that all have take one of so many parts of the cache: memory that is used again soon costs no page faults.
+/// Fully replicated entries get this fraction of the cache: memory that is reused soon causes no
+/// page faults.
 const CACHE_SPARE_PART: usize = 16;
 
 impl<H: Host> Group<H> {
-    /// The state machine is durable through an index: cuts the log, and tells where it begins if that has changed.
+    /// Compacts the log once the state machine is durable through an index. Returns the log's new
+    /// base, if it has changed.
     pub fn compact(&mut self, through: LogIndex) -> Option<LogBase> {
         let point = self.compaction_point(through)?;
         self.raft.compact(point)
     }
 
-    /// Keeps its part of the entries that a node has in memory, among so many groups. One that dozes needs none.
+    /// Limits the in-memory log to this group's share among `groups`. A quiesced group needs none.
     pub fn share_log_cache(&mut self, groups: usize) {
         let share = match self.raft.dozes() {
             true => 0,
@@ -27,7 +29,7 @@ impl<H: Host> Group<H> {
         self.raft.shrink_cache(share, share / CACHE_SPARE_PART);
     }
 
-    /// Notes a place where the log may be cut, if the last one is far enough behind.
+    /// Records a compaction point, if the last one is far enough behind.
     pub(super) fn mark(&mut self, applied: LogIndex) {
         let is_far = |(_, bytes): &(_, u64)| self.applied_bytes - bytes >= self.config.mark_bytes;
         if self.marks.back().is_none_or(is_far) {
@@ -35,8 +37,8 @@ impl<H: Host> Group<H> {
         }
     }
 
-    /// How far the log may be cut if the state machine is durable through `through`, so that
-    /// followers that lag a little find what they need.
+    /// How far the log may be compacted when the state machine is durable through `through`,
+    /// retaining what slightly lagging followers need.
     fn compaction_point(&mut self, through: LogIndex) -> Option<LogIndex> {
         let keep = self.log_kept(through);
         let mut point = None;
@@ -50,7 +52,7 @@ impl<H: Host> Group<H> {
         point
     }
 
-    /// How many bytes of log stay when it may be cut through an index.
+    /// The bytes of log to retain when it may be compacted through an index.
     fn log_kept(&self, through: LogIndex) -> u64 {
         if self.host.is_disk_full() {
             return 0;
@@ -58,7 +60,7 @@ impl<H: Host> Group<H> {
         let keep = self.config.log_keep;
         let followers = self.raft.progress();
         if followers.iter().any(|peer| peer.matched < through) {
-            // It is there, or will be back in a moment, and goes on where it was.
+            // The follower is up, or will be back soon and resume where it was.
             return keep;
         }
         keep.min(self.host.data_bytes())

@@ -6,20 +6,20 @@ use stdx::Instant;
 
 use super::Group;
 use super::apply::Proposal;
+use crate::batch_window::GATHERED_BYTES_MAX;
 use crate::config::Config;
 use crate::error::ExecuteError;
-use crate::gather::GATHERED_BYTES_MAX;
 use crate::host::{Host, Notice};
 
-/// Submissions that wait until the entry before theirs is applied.
-pub(super) struct Held<W> {
+/// Submissions that are queued until the previous entry is applied.
+pub(super) struct Queued<W> {
     pub(super) submissions: Vec<(W, Batch)>,
     bytes: usize,
-    /// When the first of them has waited long enough.
+    /// The deadline of the oldest.
     pub(super) due: Option<Instant>,
 }
 
-impl<W> Held<W> {
+impl<W> Queued<W> {
     pub(super) const fn new() -> Self {
         Self {
             submissions: Vec::new(),
@@ -32,7 +32,7 @@ impl<W> Held<W> {
         core::mem::replace(self, Self::new())
     }
 
-    /// Whether as much waits as the inbox would hold.
+    /// Whether the queue is as long as the inbox may be.
     const fn is_full(&self, config: &Config) -> bool {
         self.submissions.len() >= config.submissions_max
             || self.bytes >= config.submissions_bytes_max
@@ -40,14 +40,15 @@ impl<W> Held<W> {
 }
 
 impl<H: Host> Group<H> {
-    /// Takes submissions, and packs those that may go into as few entries as the limits allow.
+    /// Queues submissions, and batches those that are ready into as few entries as the limits
+    /// allow.
     pub fn propose(
         &mut self,
         now: Instant,
         submissions: impl IntoIterator<Item = (H::Writer, Batch)>,
     ) {
         if self.raft.dozes() {
-            // Nobody has looked at its calendar meanwhile.
+            // A quiesced leader has not checked its calendar meanwhile.
             self.keep_time(now);
         }
         let waits = self.lease_wait(now).is_some() || !self.keeps_time || self.saturation.is_some();
@@ -62,31 +63,31 @@ impl<H: Host> Group<H> {
         self.release(now);
     }
 
-    /// Proposes what is held back, unless it should wait; tells whether it did something.
+    /// Proposes the queued submissions unless they should wait. Returns whether it did anything.
     ///
-    /// While an entry is on its way, the submissions that arrive gather, and go when it is applied and
-    /// its clients have asked again: see `gather.rs`, also for how long that may take at most.
+    /// While an entry is in flight, submissions accumulate until it is applied and its clients have
+    /// sent their next requests. `batch_window.rs` has the details and the time limit.
     pub(super) fn release(&mut self, now: Instant) -> bool {
         let held = self.held.submissions.len();
-        self.comeback = self.comeback.and_then(|comeback| comeback.look(now, held));
+        self.window = self.window.and_then(|window| window.check(now, held));
         if self.held.submissions.is_empty() {
             return false;
         }
         let mut refuse = !self.is_leader() || self.transferring;
         if let Some(until) = self.lease_wait(now) {
-            // Over there they would only come back at once.
+            // If they were rejected, they would only be resubmitted at once.
             let until = until.min(now.after(self.config.leader_wait));
             if now < *self.held.due.get_or_insert(until) {
                 return false;
             }
             refuse = true;
         } else if !refuse && !self.keeps_time {
-            // In a moment, unless another node leads soon. No timer brings that about.
+            // This ends soon, unless another node takes over; no timer is involved.
             self.held.due = None;
             return false;
         } else if let Some(saturation) = self.saturation.filter(|_| !refuse) {
             self.held.due = None;
-            // By now clients give up, and wouldn't know what became of it.
+            // Clients time out by now, and would not learn the outcome.
             let is_long = now.since(saturation.since) >= self.config.execute_timeout;
             if is_long {
                 for (writer, _) in self.held.take().submissions {
@@ -95,12 +96,12 @@ impl<H: Host> Group<H> {
             }
             return is_long;
         } else if self.enough(now) > 0 && self.held.bytes < GATHERED_BYTES_MAX {
-            let delay = self.patience.wait_max(self.config.entry_delay);
+            let delay = self.timing.wait_max(self.config.entry_delay);
             if now < *self.held.due.get_or_insert_with(|| now.after(delay)) {
                 return false;
             }
         }
-        self.comeback = None;
+        self.window = None;
         let held = self.held.take();
         if refuse {
             let leader = self.other_leader();
@@ -113,14 +114,15 @@ impl<H: Host> Group<H> {
         true
     }
 
-    /// Until when this new leader takes no writes, because an earlier one may have a lease.
+    /// The time until which this new leader accepts no writes, because its predecessor may hold a
+    /// lease.
     fn lease_wait(&self, now: Instant) -> Option<Instant> {
         let waits = matches!(self.raft.lease_policy(), LeasePolicy::WaitOut(_));
         let until = self.raft.commits_from().filter(|_| waits)?;
         (now < until && !self.transferring).then_some(until)
     }
 
-    /// How many more submissions are worth an entry now.
+    /// How many more submissions would close the batch window.
     pub fn enough(&self, now: Instant) -> usize {
         if !self.is_leader() || self.transferring {
             0
@@ -128,7 +130,7 @@ impl<H: Host> Group<H> {
             usize::MAX
         } else {
             let held = self.held.submissions.len();
-            self.comeback.map_or(0, |comeback| comeback.missing(held))
+            self.window.map_or(0, |window| window.missing(held))
         }
     }
 
@@ -185,7 +187,7 @@ impl<H: Host> Group<H> {
     fn refuse(&mut self, error: ProposeError, waiting: &mut Vec<(H::Writer, Batch)>) {
         for (writer, batch) in waiting.drain(..) {
             match error {
-                // The last two are over in a while; whoever asked tries again until then.
+                // The last two are temporary; the caller retries.
                 ProposeError::NotLeader { .. }
                 | ProposeError::Transferring { .. }
                 | ProposeError::LeaseWait => {

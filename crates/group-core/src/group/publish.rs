@@ -7,58 +7,59 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 use super::Group;
 use crate::host::Host;
 
-/// Who leads, as far as this node knows.
+/// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Leadership {
     /// The newest term seen.
     pub term: Term,
-    /// Nobody while this node hands over.
+    /// The leader; `None` during a transfer from this node.
     pub leader: Option<NodeId>,
-    /// This node leads, and an entry of its term is applied: reads and status can rely on it.
+    /// This node leads and has applied an entry of its term, so reads and status can rely on it.
     pub serves: bool,
-    /// This node is at its end: nobody will be known to lead any more.
+    /// This replica has stopped, and will learn of no further leader.
     pub over: bool,
-    /// This node leads, and nobody has wanted anything of it for long.
+    /// This node leads, and the group has quiesced.
     pub dozes: bool,
 }
 
-/// What a group shows to readers. The state machine may be read while the lease runs and the floor is applied.
+/// The state that a group publishes to readers. The state machine may be read while the lease is
+/// valid and the floor is applied.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Publication {
-    /// Who leads.
+    /// The leadership.
     pub leadership: Leadership,
-    /// This node leads, and isn't handing over.
+    /// This node leads, and no transfer is in progress.
     pub leads: bool,
-    /// One of these two is another than the last time.
+    /// One of these two has changed since the last publication.
     pub is_news: bool,
-    /// Whatever lease was shown before is void, also for reads under way.
+    /// Any earlier lease is revoked, also for reads in progress.
     pub revokes: bool,
-    /// Followers may have shown everything up to here.
+    /// The highest index that followers may have exposed.
     pub floor: Option<LogIndex>,
-    /// What is applied.
+    /// The applied index.
     pub applied: LogIndex,
-    /// The end of the lease.
+    /// The expiry of the lease.
     pub lease: Option<Instant>,
-    /// What a new leader may serve without one.
+    /// The reads that a new leader may serve before it has a lease.
     pub inherited: Option<Inherited>,
 }
 
-/// What was last published of a group.
+/// The last publication of a group.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) struct Known {
+pub(super) struct LastPublished {
     leadership: Leadership,
     leads: bool,
 }
 
 impl<H: Host> Group<H> {
-    /// What readers are to see from now on, and before any message is sent.
+    /// The state to publish to readers, before any message is sent.
     pub fn publish(&mut self) -> Publication {
         let raft = &self.raft;
         let known = self.known;
         let term = raft.term();
         let leads = self.is_leader() && !self.transferring;
         let floor = raft.read_floor();
-        // Once the term's first entry is applied, this leader serves until it leads no more.
+        // Once the term's first entry is applied, the leader serves until it steps down.
         let served = known.leadership.serves && known.leadership.term == term;
         let serves = leads && (served || floor.is_some_and(|floor| raft.applied() >= floor));
         let leadership = Leadership {
@@ -68,7 +69,7 @@ impl<H: Host> Group<H> {
             over: false,
             dozes: leads && raft.dozes(),
         };
-        self.known = Known { leadership, leads };
+        self.known = LastPublished { leadership, leads };
         Publication {
             leadership,
             leads,

@@ -8,7 +8,7 @@ use crate::error::ReadError;
 use crate::host::Host;
 
 impl<H: Host> Group<H> {
-    /// Confirms reads, all with one question to the quorum.
+    /// Confirms reads with one `ReadIndex` round for all of them.
     pub fn read(&mut self, now: Instant, readers: impl IntoIterator<Item = H::Reader>) {
         let waiting: Vec<_> = readers.into_iter().collect();
         if self.raft.readable_now(now) {

@@ -12,8 +12,8 @@ use stdx::Instant;
 use super::Group;
 use crate::host::Host;
 
-/// How often the host is asked whether it has room again.
-const LOOK_PERIOD: Duration = Duration::from_millis(5);
+/// How often the host is polled for room.
+const CHECK_PERIOD: Duration = Duration::from_millis(5);
 
 /// The state machine has no room for more changes.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +25,7 @@ pub(super) struct Saturation {
 impl<H: Host> Group<H> {
     /// Entries to [apply](Self::apply) now.
     pub fn poll_committed(&mut self) -> Option<Committed> {
-        // What a leader has proposed is little, and somebody waits for it.
+        // A leader has proposed little, and clients are waiting for it.
         if self.saturation.is_some() && !self.is_leader() {
             return None;
         }
@@ -33,12 +33,12 @@ impl<H: Host> Group<H> {
     }
 
     /// Asks the host whether it has room.
-    pub(super) fn look_for_room(&mut self, now: impl FnOnce() -> Instant) {
+    pub(super) fn check_room(&mut self, now: impl FnOnce() -> Instant) {
         self.saturation = self.host.is_saturated().then(|| {
             let now = now();
             Saturation {
                 since: self.saturation.map_or(now, |it| it.since),
-                look_at: now.after(LOOK_PERIOD),
+                look_at: now.after(CHECK_PERIOD),
             }
         });
     }

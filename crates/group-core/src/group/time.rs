@@ -13,7 +13,7 @@ use crate::host::{Host, Notice};
 const TICK_PAUSE: Duration = Duration::from_millis(5);
 
 impl<H: Host> Group<H> {
-    /// Proposes a tick if a key's time has come and nothing else carries the time on.
+    /// Proposes a tick if a key is due to expire and no other entry advances the time.
     pub(super) fn propose_tick(&mut self, now: Instant) {
         let ticking = self.tick.is_some_and(|index| self.raft.applied() < index);
         if !self.keeps_time || self.transferring || ticking || now < self.tick_not_before {
@@ -26,7 +26,7 @@ impl<H: Host> Group<H> {
         self.begin_payload(0);
         let payload = self.payload.split().freeze();
         self.tick_not_before = now.after(TICK_PAUSE);
-        // A refusal is fine: expiry waits until something else is proposed, or the next look.
+        // A refusal is fine: expiry waits for the next proposal or check.
         self.tick = self
             .raft
             .propose(now, payload)
@@ -34,7 +34,7 @@ impl<H: Host> Group<H> {
             .map(|proposed| proposed.index);
     }
 
-    /// When [`Self::propose_tick`] wants to be called.
+    /// The time at which [`Self::propose_tick`] is due.
     pub(super) fn next_tick(&self, now: Instant) -> Option<Instant> {
         let expiry = self
             .expiry
@@ -46,8 +46,8 @@ impl<H: Host> Group<H> {
         Some(due.max(self.tick_not_before))
     }
 
-    /// As a leader, goes on with the cluster's time and keeps its calendar right; tells whether it
-    /// did something.
+    /// On the leader, drives cluster time and corrects its calendar. Returns whether it did
+    /// anything.
     pub(super) fn keep_time(&mut self, now: Instant) -> bool {
         if !self.is_leader() || self.transferring {
             return false;
@@ -78,12 +78,12 @@ impl<H: Host> Group<H> {
         });
         begin_payload_with_calendar(&mut self.payload, self.host.now_ms(), ahead_ms);
         let payload = self.payload.split().freeze();
-        // If it is refused, the next look finds the same.
+        // If it is refused, the next check tries again.
         self.raft.propose(now, payload).is_ok() || begins
     }
 
-    /// When [`Self::keep_time`] wants to be called.
-    pub(super) fn next_look_at_calendar(&self) -> Option<Instant> {
+    /// The time at which [`Self::keep_time`] is due.
+    pub(super) fn next_calendar_check(&self) -> Option<Instant> {
         (self.keeps_time && !self.transferring && !self.raft.dozes()).then_some(self.calendar_due)
     }
 }

@@ -8,29 +8,29 @@ use stdx::Instant;
 use super::Group;
 use crate::host::{Host, Notice};
 
-/// How often a leader looks whether another one is better placed.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+/// How often a leader checks for a better placed voter.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// What a leader knows of better placed voters.
+/// A leader's state for the transfer to a preferred zone.
 #[derive(Debug, Default)]
-pub(super) struct Seeker {
+pub(super) struct ZoneTransfer {
     preference: Preference,
     look_at: Instant,
 }
 
 impl<H: Host> Group<H> {
-    /// Hands over to a voter in a more preferred zone that has been there for long enough. The
-    /// heartbeats of a leader see to it that this is called often.
-    pub(super) fn look_for_better(&mut self, now: Instant) {
-        if !self.is_leader() || now < self.seeker.look_at {
+    /// Transfers leadership to a voter in a more preferred zone that has been healthy for long
+    /// enough. The leader's heartbeats ensure that this is called often.
+    pub(super) fn check_zones(&mut self, now: Instant) {
+        if !self.is_leader() || now < self.zone_transfer.look_at {
             return;
         }
-        self.seeker.look_at = now.after(LOOK_PERIOD);
+        self.zone_transfer.look_at = now.after(CHECK_PERIOD);
         let members = self.raft.membership();
         if members.zones.preferred.is_empty() || self.transferring {
             return;
         }
-        let better = self.seeker.preference.look(
+        let better = self.zone_transfer.preference.look(
             now,
             self.raft.id(),
             members,

@@ -14,7 +14,7 @@ const PROPERTY: &str = "leader_completeness";
 
 #[derive(Debug, Default)]
 pub(super) struct LeaderCompleteness {
-    /// Applied entries: their term, and the lowest term somebody was in who applied them.
+    /// Applied entries: their term, and the lowest term of a node that applied them.
     committed: BTreeMap<LogIndex, (Term, Term)>,
     newest: Term,
 }

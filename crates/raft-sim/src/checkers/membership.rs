@@ -11,7 +11,7 @@ use super::Seen;
 
 const PROPERTY: &str = "membership";
 
-/// What a leader knew right before a change of members was proposed to it.
+/// A leader's state right before a membership change is proposed to it.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeCheck {
     own_term_committed: bool,
@@ -20,8 +20,8 @@ pub struct ChangeCheck {
 }
 
 impl ChangeCheck {
-    /// To be made before the proposal. `last_change` is the index of the newest membership
-    /// entry in the leader's log.
+    /// Call this before the proposal. `last_change` is the index of the newest membership entry in
+    /// the leader's log.
     #[must_use]
     pub fn before(raft: &Raft, last_change: LogIndex) -> Self {
         let committed = raft.committed();
@@ -32,11 +32,11 @@ impl ChangeCheck {
         }
     }
 
-    /// To be asked when the leader took the proposal.
+    /// Call this if the leader accepted the proposal.
     ///
     /// # Errors
     ///
-    /// When it shouldn't have.
+    /// When it should have refused.
     pub fn accepted(self) -> Result<(), Violation> {
         let committed = self.committed;
         if !self.own_term_committed {

@@ -1,6 +1,6 @@
-//! Reads are never stale: a read sees at least what anybody was told before it was asked
-//! (Ongaro 2014, thesis section 6.4; the lease variants of section 6.4.1). The
-//! linearizability checker implies it; this one says so at once, and by index.
+//! Reads are never stale: a read sees at least what any client had been told before it started
+//! (Ongaro 2014, thesis section 6.4; the lease variants of section 6.4.1). The linearizability
+//! checker implies this; this checker reports it at once, and by index.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ impl ReadCheck {
         }
     }
 
-    /// The newest write to a key that anybody was told of.
+    /// The newest acknowledged write to a key.
     #[must_use]
     pub fn key_floor(&self, key: u8) -> LogIndex {
         self.keys.get(&key).copied().unwrap_or_default()
@@ -57,7 +57,7 @@ impl ReadCheck {
         Ok(())
     }
 
-    /// What a read that is asked for now must at least see.
+    /// The index that a read starting now must see.
     #[must_use]
     pub const fn floor(&self) -> LogIndex {
         self.told

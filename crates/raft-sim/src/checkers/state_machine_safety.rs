@@ -15,7 +15,7 @@ use crate::machine::{hash, mix, payload_hash};
 
 const PROPERTY: &str = "state_machine_safety";
 
-/// What stands at an index, for ever.
+/// The entry that was applied at an index.
 #[derive(Clone, Debug)]
 pub struct AppliedEntry {
     /// The entry's term.

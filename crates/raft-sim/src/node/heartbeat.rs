@@ -1,4 +1,4 @@
-//! What a node does so that its group may doze.
+//! Node heartbeats, which let a group quiesce.
 
 use raft::Pulse;
 use stdx::NodeId;
@@ -13,14 +13,14 @@ impl RaftNode {
         }
     }
 
-    /// Sends this node's pulse if it is due, and tells the group what those of others say.
-    pub(super) fn pump_pulses(&mut self, context: &mut NodeContext<'_>) {
+    /// Sends this node's heartbeat if it is due, and passes liveness events to the group.
+    pub(super) fn pump_heartbeats(&mut self, context: &mut NodeContext<'_>) {
         let Some(pulses) = &mut self.pulses else {
             return;
         };
         if let Some(pulse) = pulses.on_timeout(context.now) {
             for to in &self.config.pulses_to {
-                context.send(*to, Packet::of_pulse(&pulse));
+                context.send(*to, Packet::of_heartbeat(&pulse));
             }
         }
         while let Some((_, tiding)) = pulses.poll_tiding() {

@@ -1,4 +1,5 @@
-//! What the group has of a simulated node: its state machine, its clocks, and numbers for whoever waits.
+//! The group's host in a simulated node: its state machine, its clocks, and numbers as reply
+//! handles.
 
 use core::convert::Infallible;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ pub(super) struct SimHost {
     /// The clocks at the present input.
     now: Instant,
     date_ms: u64,
-    /// When each of the others is to be told what they show.
+    /// When each peer's next clock report is due.
     reports_due: BTreeMap<NodeId, Instant>,
 }
 
@@ -51,7 +52,7 @@ impl SimHost {
         (self.now, self.date_ms) = (context.now, date_ms(context));
     }
 
-    /// What the clocks show, if the other node wasn't told for a while.
+    /// A clock report for a peer, if one is due.
     pub(super) fn report_for(&mut self, to: NodeId) -> Option<ClockReport> {
         let due = self.reports_due.entry(to).or_default();
         (*due <= self.now).then(|| {

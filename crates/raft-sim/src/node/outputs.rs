@@ -1,4 +1,4 @@
-//! What a node tells clients and checkers.
+//! A node's outputs for clients and checkers.
 
 use group_core::{AdminError, Outcome, ReadError};
 use raft::{Entry, Event, Proposed};
@@ -26,18 +26,18 @@ pub struct Applied {
     pub in_term: Term,
 }
 
-/// What became of a client's write.
+/// The end of a client's write.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct WriteEnd {
-    /// Which one.
+    /// The write's number.
     pub number: u64,
-    /// What the client is told.
+    /// Its outcome.
     pub outcome: Outcome,
-    /// What was applied then: with replies, this is its entry.
+    /// The applied index at that time. With replies, it is the write's entry.
     pub index: LogIndex,
 }
 
-/// What the harness wants to know about the inputs since it last asked.
+/// A node's outputs since the harness last took them.
 #[derive(Debug, Default)]
 pub struct Outputs {
     /// Entries handed to the disk.
@@ -48,9 +48,9 @@ pub struct Outputs {
     pub writes: Vec<WriteEnd>,
     /// Reads that may be served now, or not, by number.
     pub reads: Vec<(u64, Result<(), ReadError>)>,
-    /// Changes of members that ended, by the place that they were to have in the log.
+    /// Membership changes that ended, with their proposed log positions.
     pub changes: Vec<(Proposed, Result<(), AdminError>)>,
-    /// Hand-overs that an operator asked for, and that ended.
+    /// Requested leadership transfers that ended.
     pub transfers: Vec<Result<NodeId, AdminError>>,
     /// Entries with more than one submission.
     pub packed: u64,
@@ -62,6 +62,6 @@ pub struct Outputs {
     pub installed: Vec<LogIndex>,
     /// Snapshots sent to the end for a leader elsewhere.
     pub pulled: u64,
-    /// How often it began to doze as the leader.
+    /// How often it quiesced as the leader.
     pub dozes: u64,
 }

@@ -1,4 +1,4 @@
-//! What clients and operators ask of a node. The answers come in its [`super::Outputs`].
+//! The requests of clients and operators. Replies come in the node's [`super::Outputs`].
 
 use core::time::Duration;
 
@@ -8,7 +8,7 @@ use kv_core::Batch;
 use raft::{MembershipChange, Proposed};
 use stdx::{LogIndex, NodeId};
 
-use super::room::has_room;
+use super::disk_space::has_room;
 use super::{NodeContext, RaftNode};
 use crate::database;
 
@@ -27,7 +27,8 @@ impl RaftNode {
         is_taken
     }
 
-    /// Has the core replicate bytes in an entry of their own, for stories about the log; where they stand, if it takes them.
+    /// Proposes raw bytes in an entry of their own, for scenarios about the log. Returns their
+    /// position if accepted.
     ///
     /// # Panics
     ///
@@ -48,7 +49,7 @@ impl RaftNode {
             .ok()
     }
 
-    /// Asks for a read that needs the group. A node that lags finds several at once.
+    /// Requests a read that the group must confirm. A lagging node batches several.
     pub fn read(&mut self, context: &mut NodeContext<'_>, number: u64) {
         self.readers.push(number);
         if self.config.lag_max.is_zero() {
@@ -60,8 +61,8 @@ impl RaftNode {
         }
     }
 
-    /// A key's value and where the state stands, if what the group has published allows that; and
-    /// whether it does so for a new leader that has committed nothing yet.
+    /// A local read, if the group's publication allows one: the value, the applied index, and
+    /// whether it is an inherited read at a new leader that has committed nothing yet.
     pub fn read_alone(
         &mut self,
         context: &mut NodeContext<'_>,
@@ -93,7 +94,7 @@ impl RaftNode {
         Some((machine.read(key), machine.base.index, inherits))
     }
 
-    /// Asks for other members; false if that is refused at once.
+    /// Requests a membership change. Returns false if it is refused at once.
     pub fn change(&mut self, context: &mut NodeContext<'_>, change: &MembershipChange) -> bool {
         self.watch_clock(context);
         let place = Proposed {
@@ -107,7 +108,7 @@ impl RaftNode {
         is_taken
     }
 
-    /// Asks for another leader; false if that is refused at once.
+    /// Requests a leadership transfer. Returns false if it is refused at once.
     pub fn transfer(&mut self, context: &mut NodeContext<'_>, to: Option<NodeId>) -> bool {
         self.watch_clock(context);
         let ended = self.group.host.outputs.transfers.len();

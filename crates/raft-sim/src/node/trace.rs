@@ -1,4 +1,4 @@
-//! What a node tells checkers and the trace.
+//! A node's events for the checkers and the trace.
 
 use raft::{Event, Persist};
 use stdx::{LogIndex, Term};

@@ -12,7 +12,7 @@ impl RaftNode {
     /// Follows every input.
     pub(super) fn turn(&mut self, context: &mut NodeContext<'_>) {
         let now = context.now;
-        self.pump_pulses(context);
+        self.pump_heartbeats(context);
         self.watch_disk(context);
         self.group.on_time(now);
         if self.readers_at.take().is_some() {
@@ -21,7 +21,7 @@ impl RaftNode {
         self.group.flush(now);
         while self.settle(context) {}
         self.group.share_log_cache(1);
-        self.look_at = self.group.next_look(now);
+        self.timer_at = self.group.next_look(now);
         if self.batch.any {
             self.batch.log_end = LogStore::end(context.disk);
             self.syncing.push_back(core::mem::take(&mut self.batch));

@@ -19,7 +19,7 @@ const WAIT_MS: u64 = 2_000;
 #[derive(Debug, Default)]
 pub(super) struct Counts(BTreeMap<u64, u64>);
 
-/// One who takes the lock again and again, each time as somebody else.
+/// A client that takes the lock repeatedly, each time as a new owner.
 #[derive(Debug)]
 pub(super) struct Holder {
     number: u64,
@@ -90,7 +90,7 @@ impl Holder {
             (Phase::Writes { token, count }, Reply::Ok) => {
                 counts.add(count, token)?;
                 told.counted += 1;
-                // Some die without a word.
+                // Some crash without releasing the lock.
                 if prng.chance(1, 4) {
                     self.leave();
                 } else {

@@ -68,7 +68,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Whoever sees half of a transaction sees that something is missing.
+    /// Half of a transaction would unbalance the sum.
     fn check_balance(&self, index: LogIndex) -> Result<(), Violation> {
         let amount = |key: &[u8]| {
             let text = self.known.get(key).map_or(&b"0"[..], |(_, value)| value);

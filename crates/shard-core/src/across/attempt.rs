@@ -13,8 +13,8 @@ use kv_core::shards::{Decision, Part, PartStep};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
 
-use super::locks::{Locks, Trouble};
-use super::shares::{Layout, Placement, Share, Shares, put_together, share_out};
+use super::locks::{Abort, Locks};
+use super::shares::{Layout, Placement, Share, Shares, merge_replies, split};
 use super::{
     Coordinator, KEPT_MS, RETRY, Request, Shape, ask_slot, ask_until, batch_of, check_fence,
     decision_of, is_moving,
@@ -29,12 +29,12 @@ pub(super) struct Attempt<'a, C> {
     id: [u8; 16],
     layout: Layout,
     shares: Shares<'a>,
-    /// The slot that remembers the decision.
+    /// The slot that records the decision.
     decider: u16,
 }
 
 impl<'a, C: Coordinator> Attempt<'a, C> {
-    /// `None` if the request can't be cut up.
+    /// `None` if the request cannot be split.
     pub(super) fn new(
         coordinator: &'a C,
         request: &'a Request<'a>,
@@ -45,7 +45,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
             coordinator,
             request,
             id,
-            shares: share_out(&request.transaction, &placement)?,
+            shares: split(&request.transaction, &placement)?,
             layout: placement.layout,
             decider: request.transaction.first_key().map_or(0, hash_slot),
         })
@@ -55,9 +55,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         let mut locks = Locks::new(self.coordinator, &self.id);
         let wanted = match self.prepare(&mut locks).await {
             Ok(wanted) => wanted,
-            Err(trouble) => {
+            Err(abort) => {
                 locks.release().await;
-                return self.refuse(trouble).await;
+                return self.refuse(abort).await;
             }
         };
         let (decided, retries) = self.decide(wanted).await.ok_or(C::UNKNOWN)?;
@@ -81,7 +81,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
     }
 
     /// Takes the locks in all groups, and returns the decision to propose.
-    async fn prepare(&self, locks: &mut Locks<'_, C>) -> Result<Decision, Trouble<C>> {
+    async fn prepare(&self, locks: &mut Locks<'_, C>) -> Result<Decision, Abort<C>> {
         let request = self.request.name.map_or(&[][..], |name| name.bytes);
         let mut holds = true;
         for (group, share) in &self.shares {
@@ -101,25 +101,25 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
 
     /// The outcome of an aborted attempt. A stale fencing token must not hide that the same
     /// request ran earlier.
-    async fn refuse(&self, trouble: Trouble<C>) -> Result<Reply, C::Error> {
+    async fn refuse(&self, abort: Abort<C>) -> Result<Reply, C::Error> {
         let is_fenced = matches!(
-            trouble,
+            abort,
             Ok(Reply::Error(
                 ReplyError::Fenced { .. } | ReplyError::UnknownToken
             ))
         );
         if !is_fenced || self.request.name.is_none() {
-            return trouble;
+            return abort;
         }
         let (decided, _) = self.decide(Decision::Forget).await.ok_or(C::UNKNOWN)?;
         self.clean_up(None).await;
         match decided {
             Reply::Value(Some(answer)) => self.repeat(answer).await,
-            _ => trouble,
+            _ => abort,
         }
     }
 
-    /// What the deciding slot says, and how often it was asked in vain.
+    /// Proposes a decision. Returns the deciding slot's reply and the number of failed attempts.
     async fn decide(&self, decision: Decision) -> Option<(Reply, usize)> {
         let (slot, answer) = (self.decider, &self.first_answer(decision));
         let step = match self.request.name {
@@ -136,7 +136,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         ask_until(self.coordinator, holder, &batch, |it| !is_moving(it)).await
     }
 
-    /// The answer that a request has from its decision on.
+    /// The provisional reply that is saved with the decision.
     fn first_answer(&self, decision: Decision) -> Bytes {
         if let Shape::Foreseen(reply) = &self.request.shape {
             return reply.encoded();
@@ -156,7 +156,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         answer.freeze()
     }
 
-    /// Answers as an earlier attempt did, or would have.
+    /// Returns the reply of an earlier attempt, completing that attempt if necessary.
     async fn repeat(&self, mut answer: Bytes) -> Result<Reply, C::Error> {
         let reply = Reply::decode(&mut answer).map_err(|_| C::UNKNOWN)?;
         let Some((earlier, decision)) = self.earlier(&answer) else {
@@ -166,7 +166,8 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         Ok(earlier.conclude(decision, replies).await.unwrap_or(reply))
     }
 
-    /// The attempt that an answer tells of, if that was about the same slots: a name may be used for something else by mistake.
+    /// The attempt that a provisional reply refers to, if it covered the same slots: a client may
+    /// reuse a token by mistake.
     fn earlier(&self, mut note: &[u8]) -> Option<(Self, Decision)> {
         let decision = Decision::from_u8(note.try_get_u8().ok()?)?;
         let (id, mut places) = note.split_first_chunk()?;
@@ -193,7 +194,7 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         batch_of(&self.id, step)
     }
 
-    /// Does in every group what was decided, and tells their replies.
+    /// Applies the decision in every group, and returns their replies.
     async fn finish(&self, decision: Decision) -> Result<Vec<Reply>, C::Error> {
         let asked = self.shares.iter().map(|(group, share)| async move {
             let batch = self.finishing(share, decision);
@@ -214,13 +215,14 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
                 (*reply, _) = ask_until(self.coordinator, holder, &batch, is_there).await?;
             }
         }
-        let done = put_together(&self.request.transaction, &self.shares, replies);
+        let done = merge_replies(&self.request.transaction, &self.shares, replies);
         let reply = done.map(|it| self.request.shape.reply(it));
         self.clean_up(reply.as_ref()).await;
         reply
     }
 
-    /// Everybody has done what was decided. If the deciding slot doesn't hear it, the decision goes by itself, much later.
+    /// Deletes the decision once every group has applied it. If this is lost, the decision expires
+    /// much later.
     async fn clean_up(&self, reply: Option<&Reply>) {
         let (id, slot) = (&self.id, self.decider);
         let mut batch = batch_of(id, PartStep::Forget { slot });

@@ -8,7 +8,7 @@ use super::{Coordinator, RETRY, batch_of};
 use crate::join::join_all;
 
 /// Why an attempt stopped, as its caller is told.
-pub(super) type Trouble<C> = Result<Reply, <C as Coordinator>::Error>;
+pub(super) type Abort<C> = Result<Reply, <C as Coordinator>::Error>;
 
 pub(super) struct Locks<'a, C> {
     coordinator: &'a C,
@@ -35,28 +35,28 @@ impl<'a, C: Coordinator> Locks<'a, C> {
         group: GroupId,
         slot: u16,
         step: PartStep<'_>,
-    ) -> Result<bool, Trouble<C>> {
+    ) -> Result<bool, Abort<C>> {
         let may_queue = matches!(step, PartStep::Prepare { .. });
         let batch = batch_of(self.id, step);
-        let mut patience = self.coordinator.patience();
+        let mut backoff = self.coordinator.patience();
         loop {
             let replies = self.coordinator.ask(group, batch.clone()).await;
-            let trouble = match replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN)) {
+            let abort = match replies.and_then(|mut it| it.pop().ok_or(C::UNKNOWN)) {
                 Ok(Reply::Integer(holds)) => {
                     self.granted.push((group, slot));
                     self.doubtful = None;
                     return Ok(holds != 0);
                 }
-                trouble => trouble,
+                abort => abort,
             };
-            let (is_busy, is_unknown) = (trouble == Ok(RETRY), trouble == Err(C::UNKNOWN));
+            let (is_busy, is_unknown) = (abort == Ok(RETRY), abort == Err(C::UNKNOWN));
             if is_unknown || is_busy && may_queue {
                 self.doubtful = Some(slot);
             }
-            if !(is_busy || is_unknown) || !self.coordinator.wait(&mut patience).await {
+            if !(is_busy || is_unknown) || !self.coordinator.wait(&mut backoff).await {
                 // Without a decision to commit, a part never runs, whatever became of its locks.
                 let not_run = Ok(Reply::Error(ReplyError::NotReached));
-                return Err(if is_unknown { not_run } else { trouble });
+                return Err(if is_unknown { not_run } else { abort });
             }
         }
     }

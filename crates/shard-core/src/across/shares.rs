@@ -107,7 +107,7 @@ pub(super) fn locate<C: Coordinator>(
 }
 
 /// Splits a transaction. `None` if a command's effect in one group depends on another group.
-pub(super) fn share_out<'a>(
+pub(super) fn split<'a>(
     transaction: &Transaction<'a>,
     placement: &Placement,
 ) -> Option<Shares<'a>> {
@@ -181,7 +181,7 @@ fn pieces<'a>(
 }
 
 /// Merges the replies of all shares, given in their order. `None` if they do not fit.
-pub(super) fn put_together(
+pub(super) fn merge_replies(
     transaction: &Transaction<'_>,
     shares: &Shares<'_>,
     replies: Vec<Reply>,

@@ -11,8 +11,8 @@ use kv_core::{
 };
 use stdx::GroupId;
 
-use super::locks::{Locks, Trouble};
-use super::shares::{Share, Shares, locate, put_together, scope_of, share_out};
+use super::locks::{Abort, Locks};
+use super::shares::{Share, Shares, locate, merge_replies, scope_of, split};
 use super::{Coordinator, RETRY, only_if};
 use crate::join::join_all;
 
@@ -36,7 +36,7 @@ pub(super) async fn read<C: Coordinator>(
     transaction: &Transaction<'_>,
     within: Option<&SlotSet>,
     attempt: usize,
-) -> Result<TransactionReply, Trouble<C>> {
+) -> Result<TransactionReply, Abort<C>> {
     // The branch is known only once the compares are read, so both branches are read with them.
     let compared = transaction.compares.iter().map(|compare| Command::Look {
         key: compare.key,
@@ -46,7 +46,7 @@ pub(super) async fn read<C: Coordinator>(
     let reads = only_if(Vec::new(), reads.collect());
     let scope = within.cloned().or_else(|| scope_of(&reads));
     let placement = locate(coordinator, &reads, scope.as_ref(), attempt);
-    let shares = placement.and_then(|it| share_out(&reads, &it));
+    let shares = placement.and_then(|it| split(&reads, &it));
     let shares = &shares.ok_or(Ok(RETRY))?;
     if shares.values().any(|it| it.part.then.len() > READS_MAX) {
         return Err(Ok(Reply::Error(ReplyError::AnswerTooLarge)));
@@ -66,7 +66,7 @@ pub(super) async fn read<C: Coordinator>(
             replies: it.replies,
         }))
     });
-    let merged = put_together(&reads, snapshot.shares, replies.collect());
+    let merged = merge_replies(&reads, snapshot.shares, replies.collect());
     evaluate(transaction, merged.ok_or(Ok(RETRY))?.replies).map_err(Ok)
 }
 
@@ -103,7 +103,7 @@ struct Snapshot<'s, 'a, C> {
 }
 
 impl<C: Coordinator> Snapshot<'_, '_, C> {
-    async fn take(&self, optimistic_rounds: usize) -> Result<Vec<Collected>, Trouble<C>> {
+    async fn take(&self, optimistic_rounds: usize) -> Result<Vec<Collected>, Abort<C>> {
         for _ in 0..optimistic_rounds {
             match self.optimistic().await {
                 Err(Ok(RETRY)) => {}
@@ -117,7 +117,7 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         outcome
     }
 
-    async fn optimistic(&self) -> Result<Vec<Collected>, Trouble<C>> {
+    async fn optimistic(&self) -> Result<Vec<Collected>, Abort<C>> {
         let collected = self.collect(&[], true).await?;
         if collected.len() <= 1 {
             return Ok(collected);
@@ -146,7 +146,7 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         &self,
         locks: &mut Locks<'_, C>,
         id: &[u8],
-    ) -> Result<Vec<Collected>, Trouble<C>> {
+    ) -> Result<Vec<Collected>, Abort<C>> {
         for (group, share) in self.shares {
             // Each group decides for itself, so it can drop the locks while others are down.
             let slot = share.slot();
@@ -163,12 +163,12 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         }
     }
 
-    async fn collect(&self, holder: &[u8], reads: bool) -> Result<Vec<Collected>, Trouble<C>> {
+    async fn collect(&self, holder: &[u8], reads: bool) -> Result<Vec<Collected>, Abort<C>> {
         let asked = self.shares.iter();
         let asked = asked.map(|(group, share)| self.ask(*group, shard_read(share, holder, reads)));
         let mut outcomes = join_all(asked.collect()).await;
         // Locks cannot cure a failed group or a moved slot, so those take precedence.
-        let is_fatal = |it: &Result<_, Trouble<C>>| it.as_ref().is_err_and(|it| *it != Ok(RETRY));
+        let is_fatal = |it: &Result<_, Abort<C>>| it.as_ref().is_err_and(|it| *it != Ok(RETRY));
         if let Some(at) = outcomes.iter().position(is_fatal) {
             outcomes.swap(0, at);
         }
@@ -176,7 +176,7 @@ impl<C: Coordinator> Snapshot<'_, '_, C> {
         parsed.collect()
     }
 
-    async fn ask(&self, group: GroupId, read: ShardRead<'_>) -> Result<Reply, Trouble<C>> {
+    async fn ask(&self, group: GroupId, read: ShardRead<'_>) -> Result<Reply, Abort<C>> {
         let mut batch = Batch::new();
         batch.push(&Command::Read(Box::new(read)));
         match self.coordinator.ask(group, batch).await.map_err(Err)?.pop() {

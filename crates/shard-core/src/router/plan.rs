@@ -18,7 +18,7 @@ const BUNDLE_GROUP_CHANGES_MAX: usize = 6;
 
 /// Where a command runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Place {
+pub(super) enum Route {
     /// In the group that has all of its keys.
     Group(GroupId),
     /// In one group, but it names no key, so it is ordered against all other commands.
@@ -44,28 +44,28 @@ pub(super) fn place(
     command: &Command<'_>,
     configuration: &Configuration,
     router: &impl Router,
-) -> Place {
+) -> Route {
     if command.is_keyspace_wide() {
         let is_plain = matches!(command, Command::List(_) | Command::Count | Command::Clear);
         return if is_plain && !router.supports_slot_locks() {
-            Place::Scatter
+            Route::Scatter
         } else {
-            Place::Across
+            Route::Across
         };
     }
     if let Command::Scan { cursor, .. } = command {
-        return Place::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
+        return Route::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
     }
     let mut found = None;
     command.for_each_key(&mut |key| {
-        let here = Place::Group(configuration.holder(hash_slot(key)));
+        let here = Route::Group(configuration.holder(hash_slot(key)));
         let is_same = found.is_none_or(|other| other == here);
-        found = Some(if is_same { here } else { Place::Across });
+        found = Some(if is_same { here } else { Route::Across });
     });
     match found {
-        Some(Place::Group(group)) if group != HOME && needs_home(command) => Place::Across,
+        Some(Route::Group(group)) if group != HOME && needs_home(command) => Route::Across,
         // Locks and system records are in the home group.
-        found => found.unwrap_or(Place::Barrier(HOME)),
+        found => found.unwrap_or(Route::Barrier(HOME)),
     }
 }
 
@@ -91,7 +91,7 @@ fn changes_locks(command: &Command<'_>) -> bool {
 pub(super) fn plan<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>>,
     order: Order,
-    place: impl Fn(&Command<'_>) -> Place,
+    place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     match order {
         Order::PerKey => wave(commands, place),
@@ -106,14 +106,14 @@ pub(super) fn plan<'c, 'a: 'c>(
 /// subset of its own. That covers all earlier single-key commands; others end the wave.
 fn wave<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>>,
-    place: impl Fn(&Command<'_>) -> Place,
+    place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     let mut groups = Vec::new();
     // The keys of each multi-key command, and for each key the latest such command.
     let mut key_sets: Vec<BTreeSet<&[u8]>> = Vec::new();
     let mut latest: BTreeMap<&[u8], usize> = BTreeMap::new();
     for command in commands {
-        let Place::Group(group) = place(command) else {
+        let Route::Group(group) = place(command) else {
             break;
         };
         if changes_locks(command) {
@@ -144,7 +144,7 @@ fn wave<'c, 'a: 'c>(
 /// The writes at the front that can be one transaction without changing their replies.
 fn bundle<'c, 'a: 'c>(
     commands: impl Iterator<Item = &'c Command<'a>>,
-    place: impl Fn(&Command<'_>) -> Place,
+    place: impl Fn(&Command<'_>) -> Route,
 ) -> Step {
     let (mut places, mut bytes) = (Vec::new(), 0);
     for command in commands.take(BUNDLE_COMMANDS_MAX) {
@@ -164,7 +164,7 @@ fn bundle<'c, 'a: 'c>(
         places.push(place(command));
     }
     let mut runs = places.chunk_by(|a, b| a == b);
-    let first = runs.next().map_or(0, <[Place]>::len);
+    let first = runs.next().map_or(0, <[Route]>::len);
     match runs.count() {
         changes if changes > BUNDLE_GROUP_CHANGES_MAX => Step::Bundle(places.len()),
         _ if first > 1 => Step::Bundle(first),

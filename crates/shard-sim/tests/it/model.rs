@@ -21,7 +21,6 @@ fn assert_found(bug: RoutingBug) {
     let found = (0..SEEDS).find_map(|seed| Some((seed, run_model(seed, Some(bug)).err()?)));
     let (seed, why) = found.unwrap_or_else(|| panic!("{bug:?} is not found in {SEEDS} seeds"));
     assert!(why.starts_with("no order explains"), "seed {seed}: {why}");
-    println!("{bug:?} is found with seed {seed}");
 }
 
 #[test]
