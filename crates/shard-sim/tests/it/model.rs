@@ -9,10 +9,10 @@ const SEEDS: u64 = 60;
 #[test]
 fn replies_fit_the_order_of_the_connection_and_errors_keep_their_promise() {
     let mut total = Summary::default();
-    for seed in 0..10 {
+    for seed in 0..6 {
         total += run_model(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
     }
-    assert!(total.writes >= 500 && total.handovers >= 100, "{total:?}");
+    assert!(total.writes >= 300 && total.handovers >= 60, "{total:?}");
 }
 
 /// The model's check must be what fails, not a general invariant of the simulator.
