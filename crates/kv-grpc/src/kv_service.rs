@@ -6,23 +6,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::{EngineError, ReadView};
+use kv_core::limits::BATCH_BYTES_MAX;
 use kv_core::{Batch, Reply};
 use kv_node::accounts::scope_tokens;
 use kv_node::node::{Freshness, Handle, Scope};
 use kv_proto::kv::v1 as pb;
 use pb::operation::Operation;
 use pb::operation_result::Result as OperationResult;
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::deadline::{read_within, within};
-use super::operations::{check_key, decode, encode, failure, listing, query, value, weight};
+use super::operations::{
+    check_key, check_range, decode, encode, failure, listing, query, value, weight,
+};
 use super::stats::{GrpcStats, Method};
 use super::{guard, pipeline, status, txn, watch};
 
 /// Operations of one batch or transaction.
 pub(super) const OPERATIONS_MAX: usize = 10_000;
+
+/// Bytes of the operations that run together, unless a single one has more. Half of a log entry,
+/// because commands can be longer than the messages that they come from.
+const SEGMENT_BYTES_MAX: usize = BATCH_BYTES_MAX / 2;
 
 /// Serves keys and values.
 #[derive(Clone, Debug)]
@@ -51,7 +59,7 @@ impl pb::kv_server::Kv for KvService {
     async fn get(&self, request: Request<pb::GetRequest>) -> Answer<pb::GetResponse> {
         let (metadata, _, body) = request.into_parts();
         let answer = read_within(&metadata, async {
-            check_key(&body.key)?;
+            check_get(&body)?;
             if !self.handle.database().is_sharded() {
                 let scope = Scope::Keys(&[&body.key]);
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
@@ -107,6 +115,7 @@ impl pb::kv_server::Kv for KvService {
     async fn list(&self, request: Request<pb::ListRequest>) -> Answer<pb::ListResponse> {
         let (metadata, _, body) = request.into_parts();
         let answer = read_within(&metadata, async {
+            check_list(&body)?;
             if !self.handle.database().is_sharded() {
                 let scope = Scope::Prefix(&body.prefix);
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
@@ -264,13 +273,13 @@ impl KvService {
         let mut results = Vec::with_capacity(operations.len());
         let mut rest = operations.as_slice();
         while !rest.is_empty() {
-            let is_read =
-                |operation: &pb::Operation| matches!(operation.operation, Some(Operation::Get(_)));
-            let reads = is_read(&rest[0]);
-            let end = rest
-                .iter()
-                .position(|next| is_read(next) != reads)
-                .unwrap_or(rest.len());
+            let reads = is_valid_get(&rest[0]);
+            let mut bytes = 0;
+            let ends = |next: &pb::Operation| {
+                bytes += next.encoded_len();
+                is_valid_get(next) != reads || bytes > SEGMENT_BYTES_MAX
+            };
+            let end = rest.iter().position(ends).unwrap_or(rest.len()).max(1);
             let (segment, tail) = rest.split_at(end);
             if reads && !self.handle.database().is_sharded() {
                 self.run_reads(segment, &mut results).await;
@@ -337,7 +346,9 @@ impl KvService {
         let encoded: Vec<Result<(), Status>> = segment
             .iter()
             .map(|operation| match &operation.operation {
-                Some(operation) => encode(operation, &mut batch),
+                Some(operation) => {
+                    check_read(operation).and_then(|()| encode(operation, &mut batch))
+                }
                 None => Err(Status::invalid_argument("an operation is missing")),
             })
             .collect();
@@ -360,6 +371,29 @@ impl KvService {
             results.push(result);
         }
     }
+}
+
+/// Validates a read before its path is chosen, so that every topology refuses the same ones.
+fn check_read(operation: &Operation) -> Result<(), Status> {
+    match operation {
+        Operation::Get(get) => check_get(get),
+        Operation::List(list) => check_list(list),
+        _ => Ok(()),
+    }
+}
+
+fn check_get(request: &pb::GetRequest) -> Result<(), Status> {
+    check_key(&request.key)?;
+    freshness(request.consistency, request.max_staleness_ms).map(drop)
+}
+
+fn check_list(request: &pb::ListRequest) -> Result<(), Status> {
+    check_range(request)?;
+    freshness(request.consistency, request.max_staleness_ms).map(drop)
+}
+
+fn is_valid_get(operation: &pb::Operation) -> bool {
+    matches!(&operation.operation, Some(Operation::Get(get)) if check_get(get).is_ok())
 }
 
 fn unexpected(result: &OperationResult) -> Status {

@@ -135,9 +135,8 @@ fn serve_all(
             closing: is_closing.clone(),
         };
         let classic = ClassicServer::new(classic::ClassicService { kv: kv.clone() });
-        let kv = KvServer::new(kv)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        // No limit on responses here: it would turn an executed transaction into an error.
+        let kv = KvServer::new(kv).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let admin = AdminServer::new(admin::AdminService {
             handle: handle.clone(),
             backups: backup::Backups::new(is_closing),

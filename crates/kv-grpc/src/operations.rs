@@ -32,6 +32,13 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Status> {
     }
 }
 
+/// The prefix and the cursor of a listing may be empty, but not longer than a key.
+pub(super) fn check_range(list: &pb::ListRequest) -> Result<(), Status> {
+    let keys = [&list.prefix, &list.after].into_iter();
+    keys.filter(|key| !key.is_empty())
+        .try_for_each(|key| check_key(key))
+}
+
 pub(super) fn check_value(value: &[u8]) -> Result<(), Status> {
     if value.len() <= VALUE_BYTES_MAX {
         return Ok(());
@@ -139,11 +146,7 @@ fn encode_plain(operation: &Operation, batch: &mut Batch) -> Result<(), Status> 
             });
         }
         Operation::List(list) => {
-            for key in [&list.prefix, &list.after] {
-                if key.len() > KEY_BYTES_MAX {
-                    check_key(key)?;
-                }
-            }
+            check_range(list)?;
             batch.push(&Command::List(query(list)));
         }
         Operation::Increment(increment) => {
