@@ -20,6 +20,7 @@ mod lossy;
 mod members;
 mod once;
 mod operations;
+mod order;
 mod people;
 mod pipeline;
 mod redirects;

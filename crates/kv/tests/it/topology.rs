@@ -49,6 +49,10 @@ const AUDIT_PERIOD: usize = 50;
 /// Steps between the end of a slot migration and the start of the next.
 const MIGRATION_PERIOD: usize = 5;
 
+/// A whole run has about 500 steps. The slowest topology gets a sample, except in a long run.
+const ALL_STEPS: usize = usize::MAX;
+const SAMPLE_STEPS: usize = 150;
+
 const SHARDED: Shape = Shape::ThreeGroups(Order::PerKey);
 
 pub(crate) fn listen(handle: Handle, mut options: Options) -> RespServer {
@@ -101,7 +105,7 @@ fn other_step(generator: &mut Generator, model: &Model, sent: &mut Vec<Operation
 }
 
 /// Sends every command in every way, between steps for the other frontends.
-async fn check_commands(checker: &mut Checker<'_>, seed: u64) {
+async fn check_commands(checker: &mut Checker<'_>, seed: u64, steps_max: usize) {
     assert_eq!(
         checker.table.uncovered(),
         [""; 0],
@@ -114,8 +118,9 @@ async fn check_commands(checker: &mut Checker<'_>, seed: u64) {
             true => Some(other_step(&mut generator, &checker.model, &mut sent)),
             false => (generator.pipeline(&checker.model, &checker.table)).map(Step::Resp),
         };
+        let step = step.filter(|_| count <= steps_max);
         let is_audited = step.is_none() || count % AUDIT_PERIOD == 0;
-        if check_steps(checker, step.as_slice(), is_audited)
+        while check_steps(checker, step.as_slice(), is_audited)
             .await
             .is_err()
         {
@@ -198,10 +203,14 @@ async fn disturbed(deployment: &Deployment, seed: u64, check: impl AsyncFnOnce(&
     }
 }
 
-async fn assert_commands(shape: Shape, transport: Transport, seed: u64) {
+async fn assert_commands(shape: Shape, transport: Transport, seed: u64, steps_max: usize) {
     let deployment = Deployment::start(shape, transport).await;
+    let steps_max = long_run().map_or(steps_max, |_| ALL_STEPS);
     for seed in long_run().unwrap_or(seed..seed + 1) {
-        disturbed(&deployment, seed, async |it| check_commands(it, seed).await).await;
+        disturbed(&deployment, seed, async |it| {
+            check_commands(it, seed, steps_max).await
+        })
+        .await;
     }
 }
 
@@ -214,22 +223,28 @@ async fn assert_limits(shape: Shape, transport: Transport, limits: &[&[Limit]]) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_match_the_model_on_one_node() {
-    assert_commands(Shape::OneNode, Transport::Plain, 1).await;
+    assert_commands(Shape::OneNode, Transport::Plain, 1, ALL_STEPS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_match_the_model_on_three_nodes_with_tls() {
-    assert_commands(Shape::ThreeNodes, Transport::Tls, 2).await;
+    assert_commands(Shape::ThreeNodes, Transport::Tls, 2, ALL_STEPS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_match_the_model_on_three_groups() {
-    assert_commands(SHARDED, Transport::Plain, 3).await;
+    assert_commands(SHARDED, Transport::Plain, 3, ALL_STEPS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_match_the_model_on_three_groups_with_tls_in_strict_order() {
-    assert_commands(Shape::ThreeGroups(Order::Strict), Transport::Tls, 4).await;
+    assert_commands(
+        Shape::ThreeGroups(Order::Strict),
+        Transport::Tls,
+        4,
+        SAMPLE_STEPS,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,12 +22,14 @@ use super::table::{CommandTable, Request, words};
 /// Steps that a failure message shows.
 const HISTORY_MAX: usize = 4;
 
-/// Elections that one run may lose a step to.
-const UNKNOWN_OUTCOMES_MAX: usize = 8;
+/// Interruptions that one run tolerates.
+const INTERRUPTIONS_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Resp(Pipeline),
+    /// The header of a RESP request with too many arguments, which ends its connection.
+    TooManyArguments(usize),
     Lines(Vec<Bytes>),
     Unary(Operation),
     Batch(Vec<Operation>),
@@ -38,12 +40,13 @@ pub(super) enum Step {
     Classic(&'static str, &'static str),
 }
 
-/// A leader changed during a write, as it may on a busy machine. The model has lost track of the
-/// state. This is the only error that is tolerated; the simulator covers what happens under faults.
+/// A step met an election, as it may on a busy machine, and the model has lost track of the state.
+/// The step is repeated on an empty keyspace, so an error that has another cause still fails the
+/// test. The simulator checks what happens under faults.
 #[derive(Debug)]
-pub(super) struct UnknownOutcome;
+pub(super) struct Interrupted;
 
-pub(super) type Checked = Result<(), UnknownOutcome>;
+pub(super) type Checked = Result<(), Interrupted>;
 
 struct Client {
     connection: Connection,
@@ -71,26 +74,12 @@ pub(super) struct Checker<'a> {
     clients: Vec<Client>,
     mirror: Option<Mirror>,
     history: VecDeque<Step>,
-    unknown_outcomes: usize,
+    interruptions: usize,
 }
 
 impl<'a> Checker<'a> {
-    /// Connects to every node with both protocol versions, and as two users.
     pub(super) async fn new(deployment: &'a Deployment, seed: u64) -> Self {
-        let mut clients = Vec::new();
-        for (at, frontends) in deployment.frontends.iter().enumerate() {
-            for version in [2, 3] {
-                let address = frontends.resp.local_addr();
-                let mut connection = Connection::open(address, deployment.tls.as_ref()).await;
-                let user = ["default", "ann"][(at + version) % 2];
-                if clients.is_empty() {
-                    succeed(&mut connection, "ACL SETUSER ann on nopass ~* +@all").await;
-                }
-                let script = format!("READONLY|RESET|AUTH {user} any|HELLO {version}");
-                succeed(&mut connection, &script).await;
-                clients.push(Client { connection, user });
-            }
-        }
+        let mut clients = connect(deployment).await;
         let reply = succeed(&mut clients[0].connection, "COMMAND").await;
         let mut mirror = None;
         if let Some(server) = Redis::start() {
@@ -105,7 +94,7 @@ impl<'a> Checker<'a> {
         }
         Self {
             deployment,
-            model: Model::default(),
+            model: Model::new(matches!(deployment.shape, Shape::ThreeGroups(_))),
             table: CommandTable::new(&reply),
             context: format!("seed {seed}"),
             steps: watch::Sender::new(0),
@@ -113,7 +102,7 @@ impl<'a> Checker<'a> {
             clients,
             mirror,
             history: VecDeque::new(),
-            unknown_outcomes: 0,
+            interruptions: 0,
         }
     }
 
@@ -132,6 +121,13 @@ impl<'a> Checker<'a> {
         let node = self.prng.index(self.deployment.frontends.len());
         let checked = match step {
             Step::Resp(pipeline) => return self.check_resp(node, pipeline).await,
+            Step::TooManyArguments(count) => {
+                let address = self.deployment.frontends[node].resp.local_addr();
+                let mut connection = Connection::open(address, self.deployment.tls.as_ref()).await;
+                let expected = "-ERR Protocol error: invalid multibulk length\r\n".into();
+                self.compare(step, &expected, &connection.announce(*count).await);
+                Ok(())
+            }
             Step::Lines(lines) => self.check_lines(node, lines).await,
             Step::Unary(operation) => self.check_unary(node, operation).await.map(drop),
             Step::Batch(operations) => self.check_batch(node, operations).await,
@@ -199,20 +195,22 @@ impl<'a> Checker<'a> {
         self.compare(&"a whole scan", &expected, &found);
     }
 
-    /// Empties the cluster and the model after an unknown outcome.
+    /// Starts again after an interruption, which may have left a transaction open.
     pub(super) async fn recover(&mut self) {
-        self.unknown_outcomes += 1;
+        self.interruptions += 1;
         assert!(
-            self.unknown_outcomes <= UNKNOWN_OUTCOMES_MAX,
-            "{}: too many writes with an unknown outcome",
-            self.context
+            self.interruptions <= INTERRUPTIONS_MAX,
+            "{}: too many interruptions, last in {}",
+            self.context,
+            brief(&self.history.back())
         );
+        self.clients = connect(self.deployment).await;
         self.reset().await;
     }
 
     /// Empties the cluster and the model, and frees the generator's lock.
     pub(super) async fn reset(&mut self) {
-        for _ in 0..UNKNOWN_OUTCOMES_MAX {
+        for _ in 0..INTERRUPTIONS_MAX {
             let flush = [words("FLUSHALL")];
             let replies = self.clients[0].connection.pipeline(&flush).await;
             if Expect::OK.allows(&replies[0]) && self.free_lock().await {
@@ -236,14 +234,11 @@ impl<'a> Checker<'a> {
         }
         let client = &mut self.clients[2 * node + version];
         let ours = client.connection.pipeline(requests).await;
-        if ours.iter().any(|it| is_error(it, "UNKNOWN")) {
-            return Err(UnknownOutcome);
+        if ours.iter().any(is_interruption) {
+            return Err(Interrupted);
         }
-        let (user, is_sharded) = (
-            client.user,
-            matches!(self.deployment.shape, Shape::ThreeGroups(_)),
-        );
-        let mut session = Session::new(&mut self.model, &self.table, user, is_sharded);
+        let user = client.user;
+        let mut session = Session::new(&mut self.model, &self.table, user);
         let expected = requests.iter().zip(&ours);
         let expected: Vec<_> = expected.map(|(it, found)| session.run(it, found)).collect();
         for (server, replies) in [("Kontiki", ours), ("Redis", theirs)] {
@@ -262,8 +257,8 @@ impl<'a> Checker<'a> {
         let mut found = connection.lines(lines).await;
         for error in found.iter_mut().filter(|it| it.starts_with(b"ERR line ")) {
             let text = String::from_utf8_lossy(error).into_owned();
-            if text.contains("the outcome is unknown") {
-                return Err(UnknownOutcome);
+            if text.contains("the outcome is unknown") || text.contains("try another") {
+                return Err(Interrupted);
             }
             error.truncate(text.find(',').unwrap());
         }
@@ -301,6 +296,26 @@ impl<'a> Checker<'a> {
     }
 }
 
+/// Connects to every node with both protocol versions, and as two users.
+async fn connect(deployment: &Deployment) -> Vec<Client> {
+    let mut clients = Vec::new();
+    for (at, frontends) in deployment.frontends.iter().enumerate() {
+        for version in [2, 3] {
+            let address = frontends.resp.local_addr();
+            let mut connection = Connection::open(address, deployment.tls.as_ref()).await;
+            let user = ["default", "ann"][(at + version) % 2];
+            // Another node learns of a new user only after a moment.
+            if version == 2 {
+                succeed(&mut connection, "ACL SETUSER ann on nopass ~* +@all").await;
+            }
+            let script = format!("READONLY|RESET|AUTH {user} any|HELLO {version}");
+            succeed(&mut connection, &script).await;
+            clients.push(Client { connection, user });
+        }
+    }
+    clients
+}
+
 impl Mirror {
     /// Copies the model's keys if steps were missed.
     async fn catch_up(&mut self, model: &Model) {
@@ -326,12 +341,19 @@ impl Mirror {
     }
 }
 
+/// Without a leader, a node also cannot confirm its users, and refuses requests after a second.
+fn is_interruption(reply: &Value) -> bool {
+    is_error(reply, "UNKNOWN") || is_error(reply, "CLUSTERDOWN")
+}
+
 /// Runs idempotent commands, separated by `|`, none of which may fail. Returns the last reply.
 async fn succeed(connection: &mut Connection, script: &str) -> Value {
     let requests: Vec<_> = script.split('|').map(words).collect();
     let mut replies = connection.pipeline(&requests).await;
-    if replies.iter().any(|it| is_error(it, "UNKNOWN")) {
-        replies = connection.pipeline(&requests).await;
+    for _ in 0..INTERRUPTIONS_MAX {
+        if replies.iter().any(is_interruption) {
+            replies = connection.pipeline(&requests).await;
+        }
     }
     let is_success = replies.iter().all(|it| Expect::Success.allows(it));
     assert!(is_success, "{script}: {}", brief(&replies));

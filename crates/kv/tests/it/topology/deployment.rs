@@ -189,6 +189,13 @@ impl Connection {
         replies
     }
 
+    /// Announces a request with so many arguments, and returns the line that refuses it.
+    pub(super) async fn announce(&mut self, count: usize) -> Bytes {
+        let header = format!("*{count}\r\n");
+        let is_complete = |input: &mut BytesMut| input.ends_with(b"\r\n");
+        self.exchange(header.as_bytes(), is_complete).await.freeze()
+    }
+
     /// Sends lines, and an empty one to confirm them. Returns the lines before its error.
     pub(super) async fn lines(&mut self, lines: &[Bytes]) -> Vec<Bytes> {
         let bytes = [&lines.join(&b'\n')[..], b"\n\n"].concat();

@@ -13,7 +13,7 @@ use pb::operation_result::Result as GrpcResult;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::checker::{Checked, Checker, UnknownOutcome};
+use super::checker::{Checked, Checker, Interrupted};
 use super::grpc_generator::{get, wrapped};
 use super::grpc_model::{OPERATIONS_MAX, normalized, weight};
 use super::model::{LOCK_NAME_BYTES_MAX, LOCK_TTL_MS, OWNER_BYTES_MAX};
@@ -47,7 +47,7 @@ impl Checker<'_> {
         &mut self,
         node: usize,
         operation: &Operation,
-    ) -> Result<GrpcResult, UnknownOutcome> {
+    ) -> Result<GrpcResult, Interrupted> {
         let mut client = self.kv(node);
         let call = async {
             Ok(match operation.clone() {
@@ -83,6 +83,7 @@ impl Checker<'_> {
         let response = within("a batch", self.kv(node).batch(batch(operations))).await;
         let refusal = (weight(operations) > OPERATIONS_MAX).then_some(Code::InvalidArgument);
         let found = response.as_ref().err();
+        found.map(Status::code).map_or(Ok(()), uninterrupted)?;
         self.compare(&found, &refusal, &found.map(Status::code));
         match response {
             Ok(response) => self.compare_results(operations, results(response.into_inner())),
@@ -99,13 +100,15 @@ impl Checker<'_> {
         let mut client = self.kv(node);
         let call = async {
             let stream = client.pipeline(tokio_stream::iter(requests)).await;
-            let (mut stream, mut responses) = (stream.unwrap().into_inner(), Vec::new());
-            while let Some(response) = stream.message().await.unwrap() {
+            let (mut stream, mut responses) = (stream?.into_inner(), Vec::new());
+            while let Some(response) = stream.message().await? {
                 responses.push(results(response));
             }
-            responses
+            Ok::<_, Status>(responses)
         };
         let responses = within("a pipeline", call).await;
+        (responses.as_ref()).map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
+        let responses = responses.unwrap();
         let expected: Vec<_> = batches.iter().map(Vec::len).collect();
         let found = responses.iter().map(Vec::len).collect();
         self.compare(&"the lengths of the batches", &expected, &found);
@@ -113,10 +116,11 @@ impl Checker<'_> {
     }
 
     fn compare_results(&mut self, operations: &[Operation], found: Vec<GrpcResult>) -> Checked {
-        let unknown = i32::from(Code::Aborted);
-        if (found.iter()).any(|it| matches!(it, GrpcResult::Failure(it) if it.code == unknown)) {
-            return Err(UnknownOutcome);
-        }
+        let mut codes = found.iter().filter_map(|result| match result {
+            GrpcResult::Failure(failure) => Some(Code::from(failure.code)),
+            _ => None,
+        });
+        codes.try_for_each(uninterrupted)?;
         self.compare(&"the number of results", &operations.len(), &found.len());
         for (at, (operation, found)) in operations.iter().zip(found).enumerate() {
             let expected = self.model.call(operation, &found);
@@ -129,9 +133,7 @@ impl Checker<'_> {
     pub(super) async fn check_lock(&mut self, node: usize, call: &LockCall) -> Checked {
         let found = within("a lock call", call_lock(self.channel(node), call)).await;
         let found = found.map_err(|status| status.code());
-        if found == Err(Code::Aborted) {
-            return Err(UnknownOutcome);
-        }
+        found.err().map_or(Ok(()), uninterrupted)?;
         let model = &mut self.model;
         let expected = match call {
             LockCall::Acquire(it) => {
@@ -177,13 +179,14 @@ impl Checker<'_> {
                     (ClassicClient::new(self.channel(node)), request.clone());
                 let reply =
                     within("a call", client.serve_client(ServeClientArgs { request })).await;
+                (reply.as_ref()).map_or_else(|it| uninterrupted(it.code()), |_| Ok(()))?;
                 let reply = reply.unwrap().into_inner();
                 if reply.success {
                     found = Some(reply.data);
                     break;
                 }
             }
-            self.compare(&request, &expected, &found.ok_or(UnknownOutcome)?.as_str());
+            self.compare(&request, &expected, &found.ok_or(Interrupted)?.as_str());
         }
         self.model.put(&key.into(), value.into(), None);
         // A `SET` that failed at one node may have been executed all the same.
@@ -191,6 +194,13 @@ impl Checker<'_> {
         self.check_unary(0, &Operation::Get(get(key.into())))
             .await
             .map(drop)
+    }
+}
+
+const fn uninterrupted(code: Code) -> Checked {
+    match code {
+        Code::Aborted | Code::Unavailable => Err(Interrupted),
+        _ => Ok(()),
     }
 }
 

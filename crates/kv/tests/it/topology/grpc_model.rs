@@ -35,6 +35,10 @@ impl Model {
         {
             match once.sequence.cmp(sequence) {
                 Ordering::Less => return failure(Code::AlreadyExists),
+                // A session's cross-shard reply is saved in the background, after it was sent.
+                Ordering::Equal if self.is_sharded && once.sequence > 0 && is_unsaved(found) => {
+                    return failure(Code::AlreadyExists);
+                }
                 Ordering::Equal => return saved.clone(),
                 Ordering::Greater => {}
             }
@@ -236,6 +240,10 @@ const fn guards(operation: &Operation) -> (Option<&pb::Once>, Option<&pb::Fence>
         Operation::Txn(it) => (it.once.as_ref(), it.fence.as_ref()),
         Operation::Get(_) | Operation::List(_) => (None, None),
     }
+}
+
+fn is_unsaved(result: &GrpcResult) -> bool {
+    matches!(result, GrpcResult::Failure(it) if it.code == i32::from(Code::AlreadyExists))
 }
 
 fn is_read_only(operation: &Operation) -> bool {

@@ -16,16 +16,17 @@ use super::model::{
     KEY_BYTES_MAX, LOCK_NAME_BYTES_MAX, MIB, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX,
     now_ms,
 };
-use super::session::{
-    ARGUMENTS_MAX, QUEUED_MAX, REQUEST_BYTES_MAX, WATCHED_MAX, WRITE_BYTES_MAX, encoded_bytes,
-};
+use super::session::{QUEUED_MAX, REQUEST_BYTES_MAX, WATCHED_MAX, WRITE_BYTES_MAX, encoded_bytes};
 use super::table::{Request, words};
+
+/// Arguments of a RESP request.
+const ARGUMENTS_MAX: usize = 1 << 20;
 
 /// A limit, and the steps for a size near it. They start on an empty keyspace.
 pub(super) type Limit = (&'static str, usize, fn(usize) -> Vec<Step>);
 
 /// Limits that take little time to reach.
-pub(super) const SMALL: [Limit; 14] = [
+pub(super) const SMALL: [Limit; 15] = [
     ("bytes of a key", KEY_BYTES_MAX, key_bytes),
     ("bytes of a key, at least 1 except in RESP", 0, key_bytes),
     ("bytes of an idempotency key", TOKEN_BYTES_MAX, token_bytes),
@@ -37,6 +38,7 @@ pub(super) const SMALL: [Limit; 14] = [
     ("bytes of a lock's owner", OWNER_BYTES_MAX, owner_bytes),
     ("the shortest TTL of a lock", 99, lock_ttl),
     ("the longest TTL of a lock", 86_400_000, lock_ttl),
+    ("consistency levels", 3, consistency_level),
     ("bytes of a float", FLOAT_BYTES_MAX, float_bytes),
     ("watched keys", WATCHED_MAX, watched_keys),
     ("bytes of watched keys", MIB, watched_bytes),
@@ -212,6 +214,30 @@ fn lock_ttl(ttl_ms: usize) -> Vec<Step> {
     vec![
         script(&format!("KONTIKI.LOCK $ me {ttl_ms}"), name("resp")),
         Step::Lock(acquire(name("grpc"), "me".into(), ttl_ms as u64)),
+    ]
+}
+
+/// The last known level is invalid too, because the reads give no staleness bound.
+fn consistency_level(level: usize) -> Vec<Step> {
+    let consistency = level.try_into().unwrap();
+    let invalid_get = Operation::Get(pb::GetRequest {
+        consistency,
+        ..get("a".into())
+    });
+    let invalid_list = Operation::List(pb::ListRequest {
+        consistency,
+        ..Default::default()
+    });
+    let valid_get = Operation::Get(get("a".into()));
+    vec![
+        Step::Unary(invalid_get.clone()),
+        Step::Unary(invalid_list.clone()),
+        Step::Batch(vec![
+            valid_get.clone(),
+            invalid_get,
+            valid_get,
+            invalid_list,
+        ]),
     ]
 }
 
@@ -392,6 +418,9 @@ fn read_keys(count: usize) -> Vec<Step> {
 }
 
 fn arguments(count: usize) -> Vec<Step> {
+    if count > ARGUMENTS_MAX {
+        return vec![Step::TooManyArguments(count)];
+    }
     let keys = ["a", "b"].into_iter().cycle().take(count - 1);
     let keys: Vec<_> = keys.map(Bytes::from).collect();
     vec![pipeline(requests("SET a 1|DEL $", &keys))]

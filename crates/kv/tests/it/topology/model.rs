@@ -32,6 +32,8 @@ pub(super) struct Record {
 
 #[derive(Debug, Default)]
 pub(super) struct Model {
+    /// Some documented limits apply only to a sharded cluster.
+    pub(super) is_sharded: bool,
     pub(super) records: BTreeMap<Bytes, Record>,
     /// The last version of every deleted key.
     deleted: BTreeMap<Bytes, u64>,
@@ -52,6 +54,13 @@ pub(super) enum IncrementError {
 }
 
 impl Model {
+    pub(super) fn new(is_sharded: bool) -> Self {
+        Self {
+            is_sharded,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn value(&self, key: &[u8]) -> Option<Bytes> {
         self.records.get(key).map(|it| it.value.clone())
     }

@@ -12,7 +12,6 @@ use super::table::{CommandTable, Request, server_reply};
 
 pub(super) const WRITE_BYTES_MAX: usize = 16 * MIB;
 pub(super) const REQUEST_BYTES_MAX: usize = 64 * MIB;
-pub(super) const ARGUMENTS_MAX: usize = 1 << 20;
 pub(super) const QUEUED_MAX: usize = 65_536;
 pub(super) const WATCHED_MAX: usize = 1_024;
 const SAVED_BYTES_MAX: usize = MIB;
@@ -23,7 +22,6 @@ pub(super) struct Session<'a> {
     model: &'a mut Model,
     table: &'a CommandTable,
     user: &'static str,
-    is_sharded: bool,
     transaction: Option<Transaction<'a>>,
     /// The watched keys, with their versions.
     watched: BTreeMap<Bytes, u64>,
@@ -48,13 +46,11 @@ impl<'a> Session<'a> {
         model: &'a mut Model,
         table: &'a CommandTable,
         user: &'static str,
-        is_sharded: bool,
     ) -> Self {
         Self {
             model,
             table,
             user,
-            is_sharded,
             transaction: None,
             watched: BTreeMap::new(),
         }
@@ -63,9 +59,8 @@ impl<'a> Session<'a> {
     /// Runs a request. `found` settles what the documentation leaves open.
     pub(super) fn run(&mut self, request: &'a Request, found: &Value) -> Expect {
         let bytes = encoded_bytes(request);
-        let is_too_large = request.iter().any(|it| it.len() > VALUE_BYTES_MAX)
-            || request.len() > ARGUMENTS_MAX
-            || bytes > REQUEST_BYTES_MAX;
+        let is_too_large =
+            request.iter().any(|it| it.len() > VALUE_BYTES_MAX) || bytes > REQUEST_BYTES_MAX;
         let outcome = match is_too_large {
             true => Err(Expect::Error("ERR")),
             false => self.admit(request, bytes, Prefixes::default(), found),
@@ -128,7 +123,7 @@ impl<'a> Session<'a> {
 
     fn command(&mut self, words: &[Bytes], found: &Value) -> Expect {
         let name = &self.table.find(words).unwrap().name;
-        if self.is_sharded && words.len() - 1 > QUEUED_MAX && is_operation_limit(found) {
+        if self.model.is_sharded && words.len() - 1 > QUEUED_MAX && is_operation_limit(found) {
             return Expect::Error("ERR");
         }
         let reply = self.model.run(name, words, found);
@@ -210,7 +205,7 @@ impl<'a> Session<'a> {
         }
         let (requests, table) = (&transaction.requests, self.table);
         let commands = || requests.iter().map(|it| table.find(it).unwrap());
-        let may_refuse = self.is_sharded || commands().any(|it| it.is_write);
+        let may_refuse = self.model.is_sharded || commands().any(|it| it.is_write);
         let lists = commands().any(|it| is_listing(&it.name));
         if may_refuse && lists && is_error(found, "EXECABORT") {
             return Expect::Error("EXECABORT");

@@ -1,0 +1,84 @@
+//! The total order that the line protocol, and RESP in strict order, promise across groups. Only
+//! another client can observe it, so the sequential model in `topology` cannot.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::thread;
+
+use kv::resp_server::Options;
+use kv::shards::Order;
+use kv_core::hash_slot;
+use resp::Value;
+
+use crate::cluster::n;
+use crate::doors::{Client, open_line};
+use crate::shards::{group, settled};
+use crate::topology::{listen, three_groups};
+
+const ROUNDS: usize = 40;
+
+/// Sends a pipeline `ROUNDS` times, each after the line that ends the replies to the previous one.
+fn send_rounds(address: SocketAddr, pipeline: &str, end: &str) {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(testkit::DEADLINE)).unwrap();
+    let mut replies = BufReader::new(stream.try_clone().unwrap()).lines();
+    for _ in 0..ROUNDS {
+        stream.write_all(pipeline.as_bytes()).unwrap();
+        while !replies.next().unwrap().unwrap().ends_with(end) {}
+    }
+}
+
+/// While `write` appends to the keys in their order, no snapshot shows a later key ahead.
+fn assert_ordered(reader: SocketAddr, keys: &[String; 3], write: impl FnOnce() + Send) {
+    let mut client = Client::connect(reader);
+    let [first, second, third] = keys;
+    let mut lengths = || {
+        let Value::Array(values) = client.call(&["MGET", first, second, third]) else {
+            panic!("the snapshot was refused");
+        };
+        let lengths = values.iter().map(|value| match value {
+            Value::Bulk(bytes) => bytes.len(),
+            _ => 0,
+        });
+        lengths.collect::<Vec<_>>()
+    };
+    thread::scope(|scope| {
+        let writer = scope.spawn(write);
+        while !writer.is_finished() {
+            let found = lengths();
+            assert!(found.is_sorted_by(|a, b| a >= b), "{keys:?}: {found:?}");
+        }
+    });
+    assert_eq!(lengths(), [ROUNDS; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn line_requests_and_strict_pipelines_take_effect_in_order_across_groups() {
+    // The first key's group has no replica at the writer's node, so it is the slowest.
+    let cluster = three_groups(&[2, 3]).await;
+    let handle = cluster.handle(n(1));
+    let configuration = settled(&handle).await;
+    let keys = |prefix: &str| {
+        [3, 2, 1].map(|id| {
+            let mut keys = (0..).map(|nth| format!("{prefix}{nth}"));
+            keys.find(|key| configuration.holder(hash_slot(key.as_bytes())) == group(id))
+                .unwrap()
+        })
+    };
+    let options = Options {
+        pipeline_order: Order::Strict,
+        ..Options::default()
+    };
+    let (strict, line) = (listen(handle.clone(), options), open_line(&handle));
+    let reader = listen(cluster.handle(n(2)), Options::default());
+
+    let [a, b, c] = &keys("line-");
+    let pipeline = format!("Put:{a}:\nPut:{b}:\nPut:{c}:\n\n");
+    let write = || send_rounds(line.local_addr(), &pipeline, "it is empty");
+    assert_ordered(reader.local_addr(), &keys("line-"), write);
+
+    let [a, b, c] = &keys("resp-");
+    let pipeline = format!("APPEND {a} x\r\nAPPEND {b} x\r\nAPPEND {c} x\r\nPING\r\n");
+    let write = || send_rounds(strict.local_addr(), &pipeline, "+PONG");
+    assert_ordered(reader.local_addr(), &keys("resp-"), write);
+}
