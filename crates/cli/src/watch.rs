@@ -8,6 +8,7 @@ use std::str::FromStr;
 use anyhow::{Result, anyhow};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
 use clap::Args;
 use kv::client::{Change, change};
 use serde::Serialize;
@@ -31,7 +32,11 @@ pub(crate) struct WatchArgs {
     /// cluster, one per group: 1:1207,2:88
     #[arg(long, value_name = "REVISION")]
     from: Option<Start>,
-    /// Print one JSON object per line: revision, type, key, value. In a sharded cluster also the
+    /// The origin that --json printed with that revision. The watch fails if the cluster has been
+    /// replaced since, for example by one restored from a backup
+    #[arg(long, requires = "from")]
+    origin: Option<Origin>,
+    /// Print one JSON object per line: revision, origin, type, key, value. In a sharded cluster also the
     /// group, and the --from value to resume at
     #[arg(long)]
     json: bool,
@@ -71,6 +76,30 @@ impl fmt::Display for Start {
     }
 }
 
+/// The token that identifies a cluster's history, in hexadecimal.
+#[derive(Clone, Debug)]
+struct Origin(Bytes);
+
+impl FromStr for Origin {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
+        let pairs = text.as_bytes().chunks(2);
+        let bytes = pairs.map(|pair| Some(digit(pair.first()?)? * 16 + digit(pair.get(1)?)?));
+        let bytes = bytes.collect::<Option<Bytes>>().filter(|it| !it.is_empty());
+        bytes
+            .map(Self)
+            .ok_or("copy the field `origin` of a line that `kontiki watch --json` printed")
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}", self.0)
+    }
+}
+
 /// A line of `--json`.
 #[derive(Debug, Serialize)]
 struct Line<'a> {
@@ -79,6 +108,9 @@ struct Line<'a> {
     group: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<String>,
+    /// Nodes of older releases send none.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    origin: &'a str,
     r#type: &'static str,
     key: Text<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -107,7 +139,9 @@ impl<'a> Text<'a> {
 pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
     let client = args.client.connect()?;
     let from = args.from.map_or_else(Vec::new, |from| from.0);
-    let mut watch = client.watch_groups(args.prefix.clone(), from);
+    let origin = args.origin.map(|origin| origin.0).unwrap_or_default();
+    let watch = client.watch_groups(args.prefix.clone(), from);
+    let mut watch = watch.with_origin(origin);
     let mut is_greeted = !io::stderr().is_terminal();
     loop {
         let before = watch.places();
@@ -126,6 +160,7 @@ pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
         }
         let mut out = io::BufWriter::new(io::stdout().lock());
         let group = (answer.group > 0).then_some(answer.group);
+        let origin = Origin(watch.origin().clone()).to_string();
         for change in &answer.changes {
             if args.json {
                 let here = group.map(|group| {
@@ -134,7 +169,7 @@ pub(crate) async fn run(args: WatchArgs) -> Result<ExitCode> {
                     places.push((group, change.revision));
                     (group, Start(places))
                 });
-                print_json(&mut out, change, here)?;
+                print_json(&mut out, change, here, &origin)?;
             } else {
                 print(&mut out, change, group)?;
             }
@@ -166,13 +201,19 @@ fn print(out: &mut impl Write, change: &Change, group: Option<u64>) -> io::Resul
     writeln!(out)
 }
 
-fn print_json(out: &mut impl Write, change: &Change, group: Option<(u64, Start)>) -> Result<()> {
+fn print_json(
+    out: &mut impl Write,
+    change: &Change,
+    group: Option<(u64, Start)>,
+    origin: &str,
+) -> Result<()> {
     let (group, from) = group.unzip();
     let kind = change.r#type();
     let line = Line {
         revision: change.revision,
         group,
         from: from.map(|from| from.to_string()),
+        origin,
         r#type: name(kind),
         key: Text::new(&change.key),
         value: (kind == change::Type::Put).then(|| Text::new(&change.value)),

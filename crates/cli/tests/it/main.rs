@@ -53,5 +53,6 @@ mod up;
 mod upgrade;
 mod users;
 mod wal;
+mod watch_restore;
 mod worst_day;
 mod writers;

@@ -146,6 +146,20 @@ impl Watch {
         places.map(|(group, place)| (*group, place.from)).collect()
     }
 
+    /// An opaque token for the cluster that [`Self::places`] belong to; empty before the first
+    /// response. Save it with them.
+    #[must_use]
+    pub const fn origin(&self) -> &Bytes {
+        &self.origin
+    }
+
+    /// Resumes a watch whose [`Self::origin`] was saved. If that cluster has been replaced,
+    /// [`Self::next`] fails instead of continuing in the new one's history.
+    #[must_use]
+    pub fn with_origin(self, origin: Bytes) -> Self {
+        Self { origin, ..self }
+    }
+
     async fn begin(&mut self, target: &Target) -> Result<Streaming<WatchResponse>, Status> {
         let others = self.places.iter().filter(|(group, _)| **group != HOME);
         let request = self.client.sign(WatchRequest {
