@@ -14,7 +14,7 @@ use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
 
 use super::locks::{Abort, Locks};
-use super::shares::{Layout, Placement, Share, Shares, merge_replies, split};
+use super::shares::{Layout, Placement, Share, Shares, limit_replies, merge_replies, split};
 use super::{
     Coordinator, KEPT_MS, RETRY, Request, Shape, ask_slot, ask_until, batch_of, check_fence,
     decision_of, is_moving,
@@ -215,8 +215,11 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
                 (*reply, _) = ask_until(self.coordinator, holder, &batch, is_there).await?;
             }
         }
-        let done = merge_replies(&self.request.transaction, &self.shares, replies);
-        let reply = done.map(|it| self.request.shape.reply(it));
+        let transaction = &self.request.transaction;
+        let reply = merge_replies(transaction, &self.shares, replies).map(|mut done| {
+            limit_replies(transaction.branch(done.succeeded), &mut done.replies);
+            self.request.shape.reply(done)
+        });
         self.clean_up(reply.as_ref()).await;
         reply
     }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use kv_core::limits::ANSWER_BYTES_MAX;
 use kv_core::shards::{PartStep, reply_slot};
 use kv_core::{
-    ClusterTime, Command, ListPage, Reply, SlotSet, Transaction, TransactionReply, hash_slot,
+    ClusterTime, Command, ListPage, Reply, ReplyError, SlotSet, Transaction, TransactionReply,
+    hash_slot,
 };
 use stdx::GroupId;
 
@@ -211,6 +213,22 @@ pub(super) fn merge_replies(
         succeeded,
         replies: replies.collect(),
     })
+}
+
+/// Applies the limit on a transaction's replies to their total, as a single group does. Otherwise
+/// it would depend on where the keys are.
+pub(super) fn limit_replies(commands: &[Command<'_>], replies: &mut [Reply]) {
+    let mut bytes_left = ANSWER_BYTES_MAX;
+    for (command, reply) in commands.iter().zip(replies) {
+        if matches!(command, Command::Keys { .. } | Command::Count) {
+            continue;
+        }
+        let bytes = reply.payload_bytes();
+        if bytes > bytes_left || bytes_left == 0 && command.is_read() {
+            *reply = Reply::Error(ReplyError::AnswerTooLarge);
+        }
+        bytes_left = bytes_left.saturating_sub(bytes);
+    }
 }
 
 /// The reply to a command, from the replies of the groups that each ran a piece of it.

@@ -5,14 +5,14 @@
 //! never enter a log, and there is no decision to record.
 
 use bytes::Bytes;
-use kv_core::limits::{ANSWER_BYTES_MAX, BATCH_COMMANDS_MAX};
+use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{
     Batch, Command, Operand, Reply, ReplyError, ShardRead, SlotSet, Transaction, TransactionReply,
 };
 use stdx::GroupId;
 
 use super::locks::{Abort, Locks};
-use super::shares::{Share, Shares, locate, merge_replies, scope_of, split};
+use super::shares::{Share, Shares, limit_replies, locate, merge_replies, scope_of, split};
 use super::{Coordinator, RETRY, only_if};
 use crate::join::join_all;
 
@@ -85,15 +85,7 @@ fn evaluate(
         succeeded &= compare.holds(seen.record.as_ref().map(|(meta, value)| (*meta, &**value)));
     }
     let mut replies = if succeeded { then } else { otherwise };
-    let mut bytes = 0;
-    for (command, reply) in transaction.branch(succeeded).iter().zip(&mut replies) {
-        if !matches!(command, Command::Keys { .. } | Command::Count) {
-            bytes += reply.payload_bytes();
-            if bytes > ANSWER_BYTES_MAX {
-                *reply = Reply::Error(ReplyError::AnswerTooLarge);
-            }
-        }
-    }
+    limit_replies(transaction.branch(succeeded), &mut replies);
     Ok(TransactionReply { succeeded, replies })
 }
 
