@@ -8,6 +8,7 @@ use pb::operation::Operation;
 use pb::put_request::Expiry;
 
 use super::generator::Generator;
+use super::grpc_model::is_read_only;
 use super::model::Model;
 
 /// The number of operations that `Generator::operation` chooses from; the last is `Txn`.
@@ -42,7 +43,8 @@ impl Generator {
                 sequence: self.prng.below(2),
                 previous_key: Bytes::new(),
             });
-            if once.is_some() {
+            // The retry of a read may return the first result or a new one.
+            if once.is_some() && !is_read_only(&operation) {
                 sent.push(operation.clone());
             }
         }

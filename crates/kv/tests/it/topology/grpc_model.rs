@@ -246,7 +246,7 @@ fn is_unsaved(result: &GrpcResult) -> bool {
     matches!(result, GrpcResult::Failure(it) if it.code == i32::from(Code::AlreadyExists))
 }
 
-fn is_read_only(operation: &Operation) -> bool {
+pub(super) fn is_read_only(operation: &Operation) -> bool {
     match operation {
         Operation::Txn(it) => {
             (unwrapped(&it.success).chain(unwrapped(&it.failure))).all(is_read_only)
