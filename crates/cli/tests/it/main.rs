@@ -62,6 +62,7 @@ mod up;
 mod upgrade;
 mod users;
 mod wal;
+mod watch_restore;
 mod workdir;
 mod worst_day;
 mod writers;

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use kv_core::limits::ANSWER_BYTES_MAX;
 use kv_core::shards::{PartStep, reply_slot};
 use kv_core::{
-    ClusterTime, Command, ListPage, Reply, SlotSet, Transaction, TransactionReply, hash_slot,
+    ClusterTime, Command, ListPage, Reply, ReplyError, SlotSet, Transaction, TransactionReply,
+    hash_slot,
 };
 use stdx::GroupId;
 
@@ -107,7 +109,7 @@ pub(super) fn locate<C: Coordinator>(
 }
 
 /// Splits a transaction. `None` if a command's effect in one group depends on another group.
-pub(super) fn share_out<'a>(
+pub(super) fn split<'a>(
     transaction: &Transaction<'a>,
     placement: &Placement,
 ) -> Option<Shares<'a>> {
@@ -181,7 +183,7 @@ fn pieces<'a>(
 }
 
 /// Merges the replies of all shares, given in their order. `None` if they do not fit.
-pub(super) fn put_together(
+pub(super) fn merge_replies(
     transaction: &Transaction<'_>,
     shares: &Shares<'_>,
     replies: Vec<Reply>,
@@ -211,6 +213,22 @@ pub(super) fn put_together(
         succeeded,
         replies: replies.collect(),
     })
+}
+
+/// Applies the limit on a transaction's replies to their total, as a single group does. Otherwise
+/// it would depend on where the keys are.
+pub(super) fn limit_replies(commands: &[Command<'_>], replies: &mut [Reply]) {
+    let mut bytes_left = ANSWER_BYTES_MAX;
+    for (command, reply) in commands.iter().zip(replies) {
+        if matches!(command, Command::Keys { .. } | Command::Count) {
+            continue;
+        }
+        let bytes = reply.payload_bytes();
+        if bytes > bytes_left || bytes_left == 0 && command.is_read() {
+            *reply = Reply::Error(ReplyError::AnswerTooLarge);
+        }
+        bytes_left = bytes_left.saturating_sub(bytes);
+    }
 }
 
 /// The reply to a command, from the replies of the groups that each ran a piece of it.

@@ -425,6 +425,7 @@ pub(super) const LAYERS: &[Layer] = &[
         ],
         tests_use: &[
             "raft",
+            "rcgen",
             "redis",
             "resp",
             "rustix",

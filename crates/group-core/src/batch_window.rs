@@ -1,0 +1,144 @@
+//! The batch window: how long submissions accumulate before they become an entry.
+//!
+//! An entry costs every node a dozen wake-ups and an fsync, regardless of its size, so the next
+//! batch accumulates while one is in flight. Closed-loop clients that were answered by the same
+//! entry send their next requests at about the same time, so the window stays open while those keep
+//! arriving.
+
+use core::time::Duration;
+
+use stdx::Instant;
+
+/// A batch of this size is proposed without waiting.
+pub const GATHERED_BYTES_MAX: usize = 64 << 10;
+
+/// The idle gap that closes the window: half of an entry's latency, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_millis(1);
+
+/// Entries whose latency is at most this multiple of [`Config::entry_delay`] are waited for.
+///
+/// [`Config::entry_delay`]: crate::Config::entry_delay
+const NEAR: u32 = 4;
+
+/// The timing of the batch window.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WindowTiming {
+    /// The smoothed latency from proposing an entry to applying it.
+    entry: Duration,
+}
+
+impl WindowTiming {
+    /// Records the latency of an entry.
+    pub(crate) fn applied(&mut self, took: Duration) {
+        self.entry = (self.entry * 7 + took) / 8;
+    }
+
+    /// How long answered clients may take to send their next request.
+    pub(crate) fn pause(self) -> Duration {
+        (self.entry / 2).clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+
+    /// The longest wait, given the configured `delay`.
+    ///
+    /// With nearby peers an entry takes hardly longer than its fsync. The next one would wait for
+    /// the same disks, so it may as well accumulate until the first is applied and its clients are
+    /// back. With distant peers, several entries must be in flight.
+    pub(crate) fn wait_max(self, delay: Duration) -> Duration {
+        if self.entry <= delay * NEAR {
+            delay.max(self.entry * 2)
+        } else {
+            delay
+        }
+    }
+}
+
+/// An open batch window, waiting for the next requests of clients that were just answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BatchWindow {
+    /// The number of submissions that closes the window.
+    count: usize,
+    /// The number at the last check.
+    seen: usize,
+    pause: Duration,
+    /// The next check. The window closes if no submission has arrived by then.
+    check_at: Instant,
+}
+
+impl BatchWindow {
+    /// Opens a window after `answered` clients got replies while `held` submissions were queued.
+    pub(crate) fn new(now: Instant, answered: usize, held: usize, pause: Duration) -> Self {
+        Self {
+            count: answered + held,
+            seen: held,
+            pause,
+            check_at: now.after(pause),
+        }
+    }
+
+    /// The window now that `held` submissions are queued. `None` once all have arrived, or none has
+    /// for a while.
+    pub(crate) fn check(self, now: Instant, held: usize) -> Option<Self> {
+        if held >= self.count {
+            None
+        } else if now < self.check_at {
+            Some(self)
+        } else {
+            (held > self.seen).then(|| Self {
+                seen: held,
+                check_at: now.after(self.pause),
+                ..self
+            })
+        }
+    }
+
+    /// The number of submissions still expected.
+    pub(crate) const fn missing(&self, held: usize) -> usize {
+        self.count.saturating_sub(held)
+    }
+
+    /// The time at which [`Self::check`] is due.
+    pub(crate) const fn next_check(&self) -> Instant {
+        self.check_at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_waited_for_where_the_others_are_near() {
+        let ms = Duration::from_millis;
+        let mut timing = WindowTiming::default();
+        assert_eq!(timing.wait_max(ms(1)), ms(1));
+        for _ in 0..100 {
+            timing.applied(ms(3));
+        }
+        let wait = timing.wait_max(ms(1));
+        assert!(wait > ms(5) && wait <= ms(6), "{wait:?}");
+        assert_eq!(timing.wait_max(Duration::ZERO), Duration::ZERO);
+        for _ in 0..100 {
+            timing.applied(ms(30));
+        }
+        assert_eq!(timing.wait_max(ms(1)), ms(1));
+    }
+
+    #[test]
+    fn the_window_stays_open_while_submissions_arrive() {
+        let start = Instant::from_nanos(1_000_000);
+        let window = BatchWindow::new(start, 3, 2, PAUSE_MAX);
+        assert_eq!(window.missing(2), 3);
+        let soon = start.after(PAUSE_MAX / 2);
+        assert!(window.check(soon, 2).is_some(), "not yet time to check");
+        let first = start.after(PAUSE_MAX);
+        assert!(window.check(first, 2).is_none(), "nobody came");
+        let second = window.check(first, 3).expect("one came");
+        assert_eq!(second.next_check(), first.after(PAUSE_MAX));
+        assert!(
+            second.check(second.next_check(), 3).is_none(),
+            "no more came"
+        );
+        assert!(window.check(soon, 5).is_none(), "all are there");
+    }
+}
