@@ -7,10 +7,17 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::Waiting;
-
 /// How often who waits looks whether that still makes sense.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
+
+/// How it stands with a halt that a snapshot is to be taken of.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Waiting {
+    /// It may come now.
+    Ready,
+    /// It didn't come yet.
+    Still,
+}
 
 /// A place for one who waits.
 pub(crate) struct Appointment<T> {

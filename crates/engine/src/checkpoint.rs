@@ -21,7 +21,8 @@ use crate::courtesy::Courtesy;
 use crate::disk::{Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
-use crate::fjall_engine::{CheckpointState, FjallEngine, State};
+use crate::fjall_engine::{CheckpointState, FjallEngine};
+use crate::state::State;
 use crate::store::{Changed, ChangedList, Checkpoint};
 
 /// Entries copied out under one hold of the lock: some tens of microseconds.

@@ -1,15 +1,16 @@
 //! The interface of storage engines.
 
-use std::fmt;
-use std::io::{self, Read};
-use std::sync::OnceLock;
+use std::io::Read;
 
-use kv_core::{Passed, Reply, SlotSet, Touched};
+use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
+use crate::appointment::Waiting;
+use crate::compat::LockCallback;
 use crate::error::EngineError;
-use crate::history::History;
+use crate::history::{History, Subscriber};
 use crate::options::Budget;
+use crate::snapshot::SnapshotSource;
 use crate::view::ReadView;
 
 /// Storage of one Raft group's state machine: one thread applies, many read.
@@ -110,9 +111,24 @@ pub trait Engine: Send + Sync {
     /// What was noted since the last call.
     fn take_touched(&self) -> Touched;
 
-    /// Has somebody told of every lock that goes to whoever waited for it, right after the entry that
-    /// gave it away was applied. Only the first one that is named here is told.
-    fn on_lock_passed(&self, tell: LockBell);
+    /// Passes the [`Effects`] of every later entry and snapshot to `subscriber`, once they are
+    /// visible to views and in the history. It runs on the applying thread: it must be quick, and
+    /// may call only [`Self::view`] and read [`Self::history`].
+    fn subscribe(&self, subscriber: Subscriber) {
+        self.history().subscribe(subscriber);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `subscribe`")]
+    fn on_lock_passed(&self, tell: LockCallback) {
+        self.subscribe(Box::new(move |effects: &Effects| {
+            for effect in effects.events() {
+                if let Effect::LockGranted(grant) = effect {
+                    tell(grant);
+                }
+            }
+        }));
+    }
 
     /// The earliest deadline of any key or lock, by the count of the cluster's time. When a leader's count
     /// has passed it, it should propose a `Tick`.
@@ -129,61 +145,6 @@ pub trait Engine: Send + Sync {
     /// Takes no more memory than this from now on, as far as it has a disk for the rest.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);
-    }
-}
-
-/// How it stands with a halt that a snapshot is to be taken of.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Waiting {
-    /// It may come now.
-    Ready,
-    /// It didn't come yet.
-    Still,
-}
-
-/// Who is told when a lock goes to somebody who waited for it.
-pub type LockBell = Box<dyn Fn(&Passed) + Send + Sync>;
-
-/// The place of an engine's [`LockBell`].
-#[derive(Default)]
-pub(crate) struct Bell(OnceLock<LockBell>);
-
-impl Bell {
-    pub(crate) fn set(&self, tell: LockBell) {
-        // The first one stays.
-        drop(self.0.set(tell));
-    }
-
-    pub(crate) fn ring(&self, passed: &[Passed]) {
-        if let Some(tell) = self.0.get() {
-            passed.iter().for_each(tell);
-        }
-    }
-}
-
-impl fmt::Debug for Bell {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bell").finish_non_exhaustive()
-    }
-}
-
-/// A snapshot being read: a stream of bytes with its own checksums, the same for every
-/// engine. It keeps disk space in use until it is dropped.
-pub trait SnapshotSource: Read + Send {
-    /// The last entry that the snapshot contains.
-    fn index(&self) -> LogIndex;
-
-    /// That entry's term.
-    fn term(&self) -> Term;
-
-    /// Appends the next bytes of the stream, so many unless it ends before.
-    ///
-    /// # Errors
-    ///
-    /// When the storage can't be read.
-    fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
-        Read::take(self, bytes as u64).read_to_end(out)?;
-        Ok(())
     }
 }
 

@@ -10,9 +10,9 @@ use kv_core::{Meta, SlotSet, hash_slot, layout};
 use crate::cursor::{Position, hash_key, order_of};
 use crate::entry::Entry;
 use crate::error::EngineError;
+use crate::found::Found;
 use crate::slots::Located;
 use crate::store::{Checkpoint, Store};
-use crate::view::Found;
 
 /// What it costs to look at a record that isn't sent, in bytes that are.
 const LOOK_BYTES: usize = 16;

@@ -1,33 +1,35 @@
 //! The engine of real nodes: records in memory, checkpoints in an LSM.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fjall::Readable;
-use kv_core::layout::{split_key, split_value};
 use kv_core::machine::EXPIRE_CHUNK;
 use kv_core::once::answer_key;
-use kv_core::{Command, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, StateMachine, Touched};
+use kv_core::{Command, Effects, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
-use crate::appointment::Appointment;
+use crate::appointment::{Appointment, Waiting};
 use crate::checkpoint::Cut;
 use crate::cursor::hash_key;
 use crate::disk::{Disk, Saved};
-use crate::engine::{Bell, Engine, EngineStats, LockBell, SnapshotSource, Waiting};
+use crate::disk_snapshot::DiskSnapshot;
+use crate::engine::{Engine, EngineStats};
 use crate::error::EngineError;
 use crate::fjall_view::FjallView;
 use crate::history::History;
+use crate::key_index::IndexOptions;
 use crate::load::load;
+use crate::memory_snapshot::PhotoStream;
 use crate::options::{Budget, Options};
-use crate::photo::PhotoStream;
+use crate::preparation::{BackgroundBuild, Preparation};
 use crate::slots::{Located, Slot, WARM_COUNT};
-use crate::snapshot::{self, Header, Writer};
-use crate::store::{ChangedList, Checkpoint, Store};
+use crate::snapshot::{self, Header, SnapshotSource};
+use crate::state::State;
+use crate::store::{ChangedList, Checkpoint};
 use crate::view::{ReadView, Source};
 
 /// Bits that remember which records were read lately, a byte each.
@@ -63,7 +65,6 @@ pub struct FjallEngine {
     checkpoint_index: AtomicU64,
     checkpoints: AtomicU64,
     history: History,
-    lock_bell: Bell,
     /// Who waits for a halt to take a snapshot of it. Has the checkpoint lock.
     halts: Appointment<Cut<ChangedList>>,
 }
@@ -84,29 +85,8 @@ pub(crate) struct Applier {
     evict_at: u16,
     /// Of the entry that is being applied.
     changes: Recording,
-}
-
-/// What readers see.
-#[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) applied: LogIndex,
-    /// Whether part of the entry after `applied` is visible.
-    pub(crate) is_applying: bool,
-    pub(crate) term: Term,
-    pub(crate) machine: StateMachine,
-    pub(crate) store: Store,
-}
-
-impl State {
-    fn new(store: Store, saved: Saved) -> Self {
-        Self {
-            applied: saved.applied,
-            is_applying: false,
-            term: saved.term,
-            machine: saved.machine,
-            store,
-        }
-    }
+    /// Started after a listing in an entry had to scan, so that the next one does not.
+    index_build: Option<BackgroundBuild>,
 }
 
 impl FjallEngine {
@@ -143,7 +123,6 @@ impl FjallEngine {
             checkpoint_index: AtomicU64::new(checkpointed.get()),
             checkpoints: AtomicU64::new(0),
             history,
-            lock_bell: Bell::default(),
             halts: Appointment::default(),
         })
     }
@@ -178,9 +157,13 @@ impl FjallEngine {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The memory budget for records.
-    pub(crate) fn memory_bytes_max(&self) -> u64 {
-        self.memory_bytes_max.load(Ordering::Relaxed)
+    /// A preparation that builds the key index.
+    pub(crate) fn preparation(&self) -> Preparation {
+        let options = IndexOptions {
+            dir: self.dir.clone(),
+            memory_bytes_max: self.memory_bytes_max.load(Ordering::Relaxed),
+        };
+        Preparation::new(&self.state, options)
     }
 
     /// Marks a record as read lately.
@@ -238,12 +221,13 @@ impl FjallEngine {
         {
             self.halts.come(&halt, || Cut::new(&mut state));
         }
+        let lacks_index = core::mem::take(&mut state.store.lacks_index);
         drop(state);
-        self.history.note(index, applier.changes.take(), hides);
-        if applier.changes.take_lost() {
-            self.history.begin_again(index);
+        self.history.publish(&applier.changes.finish(index, hides));
+        let build = &mut applier.index_build;
+        if lacks_index && build.as_ref().is_none_or(BackgroundBuild::is_finished) {
+            *build = Some(BackgroundBuild::start(self.preparation()));
         }
-        self.lock_bell.ring(&applier.changes.take_passed());
         Ok(())
     }
 
@@ -353,24 +337,9 @@ impl FjallEngine {
     }
 
     /// The last checkpoint, to be read; the caller holds the checkpoint lock.
-    fn stream(&self) -> Result<Stream, EngineError> {
+    fn stream(&self) -> Result<DiskSnapshot, EngineError> {
         let disk = Arc::clone(&self.state.read().store.disk);
-        let view = disk.database()?.snapshot();
-        let saved = disk.saved()?;
-        let (from, to) = (disk.slot_prefix(0), disk.slot_prefix(SLOT_COUNT));
-        let records = view.range(disk.keyspace()?, from..to);
-        let header = Header {
-            index: saved.applied,
-            term: saved.term,
-            machine: saved.machine,
-        };
-        Ok(Stream {
-            writer: Some(Writer::new(&header)),
-            header,
-            records,
-            ready: io::Cursor::default(),
-            disk,
-        })
+        DiskSnapshot::open(disk)
     }
 
     /// A snapshot of what is in memory, if that is everything, not too much, and nobody reads one.
@@ -557,7 +526,7 @@ impl Engine for FjallEngine {
         let machine = &header.machine;
         let is_quiet = machine.shifts().is_empty();
         between_entries.changes.begin(machine.slots(), is_quiet);
-        self.history.begin_again(header.index);
+        self.history.publish(&Effects::reset(header.index));
         Ok((header.index, header.term))
     }
 
@@ -571,10 +540,6 @@ impl Engine for FjallEngine {
 
     fn take_touched(&self) -> Touched {
         self.apply_lock.lock().changes.take_touched()
-    }
-
-    fn on_lock_passed(&self, tell: LockBell) {
-        self.lock_bell.set(tell);
     }
 
     fn next_deadline(&self) -> Option<u64> {
@@ -627,62 +592,5 @@ impl Engine for FjallEngine {
             disk_bytes: store.disk.bytes(),
             damaged: store.disk.is_damaged(),
         }
-    }
-}
-
-/// A snapshot being streamed from the LSM's own snapshot.
-struct Stream {
-    header: Header,
-    /// `None` when the stream has ended.
-    writer: Option<Writer>,
-    records: fjall::Iter,
-    ready: io::Cursor<Vec<u8>>,
-    disk: Arc<Disk>,
-}
-
-impl Stream {
-    /// Makes the next bytes ready; false at the end.
-    fn refill(&mut self) -> Result<bool, EngineError> {
-        let Some(mut writer) = self.writer.take() else {
-            return Ok(false);
-        };
-        for _ in 0..1_024 {
-            let Some(pair) = self.records.next() else {
-                self.ready = io::Cursor::new(writer.finish());
-                return Ok(true);
-            };
-            let pair = pair.into_inner();
-            let (stored_key, stored) = pair.map_err(self.disk.failed("read a snapshot"))?;
-            let (.., key) = split_key(&stored_key).ok_or_else(|| self.disk.corrupt("a key"))?;
-            split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
-            writer.stored(key, &[&stored]);
-        }
-        writer.pass(&mut self.ready);
-        self.writer = Some(writer);
-        Ok(true)
-    }
-}
-
-impl Read for Stream {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let count = self.ready.read(buf)?;
-            if count > 0 || buf.is_empty() {
-                return Ok(count);
-            }
-            if !self.refill().map_err(io::Error::other)? {
-                return Ok(0);
-            }
-        }
-    }
-}
-
-impl SnapshotSource for Stream {
-    fn index(&self) -> LogIndex {
-        self.header.index
-    }
-
-    fn term(&self) -> Term {
-        self.header.term
     }
 }

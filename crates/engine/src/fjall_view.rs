@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_core::layout::split_key;
 use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
+use kv_core::{Command, Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
 use parking_lot::RwLockReadGuard;
 use stdx::LogIndex;
 
@@ -14,20 +14,17 @@ use crate::disk::Disk;
 use crate::entry::Entry;
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
-use crate::fjall_engine::{FjallEngine, State};
+use crate::fjall_engine::FjallEngine;
+use crate::found::{Found, ScanPage};
+use crate::key_index::KeySnapshot;
+use crate::preparation::Preparation;
 use crate::slots::{Located, WARM_COUNT};
+use crate::state::State;
 use crate::store::Store;
-use crate::view::{Found, ScanPage};
 
 /// Keys in one step of an iteration that has to look at the disk: each step reads the
 /// keys of a whole slot there.
 const DISK_STEP_COUNT: usize = 1_024;
-
-/// Keys that one step adds to the key index, while writers wait.
-const INDEX_STEP_KEYS: usize = 1_024;
-
-/// The key index may take as much memory as the records, and at least this much.
-const INDEX_BYTES_MIN: u64 = 256 << 20;
 
 /// A view of a [`FjallEngine`].
 #[derive(Debug)]
@@ -203,15 +200,26 @@ impl<'a> FjallView<'a> {
         Ok(keys)
     }
 
-    pub(crate) fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<bool, EngineError> {
-        let store = self.store();
-        if !store.needs_index(query) || store.index.is_settled() {
-            return Ok(true);
+    /// Adds what a `List` or `Keys` command needs to a preparation.
+    pub(crate) fn prepare(&self, read: &Command<'_>, preparation: &mut Option<Preparation>) {
+        if Preparation::is_needed(self.store(), read) {
+            let preparation = preparation.get_or_insert_with(|| self.engine.preparation());
+            if let Command::List(query) = read {
+                preparation.add_page(query);
+            }
         }
-        let bytes_max = self.engine.memory_bytes_max().max(INDEX_BYTES_MIN);
-        let scan = |cursor| self.scan(cursor, INDEX_STEP_KEYS, &|_| true);
-        store.index.build(bytes_max, scan)?;
-        Ok(store.index.is_settled())
+    }
+
+    /// `None` if there is no index, or a scan is cheap.
+    pub(crate) fn key_snapshot(&self) -> Option<KeySnapshot> {
+        let store = self.store();
+        store.needs_index(None).then(|| store.index.snapshot())?
+    }
+
+    pub(crate) fn key_set_stamp(&self) -> [u64; 2] {
+        let [instance, changes] = self.store().counts.stamp();
+        // A restore hides all keys.
+        [instance, changes << 1 | u64::from(self.is_restoring())]
     }
 
     pub(crate) fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
@@ -235,15 +243,8 @@ impl<'a> FjallView<'a> {
         Ok(keys)
     }
 
-    pub(crate) fn count_in_slot(&self, slot: u16) -> Result<u64, EngineError> {
-        let mut count = 0;
-        if slot < SLOT_COUNT {
-            self.store().for_each(slot..slot + 1, &mut |_| {
-                count += 1;
-                true
-            })?;
-        }
-        Ok(count)
+    pub(crate) fn count_in_slot(&self, slot: u16) -> u64 {
+        self.store().counts.of_slot(slot)
     }
 }
 

@@ -1,52 +1,70 @@
-//! The latest changes of an engine, for all threads.
+//! An engine's stream of effects: its subscribers, and the latest changes for readers that lag.
 
-use bytes::Bytes;
-use kv_core::{HistoryGone, Piece};
-use parking_lot::Mutex;
+use core::fmt;
+
+use kv_core::{Effects, HistoryGone, Piece};
+use parking_lot::{Mutex, RwLock};
 use stdx::{ByteSize, LogIndex};
 
+/// Receives the effects of every applied entry, in log order. See [`crate::Engine::subscribe`].
+pub type Subscriber = Box<dyn Fn(&Effects) + Send + Sync>;
+
 /// The latest revisions, up to a number of bytes.
-#[derive(Debug)]
-pub struct History(Mutex<kv_core::History>);
+pub struct History {
+    revisions: Mutex<kv_core::History>,
+    subscribers: RwLock<Vec<Subscriber>>,
+}
 
 impl History {
-    /// Begins behind the last applied entry.
+    /// Starts after the last applied entry.
     pub(crate) fn new(bytes_max: ByteSize, applied: LogIndex) -> Self {
-        Self(Mutex::new(kv_core::History::new(bytes_max, applied)))
+        Self {
+            revisions: Mutex::new(kv_core::History::new(bytes_max, applied)),
+            subscribers: RwLock::default(),
+        }
     }
 
-    /// See [`kv_core::History::note`].
-    pub(crate) fn note(&self, index: LogIndex, changes: Bytes, restoring: (bool, bool)) {
-        self.0.lock().note(index, changes, restoring);
+    pub(crate) fn subscribe(&self, subscriber: Subscriber) {
+        self.subscribers.write().push(subscriber);
     }
 
-    /// See [`kv_core::History::begin_again`].
-    pub(crate) fn begin_again(&self, applied: LogIndex) {
-        self.0.lock().begin_again(applied);
+    /// Retains the effects of an entry, then passes them to the subscribers.
+    pub(crate) fn publish(&self, effects: &Effects) {
+        self.revisions.lock().record(effects);
+        let subscribers = self.subscribers.read();
+        subscribers.iter().for_each(|notify| notify(effects));
     }
 
     /// See [`kv_core::History::limit`].
     pub(crate) fn limit(&self, bytes_max: ByteSize) {
-        self.0.lock().limit(bytes_max);
+        self.revisions.lock().limit(bytes_max);
     }
 
-    /// How much is kept.
+    /// The size of the retained changes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.0.lock().bytes()
+        self.revisions.lock().bytes()
     }
 
-    /// The revision that the next entry will have.
+    /// The revision of the next entry.
     #[must_use]
     pub fn next(&self) -> LogIndex {
-        self.0.lock().next()
+        self.revisions.lock().next()
     }
 
     /// See [`kv_core::History::since`].
     ///
     /// # Errors
     ///
-    /// When some of them are no longer kept.
+    /// When some of the revisions are no longer retained.
     pub fn since(&self, from: LogIndex, bytes_max: usize) -> Result<Piece, HistoryGone> {
-        self.0.lock().since(from, bytes_max)
+        self.revisions.lock().since(from, bytes_max)
+    }
+}
+
+impl fmt::Debug for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("History")
+            .field("revisions", &self.revisions)
+            .finish_non_exhaustive()
     }
 }

@@ -1,182 +1,379 @@
 //! An ordered index of all keys, so that a page of a listing costs its size plus a logarithm.
 //!
-//! Records are stored by slot and hash, and most databases never list by prefix. So the index is
-//! built on first use, in short steps between which entries are applied. From its first step on,
-//! writers add the keys that they create and remove those that they delete; overwrites cost nothing.
+//! Records are stored by slot and hash, and most databases never list. So the index is built on
+//! first use ([`Build`]), and writers never search it: an insertion into a B-tree of ten million
+//! keys would cost more than the rest of a `SET`. They only append the keys that they create or
+//! delete to a log, the *backlog*. A thread of the lowest priority merges the backlog into an
+//! immutable [`Tree`]; a listing that finds it behind does that itself, without the engine's lock.
+//!
+//! The tree and the backlog together are the exact set of keys. Both are shared, so a
+//! [`KeySnapshot`] takes microseconds and can be read while entries are applied.
 
-use std::collections::BTreeSet;
-use std::ops::Bound;
+mod build;
+mod leaf;
+mod log;
+mod spill;
+mod tree;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
 
 use kv_core::ListQuery;
-use parking_lot::RwLock;
+use parking_lot::Mutex;
 
+pub(crate) use self::build::Build;
+use self::log::KeyLog;
+use self::spill::Spill;
+use self::tree::Tree;
 use crate::error::EngineError;
-use crate::view::ScanPage;
 
-/// Memory per key beyond its bytes: a pointer, allocator overhead, and a half-full tree node.
-const KEY_OVERHEAD_BYTES: u64 = 48;
+/// Bytes of the log that writers pass to the merger at once.
+const SEGMENT_BYTES: usize = 32 << 10;
 
-/// Readers build it under the engine's read lock, hence a lock of its own. Writers have exclusive
-/// access and do not take it.
+/// The backlog that a page may search under the engine's lock: less than a millisecond.
+const BACKLOG_BYTES_AIM: usize = 128 << 10;
+
+/// The index is dropped when its backlog exceeds a quarter of the memory budget, and this.
+const BACKLOG_LIMIT_BYTES_MIN: u64 = 64 << 20;
+
+/// The pause between two background merges. A merge visits every leaf, so larger ones cost less.
+const MERGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// The index of a store. Readers activate it under the engine's read lock.
 #[derive(Debug, Default)]
-pub(crate) struct KeyIndex(RwLock<State>);
+pub(crate) struct KeyIndex(OnceLock<Active>);
 
-#[derive(Debug, Default)]
-enum State {
-    #[default]
-    Unused,
-    Active(Box<Keys>),
-    /// It outgrew its limit; listings scan until the store is cleared or reopened.
-    Abandoned,
+/// Where an index keeps its data.
+#[derive(Clone, Debug)]
+pub(crate) struct IndexOptions {
+    /// The directory for the leaves that exceed an eighth of the budget.
+    pub(crate) dir: PathBuf,
+    /// The engine's memory budget.
+    pub(crate) memory_bytes_max: u64,
+}
+
+#[derive(Debug)]
+struct Active {
+    /// The newest part of the backlog.
+    tail: KeyLog,
+    backlog_bytes_max: u64,
+    shared: Arc<SharedIndex>,
+    /// Wakes the merger, which ends when this is dropped.
+    merger: SyncSender<()>,
+}
+
+/// The part of an index that is used without the engine's lock.
+#[derive(Debug)]
+pub(crate) struct SharedIndex {
+    /// Held by a listing while it builds or merges. Taken before the engine's lock.
+    pub(crate) build: Mutex<Build>,
+    published: Mutex<Published>,
+    spill: Arc<Spill>,
 }
 
 #[derive(Debug, Default)]
-struct Keys {
-    keys: BTreeSet<Box<[u8]>>,
-    bytes: u64,
-    bytes_max: u64,
-    /// The `SCAN` cursor at which building continues; `None` once it is complete.
-    cursor: Option<u64>,
+struct Published {
+    /// `None` until the build ends.
+    tree: Option<Arc<Tree>>,
+    /// Changes that the tree lacks, oldest first, and their size.
+    backlog: VecDeque<Arc<KeyLog>>,
+    backlog_bytes: usize,
 }
 
-impl Keys {
-    fn insert(&mut self, key: &[u8]) {
-        if self.keys.insert(key.into()) {
-            self.bytes += key.len() as u64 + KEY_OVERHEAD_BYTES;
-        }
-    }
-}
-
-impl State {
-    fn enforce_limit(&mut self) {
-        if matches!(self, Self::Active(it) if it.bytes > it.bytes_max) {
-            tracing::warn!("the key index exceeds its memory limit; listings scan all keys");
-            self.reset(Self::Abandoned);
-        }
-    }
-
-    /// Freeing millions of keys takes seconds, which the caller's lock must not last.
-    fn reset(&mut self, next: Self) {
-        if let Self::Active(keys) = core::mem::replace(self, next) {
-            let thread = std::thread::Builder::new().name("key-index-drop".to_owned());
-            if let Err(error) = thread.spawn(move || drop(keys)) {
-                tracing::debug!("the key index was freed in place: {error}");
-            }
-        }
-    }
+/// All keys at one instant.
+#[derive(Debug)]
+pub(crate) struct KeySnapshot {
+    tree: Arc<Tree>,
+    backlog: Vec<Arc<KeyLog>>,
 }
 
 impl KeyIndex {
-    /// Notes a new key.
+    /// Records that a key was created or deleted.
     #[inline]
-    pub(crate) fn insert(&mut self, key: &[u8]) {
-        let state = self.0.get_mut();
-        if let State::Active(keys) = state {
-            keys.insert(key);
-            state.enforce_limit();
+    pub(crate) fn record(&mut self, key: &[u8], exists: bool) {
+        if let Some(active) = self.0.get_mut() {
+            active.tail.push(key, exists);
+            if active.tail.bytes() >= SEGMENT_BYTES && !active.seal() {
+                tracing::warn!("the key index fell behind; the next listing rebuilds it");
+                self.0.take();
+            }
         }
     }
 
-    /// Notes that a key is gone.
-    #[inline]
-    pub(crate) fn remove(&mut self, key: &[u8]) {
-        if let State::Active(keys) = self.0.get_mut()
-            && keys.keys.remove(key)
-        {
-            keys.bytes -= key.len() as u64 + KEY_OVERHEAD_BYTES;
+    /// Starts recording changes, unless that has happened.
+    pub(crate) fn activate(&self, options: &IndexOptions) -> Arc<SharedIndex> {
+        Arc::clone(&self.0.get_or_init(|| Active::start(options)).shared)
+    }
+
+    /// Whether [`Self::snapshot`] succeeds.
+    pub(crate) fn is_built(&self) -> bool {
+        self.0.get().is_some_and(|it| it.shared.is_built())
+    }
+
+    /// Whether the index is built and its backlog is short.
+    pub(crate) fn is_current(&self) -> bool {
+        self.0.get().is_some_and(|it| it.shared.is_current())
+    }
+
+    /// The current keys; `None` until the index is built.
+    pub(crate) fn snapshot(&self) -> Option<KeySnapshot> {
+        let active = self.0.get()?;
+        let mut snapshot = active.shared.snapshot()?;
+        snapshot.backlog.push(Arc::new(active.tail.clone()));
+        Some(snapshot)
+    }
+}
+
+impl Active {
+    fn start(options: &IndexOptions) -> Self {
+        let shared = Arc::new(SharedIndex {
+            build: Mutex::default(),
+            published: Mutex::default(),
+            spill: Spill::new(options.dir.clone(), options.memory_bytes_max / 8),
+        });
+        let (merger, wakeups) = sync_channel(1);
+        let index = Arc::clone(&shared);
+        let thread = thread::Builder::new().name("key-index".to_owned());
+        if let Err(error) = thread.spawn(move || merge_in_background(&index, &wakeups)) {
+            tracing::warn!("no thread for the key index; listings will update it: {error}");
+        }
+        Self {
+            tail: KeyLog::default(),
+            backlog_bytes_max: (options.memory_bytes_max / 4).max(BACKLOG_LIMIT_BYTES_MIN),
+            shared,
+            merger,
         }
     }
 
-    /// Notes that all keys are gone.
-    pub(crate) fn clear(&mut self) {
-        self.0.get_mut().reset(State::Unused);
+    /// Passes the tail to the merger. Returns false if the backlog exceeds its limit.
+    #[cold]
+    fn seal(&mut self) -> bool {
+        // The merger may have been preempted with this lock. The next write tries again.
+        let Some(mut published) = self.shared.published.try_lock() else {
+            return true;
+        };
+        let next = KeyLog::with_capacity(SEGMENT_BYTES + SEGMENT_BYTES / 16);
+        let segment = core::mem::replace(&mut self.tail, next);
+        published.backlog_bytes += segment.bytes();
+        published.backlog.push_back(Arc::new(segment));
+        let is_within_limit = published.backlog_bytes as u64 <= self.backlog_bytes_max;
+        drop(published);
+        self.wake_merger();
+        is_within_limit
     }
 
-    /// Whether [`Self::build`] has nothing left to do.
-    pub(crate) fn is_settled(&self) -> bool {
-        match &*self.0.read() {
-            State::Unused => false,
-            State::Active(keys) => keys.cursor.is_none(),
-            State::Abandoned => true,
+    fn wake_merger(&self) {
+        match self.merger.try_send(()) {
+            // It will run anyway, or it never started and listings do its work.
+            Ok(()) | Err(TrySendError::Full(()) | TrySendError::Disconnected(())) => {}
         }
     }
+}
 
-    /// Adds the keys of one step of `scan`.
-    pub(crate) fn build(
-        &self,
-        bytes_max: u64,
-        scan: impl FnOnce(u64) -> Result<ScanPage, EngineError>,
-    ) -> Result<(), EngineError> {
-        let mut state = self.0.write();
-        if matches!(*state, State::Unused) {
-            *state = State::Active(Box::new(Keys {
-                bytes_max,
-                cursor: Some(0),
-                ..Keys::default()
-            }));
-        }
-        if let State::Active(keys) = &mut *state
-            && let Some(cursor) = keys.cursor
-        {
-            let page = scan(cursor)?;
-            page.keys.iter().for_each(|key| keys.insert(key));
-            keys.cursor = Some(page.cursor).filter(|cursor| *cursor != 0);
-            state.enforce_limit();
+impl SharedIndex {
+    pub(crate) fn is_built(&self) -> bool {
+        self.published.lock().tree.is_some()
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        let published = self.published.lock();
+        published.tree.is_some() && published.backlog_bytes <= BACKLOG_BYTES_AIM
+    }
+
+    /// Follows a step of `build`, and publishes the tree after the last one.
+    pub(crate) fn advance(&self, build: &mut Build) -> Result<(), EngineError> {
+        if let Some(tree) = build.advance(&self.spill)? {
+            self.published.lock().tree = Some(Arc::new(tree));
         }
         Ok(())
     }
 
-    /// The first `query.limit + 1` keys of a listing; `None` unless the index is complete.
-    pub(crate) fn first_keys(&self, query: &ListQuery<'_>) -> Option<Vec<Vec<u8>>> {
-        let state = self.0.read();
-        let State::Active(keys) = &*state else {
-            return None;
+    /// Merges the backlog into the tree.
+    ///
+    /// Merges run concurrently and the first to finish wins, so that a listing never waits for
+    /// the background thread, which gets no CPU time on a busy machine.
+    pub(crate) fn merge(&self) -> Result<(), EngineError> {
+        let Some(base) = self.snapshot().filter(|it| !it.backlog.is_empty()) else {
+            return Ok(());
         };
-        if keys.cursor.is_some() {
-            return None;
+        let merged = Arc::new(base.tree.with(base.changes(), &self.spill)?);
+        let mut published = self.published.lock();
+        if let Some(tree) = &mut published.tree
+            && Arc::ptr_eq(tree, &base.tree)
+        {
+            // `base` frees the old tree and segments after the lock is released.
+            *tree = merged;
+            published.backlog.drain(..base.backlog.len());
+            published.backlog_bytes -= base.backlog.iter().map(|it| it.bytes()).sum::<usize>();
         }
-        let start = match query.after {
-            Some(after) if after >= query.prefix => Bound::Excluded(after),
-            _ => Bound::Included(query.prefix),
-        };
-        let range = keys.keys.range::<[u8], _>((start, Bound::Unbounded));
-        let range = range.take_while(|key| key.starts_with(query.prefix));
-        let first = range.take(query.limit.saturating_add(1));
-        Some(first.map(|key| key.to_vec()).collect())
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Option<KeySnapshot> {
+        let published = self.published.lock();
+        Some(KeySnapshot {
+            tree: Arc::clone(published.tree.as_ref()?),
+            backlog: published.backlog.iter().cloned().collect(),
+        })
+    }
+}
+
+impl KeySnapshot {
+    /// Visits the keys that `query` wants, in order and ignoring its limit, until `visit` returns
+    /// false.
+    pub(crate) fn for_each(
+        &self,
+        query: &ListQuery<'_>,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), EngineError> {
+        let newer = self.changes().filter(|(key, _)| query.wants(key));
+        self.tree.for_each(query, newer.collect(), visit)
+    }
+
+    /// The first `query.limit + 1` keys of a listing.
+    pub(crate) fn first_keys(&self, query: &ListQuery<'_>) -> Result<Vec<Vec<u8>>, EngineError> {
+        let mut keys = Vec::new();
+        self.for_each(query, &mut |key| {
+            keys.push(key.to_vec());
+            keys.len() <= query.limit
+        })?;
+        Ok(keys)
+    }
+
+    fn changes(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        self.backlog.iter().flat_map(|segment| segment.iter())
+    }
+}
+
+fn merge_in_background(index: &SharedIndex, wakeups: &Receiver<()>) {
+    // Elsewhere the priority belongs to the whole process.
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::process::setpriority_process(None, 19) {
+        tracing::debug!("the key index is updated at normal priority: {error}");
+    }
+    while wakeups.recv().is_ok() {
+        if !index.build.is_locked()
+            && let Err(error) = index.merge()
+        {
+            tracing::warn!("could not update the key index: {error}");
+        }
+        thread::sleep(MERGE_PAUSE);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
+    use std::collections::BTreeSet;
+
+    use stdx::Prng;
 
     use super::*;
 
-    fn step(index: &KeyIndex, bytes_max: u64, keys: &[&'static str], cursor: u64) {
-        let keys = keys.iter().map(|key| Bytes::from(*key)).collect();
-        let built = index.build(bytes_max, |_| Ok(ScanPage { cursor, keys }));
-        built.unwrap();
+    fn empty_index(dir: &tempfile::TempDir, memory_bytes_max: u64) -> (KeyIndex, Arc<SharedIndex>) {
+        let index = KeyIndex::default();
+        let shared = index.activate(&IndexOptions {
+            dir: dir.path().to_owned(),
+            memory_bytes_max,
+        });
+        assert!(index.snapshot().is_none());
+        shared.published.lock().tree = Some(Arc::default());
+        (index, shared)
+    }
+
+    /// Mostly short keys; some with a long common prefix, some that do not compress, one empty.
+    fn key(number: u64) -> Vec<u8> {
+        let scrambled = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        match number % 500 {
+            _ if number == 0 => Vec::new(),
+            1 => [&[b'p'; 40_000][..], &scrambled.to_le_bytes()].concat(),
+            2 => scrambled.to_le_bytes().repeat(8_000),
+            _ => format!("{}:{scrambled:x}", number % 3).into_bytes(),
+        }
+    }
+
+    fn assert_pages(snapshot: &KeySnapshot, model: &BTreeSet<Vec<u8>>, after: &[u8]) {
+        for (prefix, after, limit) in [
+            (&b""[..], None, usize::MAX),
+            (b"", Some(after), 50),
+            (b"1:", Some(after), 3_000),
+            (b"2:a", None, 5),
+            (b"ppp", None, 0),
+            (b"nothing", None, 5),
+        ] {
+            let query = ListQuery::new(prefix, after, limit);
+            let wanted = model.iter().filter(|key| query.wants(key));
+            let expected: Vec<_> = wanted.take(limit.saturating_add(1)).cloned().collect();
+            assert!(
+                snapshot.first_keys(&query).unwrap() == expected,
+                "{prefix:?}"
+            );
+        }
     }
 
     #[test]
-    fn a_partial_index_answers_nothing_and_follows_writes() {
-        let (mut index, all) = (KeyIndex::default(), ListQuery::new(b"", None, 9));
-        step(&index, 1_000, &["c", "a"], 7);
-        assert_eq!(index.first_keys(&all), None);
-        index.remove(b"c");
-        index.insert(b"d");
-        step(&index, 1_000, &["b", "d"], 0);
-        assert_eq!(index.first_keys(&all).unwrap(), [b"a", b"b", b"d"]);
+    fn snapshots_equal_a_sorted_set_in_memory_and_spilled() {
+        for memory_bytes_max in [1 << 30, 0] {
+            let (dir, mut prng) = (tempfile::tempdir().unwrap(), Prng::from_seed(7));
+            let (mut index, shared) = empty_index(&dir, memory_bytes_max);
+            let mut model = BTreeSet::new();
+            for round in 0..24 {
+                let (before, model_before) = (index.snapshot().unwrap(), model.clone());
+                for _ in 0..prng.below(5_000) {
+                    // The index grows, then shrinks.
+                    let exists = (prng.below(8) == 0) == (round >= 12);
+                    let key = key(prng.below(15_000));
+                    index.record(&key, exists);
+                    match exists {
+                        true => model.insert(key),
+                        false => model.remove(&key),
+                    };
+                }
+                if prng.below(3) > 0 {
+                    shared.merge().unwrap();
+                }
+                let after = key(prng.below(15_000));
+                assert_pages(&index.snapshot().unwrap(), &model, &after);
+                assert_pages(&before, &model_before, &after);
+            }
+            assert_eq!(shared.spill.is_used(), memory_bytes_max == 0);
+        }
     }
 
     #[test]
-    fn an_index_beyond_its_limit_is_abandoned_until_the_store_is_cleared() {
-        let (mut index, all) = (KeyIndex::default(), ListQuery::new(b"", None, 9));
-        step(&index, 2 * (1 + KEY_OVERHEAD_BYTES), &["a", "b"], 0);
-        assert!(index.first_keys(&all).is_some());
-        index.insert(b"c");
-        assert!(index.is_settled() && index.first_keys(&all).is_none());
-        index.clear();
-        assert!(!index.is_settled());
+    fn deleted_ranges_leave_no_leaves_to_skip() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_index, shared) = empty_index(&dir, 1 << 30);
+        let mut keys: Vec<_> = (0..30_000).map(|it| key(it * 500 + 3)).collect();
+        keys.sort();
+        let changes = |count, exists| keys.iter().take(count).map(move |it| (&**it, exists));
+        let full = Tree::default().with(changes(30_000, true), &shared.spill);
+        let full = full.unwrap();
+        assert!(full.leaf_count() > 10);
+        let rest = full.with(changes(29_999, false), &shared.spill).unwrap();
+        assert_eq!(rest.leaf_count(), 1);
+    }
+
+    #[test]
+    fn a_backlog_beyond_its_limit_drops_the_index() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut index = KeyIndex::default();
+        index.activate(&IndexOptions {
+            dir: dir.path().to_owned(),
+            memory_bytes_max: 0,
+        });
+        let key = vec![0; 60_000];
+        for _ in 0..BACKLOG_LIMIT_BYTES_MIN / 60_000 - 1 {
+            index.record(&key, true);
+        }
+        assert!(index.0.get().is_some());
+        // Sealing is skipped while the merger looks at the backlog.
+        while index.0.get().is_some() {
+            index.record(&key, true);
+            thread::yield_now();
+        }
     }
 }

@@ -4,18 +4,21 @@
 use std::borrow::Cow;
 use std::collections::BinaryHeap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fjall::Slice;
 use kv_core::layout::{split_key, split_value};
 use kv_core::limits::LIST_BYTES_AIM;
 use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListItem, ListPage, ListQuery, SLOT_COUNT};
+use kv_core::{Kind, ListItem, ListPage, ListQuery, Meta, SLOT_COUNT};
 
 use crate::error::EngineError;
+use crate::found::Found;
+use crate::key_index::KeyIndex;
+use crate::prefetch::Prefetched;
 use crate::slots::Located;
 use crate::store::Store;
-use crate::view::Found;
 
 /// Up to this many keys, a scan is cheap enough to do without the key index.
 const SCANNED_KEYS_MAX: u64 = 4_096;
@@ -46,12 +49,13 @@ impl Store {
         }))
     }
 
-    /// Whether a listing without the key index would scan more than a few thousand keys.
-    pub(crate) fn needs_index(&self, query: &ListQuery<'_>) -> bool {
-        match query.slot() {
-            Some(slot) => !self.slots.slot(slot).is_small(),
-            None => self.keys > SCANNED_KEYS_MAX,
-        }
+    /// Whether a scan of one slot, or of all, would read the disk or many entries.
+    pub(crate) fn needs_index(&self, slot: Option<u16>) -> bool {
+        !self.complete
+            || match slot {
+                Some(slot) => !self.slots.slot(slot).is_small(),
+                None => self.resident_keys > SCANNED_KEYS_MAX,
+            }
     }
 
     /// The first `query.limit + 1` keys of a listing, found by a scan.
@@ -76,10 +80,12 @@ impl Store {
 
     /// The first records of a listing.
     pub(crate) fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
-        let keys = match self.index.first_keys(query) {
-            Some(keys) => keys,
+        let index = self.needs_index(query.slot()).then_some(&self.index);
+        let keys = match index.and_then(KeyIndex::snapshot) {
+            Some(snapshot) => snapshot.first_keys(query)?,
             None => self.scan_first_keys(query)?,
         };
+        let prefetched = self.prefetches.current();
         let mut page = ListPage {
             more: keys.len() > query.limit,
             ..ListPage::default()
@@ -90,20 +96,37 @@ impl Store {
                 page.more = true;
                 break;
             }
-            // It was just seen, and nobody writes meanwhile.
-            let Some(Found { meta, value }) = self.find(Located::new(&key))? else {
+            let Some((meta, value)) = self.listed(&key, query.keys_only, &prefetched)? else {
                 continue;
-            };
-            let value = if query.keys_only {
-                Bytes::new()
-            } else {
-                Bytes::copy_from_slice(&value)
             };
             bytes += value.len();
             let key = Bytes::from(key);
             page.items.push(ListItem { key, meta, value });
         }
         Ok(page)
+    }
+
+    /// The record of a listed key, from a prefetched copy if it is not in memory.
+    fn listed(
+        &self,
+        key: &[u8],
+        keys_only: bool,
+        prefetched: &[Arc<Prefetched>],
+    ) -> Result<Option<(Meta, Bytes)>, EngineError> {
+        let located = Located::new(key);
+        if !self.complete && self.slots.find(located).is_none() {
+            for (meta, value) in prefetched.iter().filter_map(|it| it.get()?.get(key)) {
+                match value {
+                    _ if keys_only => return Ok(Some((*meta, Bytes::new()))),
+                    Some(value) => return Ok(Some((*meta, value.clone()))),
+                    None => {}
+                }
+            }
+        }
+        Ok(self.find(located)?.map(|Found { meta, value }| {
+            let value: &[u8] = if keys_only { &[] } else { &value };
+            (meta, Bytes::copy_from_slice(value))
+        }))
     }
 
     /// The highest version of any record.

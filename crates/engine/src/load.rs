@@ -9,12 +9,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::thread;
 
-use kv_core::SLOT_COUNT;
 use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
+use kv_core::{Kind, SLOT_COUNT};
 
 use crate::disk::{Disk, Saved};
 use crate::entry::{Entry, ON_DISK};
 use crate::error::EngineError;
+use crate::key_counts::KeyCounts;
 use crate::options::Options;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
@@ -25,6 +26,8 @@ const THREADS_MAX: usize = 4;
 /// What one thread has read.
 struct Loaded {
     slots: Vec<Slot>,
+    /// The number of user keys in each of them.
+    counts: Vec<u64>,
     deadlines: Vec<(u64, Box<[u8]>)>,
     keys: u64,
     data_bytes: u64,
@@ -62,14 +65,16 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
         count: parts.iter().map(|part| part.answers.count).sum(),
         bytes: parts.iter().map(|part| part.answers.bytes).sum(),
     };
-    let (mut slots, mut deadlines) = (Vec::new(), Vec::new());
+    let (mut slots, mut counts, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
     for part in parts {
         slots.extend(part.slots);
+        counts.extend(part.counts);
         deadlines.extend(part.deadlines);
     }
     let mut store = Store::new(disk, Slots::from_slots(slots), &saved, complete);
     store.deadlines = deadlines.into_iter().collect();
     store.answers = answers;
+    store.counts = KeyCounts::new(counts);
     Ok((store, saved))
 }
 
@@ -84,6 +89,7 @@ fn slot_ranges(count: usize) -> impl Iterator<Item = Range<u16>> {
 fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, EngineError> {
     let mut loaded = Loaded {
         slots: Vec::with_capacity(range.len()),
+        counts: vec![0; range.len()],
         deadlines: Vec::new(),
         keys: 0,
         data_bytes: 0,
@@ -106,6 +112,7 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
         let (meta, value) =
             split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
         loaded.keys += 1;
+        loaded.counts[usize::from(slot - first_slot)] += u64::from(meta.kind != Kind::Answer);
         loaded.data_bytes += (key.len() + value.len()) as u64;
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {

@@ -1,5 +1,4 @@
-//! The engine of the simulator, and the model that the real one is tested against:
-//! ordered maps under a lock, nothing on disk.
+//! The model that the real engine is tested against: ordered maps under a lock, nothing on disk.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,21 +6,22 @@ use std::io::Read;
 
 use bytes::Bytes;
 use kv_core::{
-    Kind, ListPage, ListQuery, Meta, Record, Recorded, Recording, Reply, SlotSet, StateMachine,
-    Table, Touched, hash_slot,
+    Effects, Kind, ListPage, ListQuery, Meta, Record, Recorded, Recording, Reply, SlotSet,
+    StateMachine, Table, Touched, hash_slot,
 };
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use stdx::{LogIndex, Term};
 
-use crate::appointment::Appointment;
+use crate::appointment::{Appointment, Waiting};
 use crate::cursor::{Position, hash_key, order_of, take_step};
-use crate::engine::{Bell, Engine, EngineStats, LockBell, SnapshotSource, Waiting};
+use crate::engine::{Engine, EngineStats};
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
+use crate::found::{Found, ScanPage};
 use crate::history::History;
 use crate::options::Options;
-use crate::snapshot::{self, Header, Writer};
-use crate::view::{Found, ReadView, ScanPage, Source};
+use crate::snapshot::{self, Header, SnapshotSource, Writer};
+use crate::view::{ReadView, Source};
 
 /// A storage engine without a disk.
 #[derive(Debug)]
@@ -29,7 +29,6 @@ pub struct MemoryEngine {
     state: RwLock<State>,
     changes: Mutex<Recording>,
     history: History,
-    lock_bell: Bell,
     /// Who waits for a halt, one at a time.
     halts: Appointment<snapshot::Buffered>,
     halt: Mutex<()>,
@@ -61,7 +60,6 @@ impl MemoryEngine {
             state: RwLock::default(),
             changes: Mutex::default(),
             history: History::new(Options::default().history_bytes_max, LogIndex::ZERO),
-            lock_bell: Bell::default(),
             halts: Appointment::default(),
             halt: Mutex::default(),
         }
@@ -107,8 +105,8 @@ impl Engine for MemoryEngine {
     ) -> Result<(), EngineError> {
         let mut changes = self.changes.lock();
         let changes = &mut *changes;
-        let mut state = self.state.write();
-        let state = &mut *state;
+        let mut guard = self.state.write();
+        let state = &mut *guard;
         if index <= state.applied {
             return Ok(());
         }
@@ -127,11 +125,8 @@ impl Engine for MemoryEngine {
         if let Some(halt) = state.machine.halt() {
             self.halts.come(halt, || state.snapshot());
         }
-        self.history.note(index, changes.take(), hides);
-        if changes.take_lost() {
-            self.history.begin_again(index);
-        }
-        self.lock_bell.ring(&changes.take_passed());
+        drop(guard);
+        self.history.publish(&changes.finish(index, hides));
         Ok(())
     }
 
@@ -179,7 +174,8 @@ impl Engine for MemoryEngine {
             machine: header.machine,
             records,
         };
-        self.history.begin_again(header.index);
+        drop(state);
+        self.history.publish(&Effects::reset(header.index));
         Ok((header.index, header.term))
     }
 
@@ -193,10 +189,6 @@ impl Engine for MemoryEngine {
 
     fn take_touched(&self) -> Touched {
         self.changes.lock().take_touched()
-    }
-
-    fn on_lock_passed(&self, tell: LockBell) {
-        self.lock_bell.set(tell);
     }
 
     fn next_deadline(&self) -> Option<u64> {
@@ -519,12 +511,8 @@ impl MemoryView<'_> {
             .collect())
     }
 
-    #[expect(
-        clippy::unnecessary_wraps,
-        reason = "the same signature as the other engine's"
-    )]
-    pub(crate) fn count_in_slot(&self, slot: u16) -> Result<u64, EngineError> {
-        Ok(self.slot(slot).count() as u64)
+    pub(crate) fn count_in_slot(&self, slot: u16) -> u64 {
+        self.slot(slot).count() as u64
     }
 
     fn slot(&self, slot: u16) -> impl Iterator<Item = &[u8]> {

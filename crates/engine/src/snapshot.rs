@@ -21,7 +21,6 @@ use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{Meta, StateMachine};
 use stdx::{LogIndex, Term};
 
-use crate::engine::SnapshotSource;
 use crate::error::EngineError;
 
 /// The version of the stream's format; version 1 is read, too.
@@ -37,6 +36,26 @@ const FRAME_BYTES: usize = 64 << 10;
 const FRAME_BYTES_MAX: usize = FRAME_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX + 1_024;
 /// The bytes before a frame's body.
 const FRAME_HEADER_BYTES: usize = 8;
+
+/// A snapshot being read: a stream of bytes with its own checksums, the same for every
+/// engine. It keeps disk space in use until it is dropped.
+pub trait SnapshotSource: Read + Send {
+    /// The last entry that the snapshot contains.
+    fn index(&self) -> LogIndex;
+
+    /// That entry's term.
+    fn term(&self) -> Term;
+
+    /// Appends the next bytes of the stream, so many unless it ends before.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
+        Read::take(self, bytes as u64).read_to_end(out)?;
+        Ok(())
+    }
+}
 
 /// What a snapshot is a snapshot of.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -21,8 +21,10 @@ use crate::emptying::Emptying;
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
 use crate::fresh::Fresh;
+use crate::key_counts::KeyCounts;
 use crate::key_index::KeyIndex;
 use crate::photo::Photo;
+use crate::prefetch::Prefetches;
 use crate::slots::{Located, Slots};
 
 /// Where to find an entry that changed: slot and hash, ten bytes without padding.
@@ -128,7 +130,11 @@ pub(crate) struct Store {
     /// For a snapshot that is being read.
     pub(crate) photo: Option<Box<Photo>>,
     pub(crate) emptying: Emptying,
+    pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
+    /// Whether a listing in the current entry had to scan for want of the index.
+    pub(crate) lacks_index: bool,
+    pub(crate) prefetches: Prefetches,
 }
 
 impl Store {
@@ -158,7 +164,10 @@ impl Store {
             checkpoint: Checkpoint::Idle,
             photo: None,
             emptying: Emptying::default(),
+            counts: KeyCounts::default(),
             index: KeyIndex::default(),
+            lacks_index: false,
+            prefetches: Prefetches::default(),
         }
     }
 
@@ -253,6 +262,7 @@ impl Store {
         assert_ne!(self.checkpoint, Checkpoint::Idle);
         assert!(self.images.is_empty());
         self.checkpoint = Checkpoint::Idle;
+        self.prefetches.invalidate();
     }
 
     /// Marks the entries among `changed` as changed in the present epoch: a checkpoint that
@@ -397,10 +407,8 @@ impl Store {
                 self.data_bytes = self.data_bytes + value.len() as u64 - old_len as u64;
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
-                match (old.kind == Kind::Answer, meta.kind == Kind::Answer) {
-                    (true, false) => self.index.insert(key.bytes),
-                    (false, true) => self.index.remove(key.bytes),
-                    _ => {}
+                if (old.kind == Kind::Answer) != (meta.kind == Kind::Answer) {
+                    self.record_key(key, meta.kind != Kind::Answer);
                 }
                 if old.expires_ms != meta.expires_ms {
                     self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
@@ -423,10 +431,17 @@ impl Store {
         }
     }
 
+    /// Records that a user key was created or deleted.
+    #[inline]
+    fn record_key(&mut self, key: Located<'_>, exists: bool) {
+        self.counts.record(key.slot, exists);
+        self.index.record(key.bytes, exists);
+    }
+
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
         self.emptying.forget(key.slot);
         if meta.kind != Kind::Answer {
-            self.index.insert(key.bytes);
+            self.record_key(key, true);
         }
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
@@ -475,6 +490,7 @@ impl Table for Store {
     }
 
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
+        self.lacks_index |= self.needs_index(query.slot()) && !self.index.is_built();
         self.page(query)
     }
 
@@ -490,14 +506,7 @@ impl Table for Store {
     }
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, EngineError> {
-        let mut count = 0;
-        for (first, last) in slots.ranges() {
-            self.for_each(first..last + 1, &mut |_| {
-                count += 1;
-                true
-            })?;
-        }
-        Ok(count)
+        Ok(slots.iter().map(|slot| self.counts.of_slot(slot)).sum())
     }
 
     /// Every answer has a deadline, so none has to be looked for on disk.
@@ -580,7 +589,9 @@ impl Table for Store {
                 self.images.entry(key.slot).or_default().push(removed);
             }
         }
-        self.index.remove(key.bytes);
+        if meta.kind != Kind::Answer {
+            self.record_key(key, false);
+        }
         self.keys -= 1;
         self.data_bytes -= (key.bytes.len() + value_len) as u64;
         self.answers.remove(meta, key.bytes.len() + value_len);
@@ -602,7 +613,7 @@ impl Table for Store {
         self.answers = Answers::default();
         self.fresh = Fresh::default();
         self.emptying = Emptying::default();
-        self.index.clear();
+        (self.counts, self.index) = Default::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;

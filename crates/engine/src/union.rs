@@ -9,9 +9,8 @@ use kv_core::layout::{split_value, take_record};
 use kv_core::{Meta, SlotSet, StateMachine, hash_slot};
 use stdx::{LogIndex, Term};
 
-use crate::engine::SnapshotSource;
 use crate::error::EngineError;
-use crate::snapshot::{Header, SnapshotReader, Writer, damaged};
+use crate::snapshot::{Header, SnapshotReader, SnapshotSource, Writer, damaged};
 
 /// The bytes that are made ready at once, about.
 const PIECE_BYTES: usize = 256 << 10;

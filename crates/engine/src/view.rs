@@ -1,45 +1,24 @@
 //! Reading: what a front door may ask while it holds a view.
 
-use std::borrow::Cow;
+use core::borrow::Borrow;
 
 use bytes::Bytes;
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::{
-    ClusterTime, Command, HeldLock, Kind, ListPage, ListQuery, Meta, Reply, ReplyError, SLOT_COUNT,
-    SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match, view,
+    Batch, ClusterTime, Command, HeldLock, ListPage, ListQuery, Meta, Reply, ReplyError,
+    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match,
+    view,
 };
 use stdx::LogIndex;
 
 use crate::cursor::Position;
+use crate::deferred::{DeferredReplies, MATCHING_MAX};
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
 use crate::fjall_view::FjallView;
+use crate::found::{Found, ScanPage};
 use crate::memory::MemoryView;
-
-/// A record found.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Found<'a> {
-    /// Version, type, deadline.
-    pub meta: Meta,
-    /// The value: borrowed from memory, or owned if it came from disk.
-    pub value: Cow<'a, [u8]>,
-}
-
-impl Found<'_> {
-    /// Whether it is a record that users see.
-    pub(crate) fn is_users(&self) -> bool {
-        self.meta.kind != Kind::Answer
-    }
-}
-
-/// One step of an iteration with an integer cursor.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ScanPage {
-    /// Where to go on; 0 when the iteration is complete.
-    pub cursor: u64,
-    /// The keys of this step; may be none before the end.
-    pub keys: Vec<Bytes>,
-}
+use crate::preparation::Preparation;
 
 /// A view of an engine that stays the same while it is held.
 #[derive(Debug)]
@@ -346,7 +325,8 @@ impl ReadView<'_> {
         Ok(Some(page))
     }
 
-    /// Up to `count_max` keys that pass the filter, in no particular order.
+    /// Up to `count_max` keys that pass the filter, in no particular order. This scans all keys
+    /// while writes wait; [`Self::answer_batch`] does not.
     ///
     /// # Errors
     ///
@@ -362,20 +342,51 @@ impl ReadView<'_> {
         delegate!(self, source => source.keys(count_max, filter))
     }
 
-    /// Builds a small part of the ordered key index if a listing needs it. Returns whether
-    /// [`Self::list`] is now as fast as it can be; until then, call again on a new view.
+    /// The work that the listings and `KEYS` within some commands need in order to hold their view
+    /// only briefly, if any. Without it they are correct, but may scan all keys under the view.
+    pub fn prepare<'c>(
+        &self,
+        commands: impl IntoIterator<Item = impl Borrow<Command<'c>>>,
+    ) -> Option<Preparation> {
+        let Source::Fjall(source) = &self.0 else {
+            return None;
+        };
+        let mut preparation = None;
+        for command in commands {
+            let mut add = |read: &Command<'_>| source.prepare(read, &mut preparation);
+            view::for_each_listing(command.borrow(), &mut add);
+        }
+        preparation
+    }
+
+    /// Answers a batch of read-only commands as of this view. `KEYS` is matched later, by
+    /// [`DeferredReplies::finish`], which needs no view. See also [`Self::prepare`].
     ///
     /// # Errors
     ///
     /// When the storage can't be read.
-    pub fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<bool, EngineError> {
-        match &self.0 {
-            Source::Memory(_) => Ok(true),
-            Source::Fjall(view) => view.prepare_listing(query),
+    pub fn answer_batch(&self, batch: &Batch) -> Result<DeferredReplies, EngineError> {
+        let mut replies = DeferredReplies::with_capacity(batch.len());
+        for (command, _) in batch.each() {
+            let mut has_pattern = false;
+            view::for_each_listing(&command, &mut |read| {
+                has_pattern |= matches!(read, Command::Keys { .. });
+            });
+            if has_pattern
+                && !self.is_restoring()
+                && let Source::Fjall(source) = &self.0
+                && let Some(keys) = source.key_snapshot()
+            {
+                replies.defer(self, &command, keys)?;
+            } else {
+                // `Tick` is the only one that has no answer in a view.
+                replies.push(self.answer(&command)?.unwrap_or(Reply::Ok));
+            }
         }
+        Ok(replies)
     }
 
-    /// The first records of a listing. See [`Self::prepare_listing`].
+    /// The first records of a listing. See [`Self::prepare`].
     ///
     /// # Errors
     ///
@@ -413,12 +424,9 @@ impl ReadView<'_> {
         if self.is_restoring() {
             return Ok(0);
         }
-        delegate!(self, source => source.count_in_slot(slot))
+        Ok(delegate!(self, source => source.count_in_slot(slot)))
     }
 }
-
-/// The most keys that a pattern returns from one group.
-const MATCHING_MAX: usize = 1 << 24;
 
 impl View for ReadView<'_> {
     type Error = EngineError;
@@ -430,6 +438,13 @@ impl View for ReadView<'_> {
     fn applied(&self) -> Option<u64> {
         let is_applying = matches!(&self.0, Source::Fjall(view) if view.is_applying());
         (!is_applying).then(|| self.applied().get())
+    }
+
+    fn key_set_stamp(&self) -> Option<[u64; 2]> {
+        Some(match &self.0 {
+            Source::Memory(view) => [0, view.applied().get()],
+            Source::Fjall(view) => view.key_set_stamp(),
+        })
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
+use stdx::LogIndex;
 
+use crate::effects::{Effect, Effects};
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
 use crate::slot::{SLOT_COUNT, hash_slot};
@@ -66,6 +68,8 @@ pub struct Recording {
     touched: Option<Box<Touched>>,
     /// Locks that went to somebody who waited.
     passed: Vec<Passed>,
+    /// The changes of the served slots in this entry.
+    slot_changes: Vec<(SlotSet, Option<Change<'static>>)>,
     /// The slots whose changes are told; `None`: all.
     served: Option<Box<SlotSet>>,
     /// Keys that expired while their slots were served by nobody, and their versions: whoever gets the slots tells it.
@@ -141,8 +145,43 @@ impl Recording {
         self.changes.extend_from_slice(value);
     }
 
+    fn emit(&mut self, effect: Effect<'_>) {
+        match effect {
+            Effect::Changed(change) => self.push(change),
+            Effect::LockGranted(grant) => self.passed.push(grant.clone()),
+            Effect::SlotsServed { slots, cause } => {
+                if let Some(change) = cause {
+                    self.push(change);
+                }
+                self.serve(slots);
+                let cause = match cause {
+                    Some(Change::Left { shift }) => Some(Change::Left { shift }),
+                    Some(Change::Came { shift }) => Some(Change::Came { shift }),
+                    _ => None,
+                };
+                self.slot_changes.push((slots.clone(), cause));
+            }
+            Effect::Reset => self.is_lost = true,
+        }
+    }
+
+    /// Ends an entry and returns its effects. `restoring` tells whether a backup was being restored
+    /// before and after it: a restore shows no changes, and ends with [`Effect::Reset`].
+    pub fn finish(&mut self, index: LogIndex, restoring: (bool, bool)) -> Effects {
+        let served = core::mem::take(&mut self.slot_changes);
+        let changes = Some(self.take()).filter(|_| restoring == (false, false));
+        Effects {
+            index,
+            changes: changes.unwrap_or_default(),
+            grants: self.take_passed(),
+            served,
+            is_reset: self.take_lost() || restoring == (true, false),
+        }
+    }
+
     /// What was added since the last call, for [`Change::all`].
     pub fn take(&mut self) -> Bytes {
+        self.slot_changes.clear();
         self.changes.split().freeze()
     }
 
@@ -429,15 +468,16 @@ impl<T: Table> Table for Recorded<'_, T> {
             })
     }
 
-    fn lock_passed(&mut self, passed: Passed) {
-        self.changes.passed.push(passed);
+    fn emit(&mut self, effect: Effect<'_>) {
+        self.changes.emit(effect);
+        self.table.emit(effect);
     }
 
-    fn serves(&mut self, slots: &SlotSet, change: Option<Change<'_>>) {
-        if let Some(change) = change {
-            self.changes.push(change);
-        }
-        self.changes.serve(slots);
-        self.table.serves(slots, change);
+    fn lock_passed(&mut self, passed: Passed) {
+        self.emit(Effect::LockGranted(&passed));
+    }
+
+    fn serves(&mut self, slots: &SlotSet, cause: Option<Change<'_>>) {
+        self.emit(Effect::SlotsServed { slots, cause });
     }
 }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use stdx::{ByteSize, LogIndex};
 
+use crate::effects::Effects;
 use crate::planted::{Planted, planted};
 
 /// What one entry changed.
@@ -75,6 +76,15 @@ impl History {
     /// Plants a bug.
     pub const fn plant(&mut self, planted: Planted) {
         self.planted = planted;
+    }
+
+    /// Retains the changes of an entry.
+    pub fn record(&mut self, effects: &Effects) {
+        if effects.is_reset {
+            self.begin_again(effects.index);
+        } else {
+            self.push(effects.index, effects.changes.clone());
+        }
     }
 
     /// Notes what an entry did, given whether a backup was being restored before and after it. Nobody

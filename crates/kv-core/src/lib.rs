@@ -14,6 +14,7 @@
 //! | [`machine`] | their semantics |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
+//! | [`effects`] | what waiting clients are notified of |
 //! | [`codec`], [`batch`] | encoding |
 //! | [`table`], [`layout`] | the storage interface and the record layout |
 //! | [`slot`], [`shards`] | hash slots, migration and two-phase commit |
@@ -39,6 +40,7 @@ pub mod batch;
 mod changes;
 pub mod codec;
 pub mod command;
+pub mod effects;
 mod extended;
 pub mod glob;
 mod history;
@@ -72,10 +74,11 @@ pub use codec::{DecodeError, encode_put};
 pub use command::{
     AppendReturning, Changes, Command, Condition, Deadline, ExpireCondition, Expiry, Put, Returning,
 };
+pub use effects::{Effect, Effects};
 pub use extended::Extended;
 pub use glob::glob_match;
 pub use history::{History, HistoryGone, Piece, Revision};
-pub use listing::{ListItem, ListPage, ListQuery};
+pub use listing::{KeyPattern, ListItem, ListPage, ListQuery};
 pub use lock::{Claimant, Fence, Fenced, HeldLock, LockCommand, Passed, Turn};
 pub use machine::{ApplyError, StateMachine};
 pub use map_table::MapTable;

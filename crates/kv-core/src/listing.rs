@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::glob::glob_match;
 use crate::limits::{LIST_BYTES_AIM, LIST_ITEMS_MAX};
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
@@ -45,6 +46,38 @@ impl<'a> ListQuery<'a> {
     #[must_use]
     pub fn wants(&self, key: &[u8]) -> bool {
         key.starts_with(self.prefix) && self.after.is_none_or(|after| key > after)
+    }
+}
+
+/// The keys that `KEYS` returns: those that match a glob pattern, outside some slots.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct KeyPattern {
+    pattern: Box<[u8]>,
+    excluded: Option<SlotSet>,
+}
+
+impl KeyPattern {
+    /// See [`glob_match`] for the syntax.
+    #[must_use]
+    pub fn new(pattern: &[u8], excluded: Option<&SlotSet>) -> Self {
+        Self {
+            pattern: pattern.into(),
+            excluded: excluded.filter(|it| !it.is_empty()).cloned(),
+        }
+    }
+
+    /// A prefix of every matching key.
+    #[must_use]
+    pub fn prefix(&self) -> &[u8] {
+        let mut literals = self.pattern.split(|byte| b"*?[\\".contains(byte));
+        literals.next().unwrap_or_default()
+    }
+
+    /// Whether a key matches.
+    #[must_use]
+    pub fn matches(&self, key: &[u8]) -> bool {
+        let excluded = self.excluded.as_ref();
+        glob_match(&self.pattern, key) && excluded.is_none_or(|it| !it.contains(hash_slot(key)))
     }
 }
 
@@ -98,18 +131,19 @@ impl ListPage {
         excluded: &SlotSet,
         mut fetch: impl FnMut(&ListQuery<'_>) -> Result<Self, E>,
     ) -> Result<Self, E> {
-        if excluded.is_empty() {
+        if excluded.is_empty() || query.slot().is_some_and(|slot| !excluded.contains(slot)) {
             return fetch(query);
         }
+        let mut limit = query.limit.max(1);
         let mut items = Vec::new();
         let mut after = query.after.map(Bytes::copy_from_slice);
         loop {
-            // Each fetch scans the table, so few large pages are cheaper than many small ones.
             let page = fetch(&ListQuery {
                 after: after.as_deref(),
-                limit: query.limit.max(LIST_ITEMS_MAX),
+                limit,
                 ..*query
             })?;
+            limit = limit.max(limit.saturating_mul(2).min(LIST_ITEMS_MAX));
             after = page.items.last().map(|item| item.key.clone());
             let wanted = |item: &ListItem| !excluded.contains(hash_slot(&item.key));
             items.extend(page.items.into_iter().filter(wanted));

@@ -30,6 +30,7 @@ use self::shards::Shards;
 use crate::batch::{Rules, take_payload_header};
 use crate::codec::{DecodeError, put_number, take_i64, take_number, take_u8};
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::lock::{HeldLock, Locks, Turn};
 use crate::planted::Planted;
 use crate::reply::Reply;
@@ -276,7 +277,7 @@ impl StateMachine {
         let now_ms = self.time.now_ms();
         while self.locks.next_end().is_some_and(|end| end <= now_ms) {
             if let Some(passed) = Arc::make_mut(&mut self.locks).end_first(now_ms) {
-                table.lock_passed(passed);
+                table.emit(Effect::LockGranted(&passed));
             }
         }
         let versions = &mut self.versions;

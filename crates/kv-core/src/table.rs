@@ -5,6 +5,7 @@
 //! calls that first for every entry, so commands never see one.
 
 use crate::changes::Change;
+use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
 use crate::slot::hash_slot;
@@ -151,14 +152,26 @@ pub trait Table {
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, Self::Error>;
 
-    /// A lock went to somebody who waited for it. That is no matter of storage; but who stands between
-    /// the state machine and its table may want to know.
+    /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
+    /// collects it, and a table that wraps another must forward it.
+    #[expect(deprecated, reason = "older tables implement these instead")]
+    fn emit(&mut self, effect: Effect<'_>) {
+        match effect {
+            Effect::LockGranted(grant) => self.lock_passed(grant.clone()),
+            Effect::SlotsServed { slots, cause } => self.serves(slots, cause),
+            Effect::Changed(_) | Effect::Reset => {}
+        }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `emit` with `Effect::LockGranted`")]
     fn lock_passed(&mut self, passed: Passed) {
         drop(passed);
     }
 
-    /// From now on the group serves these slots, because some left it or came. That is no matter of storage, either.
+    #[doc(hidden)]
+    #[deprecated(note = "use `emit` with `Effect::SlotsServed`")]
     fn serves(&mut self, slots: &SlotSet, change: Option<Change<'_>>) {
-        let _of_no_matter = (slots, change);
+        let _unused = (slots, change);
     }
 }

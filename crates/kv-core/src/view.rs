@@ -11,18 +11,18 @@
 //! | an existing key | its version, which never repeats |
 //! | a missing key | its slot's version floor, which rises if the key is created and deleted |
 //! | a listing | the keys and versions of the page, and all version floors |
-//! | a count or a pattern | the applied index |
+//! | a count or a pattern | every creation and deletion of a key ([`View::key_set_stamp`]) |
 //! | anything, under the reader's own locks | when those locks were taken |
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::Command;
-use crate::glob::glob_match;
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::listing::{ListItem, ListPage, ListQuery};
+use crate::listing::{KeyPattern, ListItem, ListPage, ListQuery};
 use crate::machine::StateMachine;
 use crate::reply::{Reply, ReplyError, Seen, TransactionReply};
+use crate::shards::PartStep;
 use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::transaction::{Operand, Transaction};
@@ -47,8 +47,8 @@ pub struct ShardRead<'a> {
 
 /// A replica's applied state, which does not change while the view is borrowed.
 ///
-/// Every method but [`Self::machine`] and [`Self::applied`] fails when storage cannot be read, and
-/// ignores records that are not user keys.
+/// The methods that return a `Result` fail when storage cannot be read, and ignore records that are
+/// not user keys.
 #[expect(clippy::missing_errors_doc, reason = "stated once for the trait")]
 pub trait View {
     /// Why storage could not be read.
@@ -71,6 +71,17 @@ pub trait View {
 
     /// The keys that pass a filter, in any order.
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Self::Error>;
+
+    /// The keys that match a pattern, in any order.
+    fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, Self::Error> {
+        self.matching(&|key| pattern.matches(key))
+    }
+
+    /// A stamp that two views of a group share only if no key was created or deleted between them;
+    /// `None` if this view cannot tell. The default also changes with every other write.
+    fn key_set_stamp(&self) -> Option<[u64; 2]> {
+        self.applied().map(|applied| [0, applied])
+    }
 }
 
 /// Answers a command for which [`Command::is_read_only`] holds, except `Scan`; `None` for others.
@@ -166,11 +177,7 @@ fn read<V: View>(
             Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
         }
         Command::Keys { pattern } => {
-            let foreign = foreign.filter(|it| !it.is_empty());
-            let keys = view.matching(&|key| {
-                (*pattern == b"*" || glob_match(pattern, key))
-                    && foreign.is_none_or(|it| !it.contains(hash_slot(key)))
-            })?;
+            let keys = view.matching_pattern(KeyPattern::new(pattern, foreign))?;
             Reply::Listing(Box::new(ListPage {
                 items: keys.into_iter().map(key_only).collect(),
                 more: false,
@@ -179,6 +186,44 @@ fn read<V: View>(
         }
         _ => Reply::Ok,
     })
+}
+
+/// Visits the `List` and `Keys` commands within a command, in both branches of a transaction.
+pub fn for_each_listing<'a>(command: &Command<'a>, visit: &mut dyn FnMut(&Command<'a>)) {
+    let mut descend = |inner: &Command<'a>| for_each_listing(inner, visit);
+    match command {
+        Command::Read(read) => read.reads.iter().for_each(descend),
+        Command::Transaction(transaction) => transaction.commands().for_each(descend),
+        Command::Once(once) => descend(&once.command),
+        Command::Fenced(fenced) => descend(&fenced.command),
+        Command::Part(step) => {
+            if let PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } = &step.step {
+                part.commands().for_each(descend);
+            }
+        }
+        Command::List(_) | Command::Keys { .. } => visit(command),
+        _ => {}
+    }
+}
+
+/// The replies to `Keys` within a reply of [`answer`], in the order of its calls of
+/// [`View::matching_pattern`].
+pub fn replies_to_keys<'r>(command: &Command<'_>, reply: &'r mut Reply) -> Vec<&'r mut Reply> {
+    let (reads, replies) = match (command, reply) {
+        (Command::Keys { .. }, reply @ Reply::Listing(_)) => return vec![reply],
+        // After the applied index and the stamp.
+        (Command::Read(read), Reply::Transaction(done)) => {
+            (&read.reads[..], &mut done.replies[2..])
+        }
+        (Command::Transaction(transaction), Reply::Transaction(done)) => {
+            (transaction.branch(done.succeeded), &mut done.replies[..])
+        }
+        _ => return Vec::new(),
+    };
+    let pairs = reads.iter().zip(replies);
+    pairs
+        .flat_map(|(read, reply)| replies_to_keys(read, reply))
+        .collect()
 }
 
 /// A listing item that has only a key.
@@ -262,8 +307,8 @@ fn add_to_stamp<V: View>(
             };
             [u64::from(page.more), floors]
         }
-        _ => match view.applied() {
-            Some(applied) => [0, applied],
+        _ => match view.key_set_stamp() {
+            Some(numbers) => numbers,
             None => return Ok(false),
         },
     };

@@ -112,7 +112,7 @@ impl pb::kv_server::Kv for KvService {
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
                 guard::allow_read(&self.handle, scope)?;
                 let prepared = self.handle.database().prepare_listing(&query(&body)).await;
-                prepared.map_err(|error| status::of_engine(&error))?;
+                let _prepared = prepared.map_err(|error| status::of_engine(&error))?;
                 let read = |view: &ReadView<'_>| list(view, &body);
                 if let Some(found) = self.read(freshness, scope, read).await? {
                     return Ok(found);

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use kv_core::{Claimant, Fence};
 use kv_node::node::Handle;
+use kv_node::node::push::{PushLimits, PushQueue};
 use kv_proto::lock::v1 as pb;
 use kv_proto::reason::failed;
 use pb::release_request::Who;
@@ -41,8 +42,9 @@ impl pb::lock_server::Lock for LockService {
             let check = || allow_lock(&self.handle, "kontiki.lock", &body.name);
             check()?;
             let claim = (&body.name[..], &body.owner[..]);
+            let pushes = PushQueue::new(PushLimits::CALL);
             let acquired = tokio::select! {
-                acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, check) => acquired?,
+                acquired = self.handle.database().acquire_lock_while(claim, ttl, wait, pushes, check) => acquired?,
                 _ = closing.wait_for(|closing| *closing) => return Err(failed(
                     Code::Unavailable,
                     "the node is shutting down: ask another one, which keeps the place in the queue",

@@ -14,6 +14,7 @@ mod lock;
 mod mixed;
 mod once;
 mod pass;
+mod push;
 mod redirect;
 pub(super) mod slots;
 mod traffic;
@@ -103,6 +104,7 @@ pub(super) struct Connection {
     stream: Stream,
     /// What the client takes up here, if there is a limit.
     held: Option<Held>,
+    pushes: Option<Arc<kv_node::node::push::PushQueue>>,
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
@@ -141,6 +143,7 @@ impl Connection {
             thread,
             stream,
             held,
+            pushes: None,
             protocol: Protocol::default(),
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),

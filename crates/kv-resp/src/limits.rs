@@ -3,6 +3,7 @@
 use core::time::Duration;
 
 use kv_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
+use kv_node::node::push::PushLimits;
 use resp::Limits;
 
 /// Bytes that one read asks for at least.
@@ -54,6 +55,12 @@ pub(super) const VALUE_BYTES_BEHIND_WRITES_MAX: usize = 16 << 20;
 /// Keys that a client watches for its next transaction, and bytes of their names.
 pub(super) const WATCHED_KEYS_MAX: usize = 1_024;
 pub(super) const WATCHED_BYTES_MAX: usize = 1 << 20;
+
+/// Effects that wait for one connection, such as lock grants.
+pub(crate) const PUSH_QUEUE: PushLimits = PushLimits {
+    pushes_max: 1_024,
+    bytes_max: 1 << 20,
+};
 
 /// Connections that wait to be taken by their thread.
 pub(super) const HANDOFF_MAX: usize = 1_024;

@@ -1,9 +1,14 @@
 //! Listings through the key index equal those of the model, also when keys come and go while the
 //! index is built, and when most records are only on disk.
 
+use std::path::Path;
+
 use bytes::BytesMut;
-use engine::{Engine, FjallEngine, MemoryEngine, Options};
-use kv_core::{Batch, Command, ListQuery, Put, RequestName, begin_payload};
+use engine::{Engine, FjallEngine, MemoryEngine, Options, Preparation};
+use kv_core::{
+    Batch, Command, ListQuery, Put, Reply, RequestName, ShardRead, SlotSet, Transaction, View,
+    begin_payload, hash_slot,
+};
 use stdx::{ByteSize, Prng, Term};
 
 use crate::workload::temporary;
@@ -46,28 +51,68 @@ fn churn(prng: &mut Prng) -> Batch {
     batch
 }
 
+const SMALL: ByteSize = ByteSize::bytes(100_000);
+
+/// An engine with [`KEYS`] checkpointed keys, and its model.
+fn loaded(dir: &Path, memory_bytes_max: ByteSize) -> (FjallEngine, MemoryEngine) {
+    let options = Options {
+        memory_bytes_max,
+        ..Options::default()
+    };
+    let real = FjallEngine::open(dir, options).unwrap();
+    let model = MemoryEngine::new();
+    let mut batch = Batch::new();
+    (0..KEYS).for_each(|number| batch.put(&key(number), b"old"));
+    apply([&real, &model], &batch);
+    real.checkpoint().unwrap();
+    (real, model)
+}
+
+fn prepared(engine: &FjallEngine, command: &Command<'_>) -> Option<Preparation> {
+    let mut preparation = engine.view().prepare([command])?;
+    while !preparation.step().unwrap() {}
+    Some(preparation)
+}
+
+fn batch_of(command: &Command<'_>) -> Batch {
+    let mut batch = Batch::new();
+    batch.push(command);
+    batch
+}
+
+/// Sorts the listings within a reply, and removes what differs between engines.
+fn normalize(reply: &mut Reply) {
+    match reply {
+        Reply::Listing(page) => page.items.sort_by(|one, other| one.key.cmp(&other.key)),
+        Reply::Transaction(done) => {
+            if let [Reply::Version(_), stamp, ..] = &mut done.replies[..] {
+                *stamp = Reply::Nil;
+            }
+            done.replies.iter_mut().for_each(normalize);
+        }
+        _ => {}
+    }
+}
+
 #[test]
 fn the_index_gives_the_pages_of_a_scan() {
-    for memory in [ByteSize::mib(64), ByteSize::bytes(100_000)] {
+    for memory in [ByteSize::mib(64), SMALL] {
         let (dir, mut prng) = (temporary(), Prng::from_seed(memory.get()));
-        let options = Options {
-            memory_bytes_max: memory,
-            ..Options::default()
-        };
-        let real = FjallEngine::open(dir.path(), options).unwrap();
-        let model = MemoryEngine::new();
-        let mut batch = Batch::new();
-        (0..KEYS).for_each(|number| batch.put(&key(number), b"old"));
-        apply([&real, &model], &batch);
-        real.checkpoint().unwrap();
+        let (real, model) = loaded(dir.path(), memory);
+        // Tombstones in memory hide keys on disk.
+        apply([&real, &model], &churn(&mut prng));
         let all = ListQuery::new(b"", None, usize::MAX);
+        let mut preparation = real.view().prepare([Command::List(all)]).unwrap();
         let mut steps = 1;
-        while !real.view().prepare_listing(&all).unwrap() {
+        while !preparation.step().unwrap() {
             apply([&real, &model], &churn(&mut prng));
             steps += 1;
+            if steps % 5 == 0 {
+                real.checkpoint().unwrap();
+            }
         }
         assert!(steps >= 10, "{steps} steps");
-        assert_eq!(real.stats().evictions > 0, memory.get() < 1 << 20);
+        assert_eq!(real.stats().evictions > 0, memory == SMALL);
         for _ in 0..10 {
             apply([&real, &model], &churn(&mut prng));
             let after = key(prng.below(2 * KEYS));
@@ -84,4 +129,106 @@ fn the_index_gives_the_pages_of_a_scan() {
             model.view().list(&all).unwrap()
         );
     }
+}
+
+#[test]
+fn a_prepared_page_reads_no_disk_under_its_view_and_is_never_stale() {
+    let dir = temporary();
+    let (real, model) = loaded(dir.path(), ByteSize::bytes(1));
+    let query = ListQuery::new(b"key:5", None, 100);
+    let reads = real.stats().disk_reads;
+    let _preparation = prepared(&real, &Command::List(query)).unwrap();
+    assert_eq!(real.stats().disk_reads, reads + 100);
+    let expected = model.view().list(&query).unwrap();
+    assert_eq!(real.view().list(&query).unwrap(), expected);
+    assert_eq!(real.stats().disk_reads, reads + 100);
+
+    let overwrite = Command::Put(Put::new(b"key:5", b"new"));
+    apply([&real, &model], &batch_of(&overwrite));
+    let expected = model.view().list(&query).unwrap();
+    assert_eq!(real.view().list(&query).unwrap(), expected);
+    real.checkpoint().unwrap();
+    assert_eq!(real.stats().resident_keys, 0);
+    assert_eq!(real.view().list(&query).unwrap(), expected);
+}
+
+#[test]
+fn keys_are_matched_as_of_the_view_while_entries_are_applied() {
+    let keys = |pattern| Command::Keys { pattern };
+    let reads = vec![keys(b"key:1?"), Command::Count, keys(br"\key:[23]*7")];
+    let commands = [
+        keys(b"*"),
+        Command::Get { key: b"named" },
+        Command::Transaction(Box::new(Transaction {
+            then: reads.clone(),
+            otherwise: vec![keys(b"none")],
+            ..Transaction::default()
+        })),
+        Command::Read(Box::new(ShardRead {
+            slots: (0..5_000).collect(),
+            reads,
+            ..ShardRead::default()
+        })),
+    ];
+    let mut batch = Batch::new();
+    commands.iter().for_each(|command| batch.push(command));
+    for memory in [ByteSize::mib(64), SMALL] {
+        let (dir, mut prng) = (temporary(), Prng::from_seed(memory.get()));
+        let (real, model) = loaded(dir.path(), memory);
+        assert!(prepared(&real, &commands[3]).is_some());
+        apply([&real, &model], &churn(&mut prng));
+        let deferred = [&real as &dyn Engine, &model].map(|it| it.view().answer_batch(&batch));
+        let deferred = deferred.map(Result::unwrap);
+        assert!(!deferred[0].is_finished() && deferred[1].is_finished());
+        apply([&real, &model], &churn(&mut prng));
+        apply([&real, &model], &batch_of(&Command::Clear));
+        let [found, expected] = deferred.map(|it| {
+            let mut replies = it.finish().unwrap();
+            replies.iter_mut().for_each(normalize);
+            replies
+        });
+        assert!(matches!(&found[0], Reply::Listing(page) if page.items.len() > 11_000));
+        assert!(found == expected);
+    }
+}
+
+#[test]
+fn a_listing_in_an_entry_starts_the_build() {
+    let dir = temporary();
+    let (real, model) = loaded(dir.path(), ByteSize::mib(64));
+    let list = Command::List(ListQuery::new(b"key:", None, 3));
+    let mut payload = BytesMut::new();
+    begin_payload(&mut payload, 1);
+    list.encode(&mut payload);
+    let [found, expected] = [&real as &dyn Engine, &model].map(|engine| {
+        let (index, mut replies) = (engine.applied().next(), Vec::new());
+        let applied = engine.apply(index, Term::new(1), &payload, Some(&mut replies));
+        applied.map(|()| replies).unwrap()
+    });
+    assert_eq!(found, expected);
+    testkit::eventually("the index", || real.view().prepare([&list]).is_none());
+}
+
+#[test]
+fn counts_and_the_stamp_follow_creations_and_deletions_only() {
+    let (dir, mut prng) = (temporary(), Prng::from_seed(5));
+    let (real, model) = loaded(dir.path(), SMALL);
+    let stamp = real.view().key_set_stamp();
+    let overwrite = Command::Put(Put::new(b"key:5", b"new"));
+    apply([&real, &model], &batch_of(&overwrite));
+    assert_eq!(real.view().key_set_stamp(), stamp);
+    let mut recreate = batch_of(&Command::GetDelete { key: b"key:5" });
+    recreate.push(&overwrite);
+    apply([&real, &model], &recreate);
+    assert_ne!(real.view().key_set_stamp(), stamp);
+
+    apply([&real, &model], &churn(&mut prng));
+    let excluded: SlotSet = (0..9_000).chain([hash_slot(b"named")]).collect();
+    let expected = model.view().count_outside(&excluded).unwrap();
+    assert_eq!(real.view().count_outside(&excluded).unwrap(), expected);
+    real.checkpoint().unwrap();
+    drop(real);
+    let reopened = FjallEngine::open(dir.path(), Options::default()).unwrap();
+    assert_eq!(reopened.view().count_outside(&excluded).unwrap(), expected);
+    assert_ne!(reopened.view().key_set_stamp(), stamp);
 }

@@ -8,6 +8,7 @@ mod answers;
 mod compaction;
 mod crash;
 mod damage;
+mod effects;
 mod full;
 mod halt;
 mod listing;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::execution::{Execution, integer};
+use crate::effects::Effect;
 use crate::lock::{Fenced, LockCommand, Turn};
 use crate::reply::Reply;
 use crate::table::Table;
@@ -29,7 +30,7 @@ impl<T: Table> Execution<'_, T> {
             LockCommand::Release { name, who } => {
                 let (was_held, passed) = locks.release(now_ms, name, who);
                 if let Some(passed) = passed {
-                    self.table.lock_passed(passed);
+                    self.table.emit(Effect::LockGranted(&passed));
                 }
                 Reply::Integer(i64::from(was_held))
             }

@@ -18,6 +18,7 @@ use crate::codec::{
     take_u8,
 };
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
@@ -447,7 +448,10 @@ impl StateMachine {
                 // It is new, or they never left.
                 _ => None,
             };
-            table.serves(after, change);
+            table.emit(Effect::SlotsServed {
+                slots: after,
+                cause: change,
+            });
         }
         Ok(reply)
     }

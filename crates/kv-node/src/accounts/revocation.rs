@@ -1,16 +1,18 @@
 //! Lock waits that end when the waiting user loses its permission.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use kv_core::Claimant;
 
 use crate::api::database::Database;
 use crate::node::locks::LockError;
+use crate::node::push::PushQueue;
 
 impl Database {
     /// Like [`Self::acquire_lock`], but runs `check` whenever the users change, and once more when
     /// the lock is granted. If that fails, the owner leaves the queue or releases the lock, and the
-    /// check's error is returned.
+    /// check's error is returned. The grant arrives through `pushes`, the client's queue.
     ///
     /// # Errors
     ///
@@ -20,6 +22,7 @@ impl Database {
         (name, owner): (&[u8], &[u8]),
         ttl: Duration,
         wait: Duration,
+        pushes: Arc<PushQueue>,
         check: impl Fn() -> Result<(), E>,
     ) -> Result<Result<Option<u64>, LockError>, E> {
         let permissions = &self.home.node().permissions;
@@ -34,7 +37,7 @@ impl Database {
             }
         };
         let refusal = tokio::select! {
-            acquired = self.acquire_lock(name, owner, ttl, wait) => {
+            acquired = self.acquire_lock_with((name, owner), ttl, wait, pushes) => {
                 // Users and locks share a log, so a revocation that precedes the grant is applied.
                 permissions.applied(self.view().system());
                 match check() {

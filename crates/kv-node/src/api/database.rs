@@ -1,12 +1,13 @@
 //! Reads, writes, locks and watches, wherever the keys are.
 
+use core::pin::Pin;
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 
 use bytes::Bytes;
-use engine::{EngineError, ReadView};
+use engine::{EngineError, Preparation, ReadView};
 use kv_core::timekeeper::ASTRAY_MS;
-use kv_core::{Batch, ListQuery, Reply};
+use kv_core::{Batch, Command, ListQuery, Reply};
 use stdx::{GroupId, LogIndex};
 
 use crate::clock;
@@ -23,6 +24,8 @@ use crate::trace::Record;
 
 /// How long the reply to an idempotent write is kept for retries.
 pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
+
+type Routed<'a> = Pin<Box<dyn Future<Output = Result<Vec<Reply>, ExecuteError>> + Send + 'a>>;
 
 /// The data API of a node. It routes each request to the groups that own its keys.
 #[derive(Clone, Debug)]
@@ -53,7 +56,7 @@ impl Database {
         order: Order,
     ) -> Result<Vec<Reply>, ExecuteError> {
         if self.is_sharded() {
-            return Box::pin(self.home.execute_anywhere(batch, order)).await;
+            return self.route(batch, order).await;
         }
         // Only a leader with a lease knows for certain that the cluster is not sharded.
         let kept = self.try_read().is_none().then(|| batch.clone());
@@ -64,7 +67,7 @@ impl Database {
                 .await
                 .map_err(execute_error)?
         {
-            return Box::pin(self.home.execute_anywhere(batch, order)).await;
+            return self.route(batch, order).await;
         }
         let replies = self.home.execute_in_group(batch).await?;
         match kept {
@@ -73,6 +76,12 @@ impl Database {
             }
             _ => Ok(replies),
         }
+    }
+
+    /// Type-erased: proving that the router's nested futures are `Send` would otherwise exceed the
+    /// compiler's recursion limit in every frontend.
+    fn route(&self, batch: Batch, order: Order) -> Routed<'_> {
+        Box::pin(self.home.execute_anywhere(batch, order))
     }
 
     /// Whether reads may go into the log. Not where people read it: it would be full of them.
@@ -206,13 +215,42 @@ impl Database {
         self.home.view()
     }
 
-    /// Builds the key index if a listing needs it, without blocking writes.
+    /// Lets a listing hold its view only briefly: builds the key index, and reads evicted records.
+    /// Keep the result until the listing is done.
     ///
     /// # Errors
     ///
     /// When the storage cannot be read.
-    pub async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
-        self.home.prepare_listing(query).await
+    pub async fn prepare_listing(
+        &self,
+        query: &ListQuery<'_>,
+    ) -> Result<Option<Preparation>, EngineError> {
+        let needed = self.view().prepare([Command::List(*query)]);
+        self.home.run_preparation(needed).await
+    }
+
+    /// Answers read-only commands from one instant of the home group's applied state: linearizable
+    /// after [`Self::read_barrier`]. Listings and `KEYS` do not block writes, as they may in a view.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub async fn answer_applied(&self, batch: &Batch) -> Result<Vec<Reply>, EngineError> {
+        let _prepared = self
+            .home
+            .run_preparation(self.home.preparation(batch))
+            .await?;
+        let replies = self.view().answer_batch(batch)?;
+        self.home.finish(replies).await
+    }
+
+    /// Runs a read whose reply may have millions of keys on a blocking thread, so that merging,
+    /// filtering and encoding it stalls no other connection. Dropping the future cancels the read.
+    pub async fn run_bulk_read<T: Send + 'static>(
+        &self,
+        read: impl Future<Output = T> + Send + 'static,
+    ) -> T {
+        self.home.run_bulk_read(read).await
     }
 
     /// Runs a batch in one group, without routing.

@@ -83,7 +83,7 @@ impl Monitor {
                 ..*shared.node.disk.lock()
             },
             data: DataStatus::of(&stats),
-            watches: shared.watches.count() as u64,
+            watches: shared.waiters.watch_count() as u64,
             uptime: clock::now().since(shared.node.started),
             has_lease: shared.published.has_lease(),
             lease_policy: snapshot.membership.lease,

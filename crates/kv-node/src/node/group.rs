@@ -227,7 +227,6 @@ pub(crate) fn apply(group: &mut Group, committed: Committed) -> Result<(), Engin
     replica
         .applied_bytes
         .store(group.applied_bytes(), Ordering::Relaxed);
-    replica.watches.wake();
     group.host.tell_system();
     let metrics = &replica.node.metrics;
     metrics.applied.increment(count as u64);

@@ -5,10 +5,10 @@ use core::sync::atomic::Ordering;
 use core::time::Duration;
 use std::sync::Arc;
 
-use engine::{EngineError, ReadView};
+use engine::ReadView;
 use group_core::{Leadership, Outcome};
 use kv_core::limits::BATCH_BYTES_MAX;
-use kv_core::{Batch, ListQuery, Reply};
+use kv_core::{Batch, Reply};
 use raft::MembershipChange;
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
@@ -115,6 +115,10 @@ impl ReplicaHandle {
         loop {
             let refused;
             if replica.published.is_leading() {
+                let _prepared = match self.preparation(batch) {
+                    None => None,
+                    needed => Box::pin(self.prepare_entry(needed)).await,
+                };
                 match self.execute_here(mem::take(batch)).await {
                     Ok(outcome) => return outcome,
                     Err((error, unused)) => {
@@ -295,15 +299,6 @@ impl ReplicaHandle {
     /// What is applied here: linearizable right after [`Self::read_barrier`], else maybe old.
     pub(crate) fn view(&self) -> ReadView<'_> {
         self.replica.engine.view()
-    }
-
-    /// Builds the key index if a listing needs it. Writes continue between its steps, and a
-    /// cancelled call keeps its progress.
-    pub(crate) async fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<(), EngineError> {
-        while !self.view().prepare_listing(query)? {
-            tokio::task::yield_now().await;
-        }
-        Ok(())
     }
 
     /// Who leads, and the address of its gRPC door, as far as known.

@@ -105,7 +105,7 @@ impl ReplicaHandle {
             .control(Control::Leaving(group, Step::Forget(answer)));
         let replica = shared.node.replicas.remove(group);
         if let Some(replica) = &replica {
-            replica.watches.end();
+            replica.waiters.close();
         }
         if is_forgotten.await.is_err() {
             return;

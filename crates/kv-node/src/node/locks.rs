@@ -1,19 +1,23 @@
-//! Locks at a node: who waits for one here, and hears when it is their turn.
+//! Acquiring, renewing and releasing locks.
 //!
-//! The queue itself is in the replicated state (`kv_core::lock`), so any node can wait for anybody. A
-//! place in it ends soon unless its owner is heard of: the node asks again for as long as the client
-//! waits. When an entry gives a lock to somebody who waits here, they are woken; nobody polls.
+//! The queue of a lock is replicated state (`kv_core::lock`), so a client may wait at any node. A
+//! place in the queue expires unless the node renews it, which it does while the client waits. The
+//! entry that grants the lock wakes the client through its push queue.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use kv_core::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX};
-use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Reply, ReplyError, Turn};
+use kv_core::{
+    Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
+};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
 use crate::api::database::Database;
 use crate::clock;
 use crate::error::{ExecuteError, ReadError};
+use crate::node::push::{Push, PushLimits, PushQueue};
 
 /// The shortest time for which a lock is taken: a few rounds of slow disks.
 const TTL_MIN: Duration = Duration::from_millis(100);
@@ -56,11 +60,30 @@ impl Database {
         ttl: Duration,
         wait: Duration,
     ) -> Result<Option<u64>, LockError> {
+        let pushes = PushQueue::new(PushLimits::CALL);
+        self.acquire_lock_with((name, owner), ttl, wait, pushes)
+            .await
+    }
+
+    /// As [`Self::acquire_lock`], woken through the client's own push queue.
+    pub(crate) async fn acquire_lock_with(
+        &self,
+        (name, owner): (&[u8], &[u8]),
+        ttl: Duration,
+        wait: Duration,
+        pushes: Arc<PushQueue>,
+    ) -> Result<Option<u64>, LockError> {
         check_name(name)?;
         check_owner(owner)?;
         let ttl_ms = check_ttl(ttl)?;
         let until = clock::now().after(wait);
-        let waiter = self.home.replica.lock_waiters.join(name, owner);
+        let grant = Passed {
+            name: name.into(),
+            owner: owner.into(),
+        };
+        // Left over from an earlier wait of the same connection.
+        drop(pushes.take());
+        let registration = self.home.replica.waiters.on_grant(grant, pushes);
         loop {
             let left = until.since(clock::now());
             if left.is_zero() && !wait.is_zero() {
@@ -89,12 +112,27 @@ impl Database {
                 }
                 Err(error) => return Err(error),
             }
-            let rung = timeout(left.min(PLACE_RENEWED), waiter.notifier.notified()).await;
-            if rung.is_ok()
-                && let Turn::Holds(token) = self.view().turn(name, owner)
-            {
+            let granted = self.granted(&registration.queue, name, owner);
+            if let Ok(Some(token)) = timeout(left.min(PLACE_RENEWED), granted).await {
                 return Ok(Some(token));
             }
+        }
+    }
+
+    /// Waits for a push. Returns the token, or `None` if the owner has to ask the leader again.
+    async fn granted(&self, pushes: &PushQueue, name: &[u8], owner: &[u8]) -> Option<u64> {
+        let taken = loop {
+            match pushes.take().ok()? {
+                taken if taken.is_empty() => pushes.ready().await,
+                taken => break taken,
+            }
+        };
+        // After a reset this replica may still lag behind the owner's last request.
+        taken.iter().find(|it| matches!(it, Push::LockGranted(_)))?;
+        let turn = self.view().turn(name, owner);
+        match turn {
+            Turn::Holds(token) => Some(token),
+            Turn::Waits(_) | Turn::Out => None,
         }
     }
 

@@ -55,6 +55,46 @@ impl PeerEndpoint {
     }
 }
 
+/// Proposes a forwarded batch, after building the key index if its listings need that.
+fn propose_prepared(handle: &ReplicaHandle, submission: Submission) {
+    let needed = handle.preparation(&submission.batch);
+    if needed.is_none() {
+        return propose(&handle.replica, submission);
+    }
+    let leader = handle.clone();
+    handle.transport.spawn(async move {
+        // A write must not be proposed long after its sender has given up on it.
+        let limit = leader.node().config.execute_timeout / 2;
+        match tokio::time::timeout(limit, leader.prepare_entry(needed)).await {
+            Ok(_prepared) => propose(&leader.replica, submission),
+            Err(_) => submission.responder.answer(Err(ExecuteError::Overloaded)),
+        }
+    });
+}
+
+fn propose(replica: &Replica, submission: Submission) {
+    let refusal = if replica.node.shutting_down.load(Ordering::Acquire) {
+        Some(ExecuteError::ShuttingDown)
+    } else if !replica.published.is_leading() {
+        None
+    } else {
+        let refusal = replica.node.full_disk.refusal(&submission.batch);
+        refusal.map(|refusal| match refusal {
+            full_disk::Refusal::UntilAnotherLeads => ExecuteError::NoLeader { leader: None },
+            full_disk::Refusal::UntilThereIsSpace => ExecuteError::DiskFull,
+        })
+    };
+    if let Some(error) = refusal {
+        return submission.responder.answer(Err(error));
+    }
+    if let Err((refusal, submission)) = replica.node.inbox.submit(submission) {
+        submission.responder.answer(Err(match refusal {
+            Refusal::Full => ExecuteError::Overloaded,
+            Refusal::Closed => ExecuteError::ShuttingDown,
+        }));
+    }
+}
+
 /// Replaces the replies that would exceed the largest frame, which the peer would not accept.
 fn fit_into_frame(mut replies: Vec<Reply>) -> Vec<Reply> {
     // Leaves room for the header, and for an error in place of every reply.
@@ -98,25 +138,9 @@ impl Owner for PeerEndpoint {
         if replica.node.shards.is_sharded() && submission.batch.is_read_only() {
             return self.answer_reads(replica, submission);
         }
-        let refusal = if replica.node.shutting_down.load(Ordering::Acquire) {
-            Some(ExecuteError::ShuttingDown)
-        } else if !replica.published.is_leading() {
-            None
-        } else {
-            let refusal = replica.node.full_disk.refusal(&submission.batch);
-            refusal.map(|refusal| match refusal {
-                full_disk::Refusal::UntilAnotherLeads => ExecuteError::NoLeader { leader: None },
-                full_disk::Refusal::UntilThereIsSpace => ExecuteError::DiskFull,
-            })
-        };
-        if let Some(error) = refusal {
-            return submission.responder.answer(Err(error));
-        }
-        if let Err((refusal, submission)) = replica.node.inbox.submit(submission) {
-            submission.responder.answer(Err(match refusal {
-                Refusal::Full => ExecuteError::Overloaded,
-                Refusal::Closed => ExecuteError::ShuttingDown,
-            }));
+        match self.transport() {
+            Some(transport) => propose_prepared(&ReplicaHandle { replica, transport }, submission),
+            None => propose(&replica, submission),
         }
     }
 

@@ -9,12 +9,12 @@ use parking_lot::RwLock;
 use stdx::GroupId;
 use tokio::sync::watch;
 
-use crate::node::lock_waiters::LockWaiters;
+use crate::node::listing_threads::ListingThreads;
 use crate::node::publish::Published;
 use crate::node::shared::Shared;
 use crate::node::staleness::Staleness;
 use crate::node::timekeeping::Timekeeping;
-use crate::node::watches::Watches;
+use crate::node::waiters::Waiters;
 
 /// A group's state at this node, and what is known of its leader.
 pub(crate) struct Replica {
@@ -24,8 +24,8 @@ pub(crate) struct Replica {
     pub(crate) staleness: Staleness,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) time: Timekeeping,
-    pub(crate) watches: Watches,
-    pub(crate) lock_waiters: Arc<LockWaiters>,
+    pub(crate) waiters: Arc<Waiters>,
+    pub(crate) listing_threads: ListingThreads,
     /// Bytes of all entries applied since the start.
     pub(crate) applied_bytes: AtomicU64,
     /// Other nodes have the group now: nobody is to ask this replica.
@@ -44,9 +44,9 @@ impl Replica {
         published: Published,
     ) -> Self {
         let clock_error = Arc::clone(&node.config.clock_error_ms);
-        let lock_waiters = Arc::<LockWaiters>::default();
-        let waiters = Arc::clone(&lock_waiters);
-        engine.on_lock_passed(Box::new(move |passed| waiters.ring(passed)));
+        let waiters = Arc::<Waiters>::default();
+        let subscriber = Arc::clone(&waiters);
+        engine.subscribe(Box::new(move |effects| subscriber.deliver(effects)));
         let applied = engine.view().time();
         Self {
             group,
@@ -54,8 +54,8 @@ impl Replica {
             staleness: Staleness::default(),
             time: Timekeeping::new(node.identity.node, applied, clock_error),
             engine,
-            watches: Watches::default(),
-            lock_waiters,
+            waiters,
+            listing_threads: ListingThreads::default(),
             applied_bytes: AtomicU64::new(0),
             is_retired: AtomicBool::new(false),
             used: watch::Sender::new(()),

@@ -42,7 +42,7 @@ use crate::node::status::DiskStatus;
 use crate::node::telemetry::Metrics;
 use crate::node::timekeeping::reports::tell_time;
 use crate::node::upgrade::finish_upgrade;
-use crate::node::watches::watch::tell_watches;
+use crate::node::watches::tell_watches;
 use crate::node::worker::{self, Worker};
 use crate::node::zones::declare_home;
 use crate::node::{Node, fetcher, repair};

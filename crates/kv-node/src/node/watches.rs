@@ -1,88 +1,44 @@
-//! Who watches which keys at this node, and what they are still to be told.
+//! Watches: the changes of a key prefix in one group, revision by revision.
 //!
-//! The engine keeps the latest changes in its history. A watch that is behind reads them there. One
-//! that has caught up has a queue, into which a single task puts what concerns it: it looks at every
-//! change once, however many watches there are, and finds them by the prefixes of the key. A queue that
-//! is full is given up, and its watch reads the history again; so nobody who is slow costs others time
-//! or memory.
+//! A watch that lags reads the engine's history. One that has caught up registers a push queue
+//! with the group's waiters, and returns to the history if that queue overflows.
 
-pub(crate) mod watch;
-
-use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::Ordering;
 use core::time::Duration;
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::History;
-use kv_core::{Change, HistoryGone, Revision};
-use parking_lot::Mutex;
+use kv_core::{Change, HistoryGone, Piece, Revision};
 use stdx::LogIndex;
-use tokio::sync::Notify;
+use tokio::time::timeout;
 
-pub use watch::{Watch, is_watched};
+use crate::node::handle::ReplicaHandle;
+use crate::node::push::{Push, PushLimits, PushQueue};
+use crate::node::waiters::{PIECE_BYTES, Registration};
 
-/// Watches of one node.
+/// The most watches of one replica.
 const WATCHES_MAX: usize = 10_000;
 
-/// What is read of the history at once.
-const PIECE_BYTES: usize = 1 << 20;
-
-/// What waits in a queue, in revisions and in bytes.
-const QUEUE_MAX: usize = 1_024;
-const QUEUE_BYTES_MAX: usize = 1 << 20;
-
-/// From one round of news to the next: queues that fill up together are sent together, which costs
-/// a busy node with many watches much less.
-const ROUND: Duration = Duration::from_millis(3);
-
-/// After so long without a change a watch is told how far it is.
+/// After so long without a change, a watch reports its progress.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 
-/// All watches of a node.
-#[derive(Debug, Default)]
-pub(crate) struct Watches {
-    /// How many there are: without any, writes wake nobody.
-    count: AtomicUsize,
-    /// The group is elsewhere: nothing more is told here.
-    is_over: AtomicBool,
-    /// There is something to tell.
-    news: Notify,
-    /// All queues have what concerns them through this revision.
-    through: AtomicU64,
-    interests: Mutex<Interests>,
-}
-
-#[derive(Debug, Default)]
-struct Interests {
-    /// The first revision that was not looked at.
+/// The changes of the keys that start with a prefix.
+#[derive(Debug)]
+pub struct Watch {
+    handle: ReplicaHandle,
+    prefix: Bytes,
+    /// The first revision that has not been returned.
     next: LogIndex,
-    by_prefix: HashMap<Bytes, Vec<Arc<Queue>>>,
-    /// How many of these prefixes have each length.
-    lengths: BTreeMap<usize, usize>,
+    /// `None` while the watch lags.
+    registration: Option<Registration>,
 }
 
-#[derive(Debug, Default)]
-struct Queue {
-    waiting: Mutex<Waiting>,
-    ready: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Waiting {
-    revisions: VecDeque<Revision>,
-    bytes: usize,
-    /// Something did not fit in.
-    overrun: bool,
-}
-
-/// Why a watch can't go on, or not begin.
+/// Why a watch cannot start or continue.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum WatchError {
-    /// The changes are no longer kept.
+    /// The requested revisions are no longer retained.
     #[error("{0}: list the keys, and watch from there")]
     Gone(#[from] HistoryGone),
-    /// The node is at its limit of watches.
+    /// The replica has reached its limit of watches.
     #[error("this node has {WATCHES_MAX} watches already")]
     TooMany,
     /// The group has left this node.
@@ -90,137 +46,123 @@ pub enum WatchError {
     Left,
 }
 
-impl Watches {
-    /// Entries were applied.
-    pub(crate) fn wake(&self) {
-        if self.count.load(Ordering::SeqCst) > 0 {
-            self.news.notify_one();
+impl Watch {
+    /// Watches from revision `next` on, which may be in the future.
+    pub(crate) fn new(
+        handle: ReplicaHandle,
+        prefix: Bytes,
+        next: LogIndex,
+    ) -> Result<Self, WatchError> {
+        let count = &handle.replica.waiters.watches;
+        if count.fetch_add(1, Ordering::SeqCst) >= WATCHES_MAX {
+            count.fetch_sub(1, Ordering::SeqCst);
+            return Err(WatchError::TooMany);
         }
+        Ok(Self {
+            handle,
+            prefix,
+            next,
+            registration: None,
+        })
     }
 
-    /// Ends all watches.
-    pub(crate) fn end(&self) {
-        self.is_over.store(true, Ordering::SeqCst);
-        self.interests
-            .lock()
-            .all()
-            .for_each(|queue| queue.give_up());
+    /// The first revision that has not been returned.
+    pub const fn place(&self) -> LogIndex {
+        self.next
     }
 
-    pub(crate) fn count(&self) -> usize {
-        self.count.load(Ordering::Relaxed)
-    }
-
-    /// Tells the queues what they haven't been told; whether there may be more.
-    fn tell(&self, history: &History) -> bool {
-        let mut interests = self.interests.lock();
-        if interests.by_prefix.is_empty() {
-            return false;
-        }
-        let piece = match history.since(interests.next, PIECE_BYTES) {
-            Ok(piece) => piece,
-            Err(gone) => {
-                // Each watch finds out by itself what that means to it.
-                interests.all().for_each(|queue| queue.give_up());
-                interests.next = gone.first;
-                return true;
+    /// The next revisions, which may also contain changes of other keys. After a quiet period it
+    /// returns none, and the revision through which nothing has changed.
+    ///
+    /// # Errors
+    ///
+    /// When the changes are no longer retained, or the group has left this node.
+    pub async fn next(&mut self) -> Result<Piece, WatchError> {
+        loop {
+            if self.handle.replica.waiters.is_closed() {
+                return Err(WatchError::Left);
             }
-        };
-        for revision in &piece.revisions {
-            interests.tell(revision);
-        }
-        interests.next = interests.next.max(piece.through.next());
-        self.through.store(piece.through.get(), Ordering::Release);
-        !piece.revisions.is_empty()
-    }
-
-    /// A queue for a watch that has seen everything before `next`, unless others were told more.
-    fn join(&self, prefix: &Bytes, next: LogIndex, history: &History) -> Option<Arc<Queue>> {
-        let mut interests = self.interests.lock();
-        if interests.by_prefix.is_empty() {
-            interests.next = next.min(history.next());
-            self.through
-                .store(interests.next.get().saturating_sub(1), Ordering::Release);
-        }
-        if interests.next > next {
-            return None;
-        }
-        let queue = Arc::<Queue>::default();
-        let queues = interests.by_prefix.entry(prefix.clone()).or_default();
-        queues.push(Arc::clone(&queue));
-        if queues.len() == 1 {
-            *interests.lengths.entry(prefix.len()).or_default() += 1;
-        }
-        // Entries may have been applied since the last look at the history.
-        self.news.notify_one();
-        Some(queue)
-    }
-
-    fn leave(&self, prefix: &Bytes, queue: &Arc<Queue>) {
-        let mut interests = self.interests.lock();
-        let interests = &mut *interests;
-        let Some(queues) = interests.by_prefix.get_mut(prefix) else {
-            return;
-        };
-        queues.retain(|other| !Arc::ptr_eq(other, queue));
-        if queues.is_empty() {
-            interests.by_prefix.remove(prefix);
-            if let Some(count) = interests.lengths.get_mut(&prefix.len()) {
-                *count -= 1;
-                if *count == 0 {
-                    interests.lengths.remove(&prefix.len());
+            let found = if let Some(registration) = &self.registration {
+                let found = self.wait(&registration.queue).await;
+                if found.is_none() {
+                    self.registration = None;
                 }
-            }
-        }
-    }
-}
-
-impl Interests {
-    fn all(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        self.by_prefix.values().flatten()
-    }
-
-    fn tell(&self, revision: &Revision) {
-        for change in Change::all(&revision.changes) {
-            let Some(key) = change.key() else {
-                self.all().for_each(|queue| queue.offer(revision));
-                continue;
+                found
+            } else {
+                self.catch_up()?
             };
-            for &length in self.lengths.range(..=key.len()).map(|(length, _)| length) {
-                let queues = self.by_prefix.get(&key[..length]);
-                queues
-                    .into_iter()
-                    .flatten()
-                    .for_each(|queue| queue.offer(revision));
+            if let Some(piece) = found {
+                self.next = self.next.max(piece.through.next());
+                return Ok(piece);
             }
+        }
+    }
+
+    /// Reads the history, and registers at its end.
+    fn catch_up(&mut self) -> Result<Option<Piece>, WatchError> {
+        let replica = &self.handle.replica;
+        let history = replica.engine.history();
+        let mut piece = history.since(self.next, PIECE_BYTES)?;
+        if piece.revisions.is_empty() {
+            self.next = self.next.max(piece.through.next());
+            let (from, queue) = ((&self.prefix, self.next), PushQueue::new(PushLimits::CALL));
+            self.registration = replica.waiters.on_changes(from, history, queue);
+            return Ok(None);
+        }
+        piece
+            .revisions
+            .retain(|revision| concerns(revision, &self.prefix));
+        if piece.revisions.is_empty() {
+            self.next = piece.through.next();
+            return Ok(None);
+        }
+        Ok(Some(piece))
+    }
+
+    /// The queued revisions; `None` after an overflow.
+    async fn wait(&self, queue: &PushQueue) -> Option<Piece> {
+        let mut is_quiet = false;
+        loop {
+            // In this order: everything through `delivered` is in the queue already.
+            let delivered = self.handle.replica.waiters.delivered();
+            let pushes = queue.take().ok()?.into_iter();
+            let revisions = pushes.filter_map(|push| match push {
+                Push::Revision(revision) if revision.index >= self.next => Some(revision),
+                _ => None,
+            });
+            let revisions: Vec<_> = revisions.collect();
+            if let Some(last) = revisions.last() {
+                let through = last.index;
+                return Some(Piece { revisions, through });
+            }
+            if is_quiet {
+                let through = delivered.max(LogIndex::new(self.next.get().saturating_sub(1)));
+                return Some(Piece { revisions, through });
+            }
+            is_quiet = timeout(PROGRESS_PERIOD, queue.ready()).await.is_err();
         }
     }
 }
 
-impl Queue {
-    /// Adds a revision, if it isn't there yet.
-    fn offer(&self, revision: &Revision) {
-        let mut waiting = self.waiting.lock();
-        let last = waiting.revisions.back().map(|last| last.index);
-        if waiting.overrun || last == Some(revision.index) {
-            return;
-        }
-        if waiting.revisions.len() >= QUEUE_MAX || waiting.bytes > QUEUE_BYTES_MAX {
-            drop(waiting);
-            self.give_up();
-            return;
-        }
-        waiting.bytes += revision.changes.len();
-        waiting.revisions.push_back(revision.clone());
-        drop(waiting);
-        self.ready.notify_one();
+impl Drop for Watch {
+    fn drop(&mut self) {
+        let waiters = &self.handle.replica.waiters;
+        waiters.watches.fetch_sub(1, Ordering::SeqCst);
     }
+}
 
-    fn give_up(&self) {
-        *self.waiting.lock() = Waiting {
-            overrun: true,
-            ..Waiting::default()
-        };
-        self.ready.notify_one();
-    }
+/// Whether a change affects a key that starts with `prefix`.
+#[must_use]
+pub fn is_watched(change: &Change<'_>, prefix: &[u8]) -> bool {
+    change.key().is_none_or(|key| key.starts_with(prefix))
+}
+
+fn concerns(revision: &Revision, prefix: &[u8]) -> bool {
+    Change::all(&revision.changes).any(|change| is_watched(&change, prefix))
+}
+
+/// Delivers a replica's key changes to its watches, for as long as the node runs.
+pub(crate) async fn tell_watches(handle: ReplicaHandle) {
+    let (waiters, engine) = (&handle.replica.waiters, &handle.replica.engine);
+    waiters.deliver_changes(engine.history()).await;
 }

@@ -17,8 +17,7 @@ use tokio::task::JoinSet;
 use crate::error::{ExecuteError, ReadError};
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::WatchError;
-use crate::node::watches::watch::Watch;
+use crate::node::watches::{Watch, WatchError};
 use crate::shards::backoff::Backoff;
 use remote::Question;
 

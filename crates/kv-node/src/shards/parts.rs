@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kv_core::shards::HeldPart;
-use kv_core::{Batch, Reply};
+use kv_core::{Batch, Command, Reply};
 use shard_core::{Coordinator, HELD_MAX, Known, ask_slot, end_part};
 use stdx::GroupId;
 use tokio::task::JoinSet;
@@ -65,6 +65,25 @@ impl Coordinator for Across<'_> {
 
     fn supports_slot_locks(&self) -> bool {
         self.0.node().features.supports(Feature::ScopedRequests)
+    }
+}
+
+impl ReplicaHandle {
+    /// Releases this group's locks of the cross-shard reads in a batch, which have their snapshot
+    /// of the keys: writers need not wait while `KEYS` is matched and sent. Such a read tolerates
+    /// the loss of a lock at any time, as it must when the lock expires.
+    pub(super) fn release_read_locks(&self, batch: &Batch) {
+        for (command, _) in batch.each() {
+            if let Command::Read(read) = command
+                && !read.holder.is_empty()
+            {
+                let parts = self.view().parts_older_than(0);
+                if let Some(part) = parts.into_iter().find(|it| *it.id == *read.holder) {
+                    let ended = end(self.clone(), part);
+                    self.transport.spawn(async move { drop(ended.await) });
+                }
+            }
+        }
     }
 }
 

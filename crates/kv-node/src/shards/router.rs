@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use engine::{EngineError, ReadView, slot_of_cursor};
+use engine::{EngineError, slot_of_cursor};
 use kv_core::{Batch, Command, Reply, ReplyError};
 use shard_core::{Group, Order, Router, merge, route, safe_to_retry};
 use stdx::GroupId;
@@ -183,25 +183,23 @@ impl ReplicaHandle {
             tracing::error!("could not read: {error}");
             ExecuteError::NoLeader { leader: None }
         };
-        for (command, _) in batch.each().filter(|(it, _)| it.is_keyspace_wide()) {
-            let reads = match &command {
-                Command::Read(read) => &read.reads[..],
-                single => core::slice::from_ref(single),
-            };
-            for read in reads {
-                if let Command::List(query) = read {
-                    self.prepare_listing(query).await.map_err(failed)?;
-                }
-            }
+        let prepared = self.run_preparation(self.preparation(batch)).await;
+        let _prepared = prepared.map_err(failed)?;
+        let leased = self.try_read().and_then(|guard| {
+            let replies = guard.view().answer_batch(batch);
+            guard.confirm().then_some(replies)
+        });
+        let replies = if let Some(replies) = leased {
+            replies
+        } else {
+            self.read_barrier().await.map_err(execute_error)?;
+            self.view().answer_batch(batch)
+        };
+        let replies = replies.map_err(failed)?;
+        if !replies.is_finished() {
+            self.release_read_locks(batch);
         }
-        if let Some(guard) = self.try_read() {
-            let replies = answers(&guard.view(), batch).map_err(failed)?;
-            if guard.confirm() {
-                return Ok(replies);
-            }
-        }
-        self.read_barrier().await.map_err(execute_error)?;
-        answers(&self.view(), batch).map_err(failed)
+        self.finish(replies).await.map_err(failed)
     }
 
     /// Asks the members of a group that isn't here.
@@ -264,13 +262,4 @@ impl ReplicaHandle {
             None => read(&system).map(Arc::new).ok_or(no_leader),
         }
     }
-}
-
-fn answers(view: &ReadView<'_>, batch: &Batch) -> Result<Vec<Reply>, EngineError> {
-    let mut replies = Vec::with_capacity(batch.len());
-    for (command, _) in batch.each() {
-        // `Tick` is the only one that has no answer in a view.
-        replies.push(view.answer(&command)?.unwrap_or(Reply::Ok));
-    }
-    Ok(replies)
 }

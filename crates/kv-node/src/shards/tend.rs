@@ -19,7 +19,7 @@ use super::rules::adopt_rules;
 use crate::error::describe;
 use crate::ids::HOME_GROUP;
 use crate::node::handle::ReplicaHandle;
-use crate::node::watches::watch::tell_watches;
+use crate::node::watches::tell_watches;
 use crate::shards::backoff::PERIOD;
 use crate::shards::controller_sync::escort;
 use crate::shards::migration_source::MigrationSource;

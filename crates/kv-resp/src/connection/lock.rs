@@ -11,7 +11,6 @@ use resp::Encoder;
 use super::Connection;
 use crate::commands::lock::span;
 use crate::error::CommandError;
-use crate::limits;
 
 /// Arguments with the longest form of the command.
 const ARGUMENTS_MAX: usize = 5;
@@ -35,7 +34,6 @@ impl Connection {
                 return Ok(true);
             }
         };
-        self.flush().await?;
         let handle = self.door.handle.clone();
         let Wanted {
             name,
@@ -49,23 +47,14 @@ impl Connection {
             (name, owner),
             *ttl,
             *wait,
+            self.pushes(),
             check
         ));
-        let taken = loop {
-            let may_read = self.input.len() < limits::READ_AHEAD_BYTES_MAX;
-            tokio::select! {
-                taken = &mut taken => break taken,
-                // What comes meanwhile waits for its turn; the end is noticed.
-                read = self.fill(), if may_read => {
-                    if read? == 0 {
-                        if check().is_err() {
-                            // Disconnected for a revocation: the claim is being withdrawn.
-                            break taken.await;
-                        }
-                        return Ok(false);
-                    }
-                }
-            }
+        let taken = match self.block_on(taken.as_mut()).await? {
+            Some(taken) => taken,
+            // Disconnected for a revocation: the claim is being withdrawn.
+            None if check().is_err() => taken.await,
+            None => return Ok(false),
         };
         match taken.and_then(|taken| taken.map_err(CommandError::of_lock)) {
             Ok(token) => {

@@ -190,9 +190,10 @@ impl Embedded {
         after: Option<&[u8]>,
     ) -> Result<(Vec<(Bytes, Found)>, bool), StoreError> {
         let query = ListQuery::new(prefix, after, PAGE_ENTRIES);
-        while !self.read(|view| view.prepare_listing(&query)).await? {
-            tokio::task::yield_now().await;
-        }
+        let prepared = self.handle()?.database().prepare_listing(&query).await;
+        let _prepared = prepared.map_err(|error| StoreError::Failed {
+            reason: error.to_string().into(),
+        })?;
         let page = self.read(|view| view.list(&query)).await?;
         let found = page.items.into_iter().map(|item| {
             let found = Found {

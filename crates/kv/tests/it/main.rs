@@ -15,6 +15,7 @@ mod http;
 mod info;
 mod leases;
 mod line;
+mod listings;
 mod locks;
 mod lossy;
 mod members;

@@ -215,10 +215,11 @@ pub(super) const LAYERS: &[Layer] = &[
             "parking_lot",
             "rustix",
             "stdx",
+            "tempfile",
             "thiserror",
             "tracing",
         ],
-        tests_use: &["expect-test", "mimalloc", "redb", "tempfile"],
+        tests_use: &["expect-test", "mimalloc", "redb"],
     },
     Layer {
         name: "backup",

@@ -8,12 +8,11 @@
 use bytes::BytesMut;
 
 use super::{CLEAR_CHUNK, Shards};
-use crate::changes::Change;
 use crate::codec::{DecodeError, put_number, put_string, take_number, take_string};
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::limits::{PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::listing::{ListPage, ListQuery};
-use crate::lock::Passed;
 use crate::machine::StateMachine;
 use crate::once::name_in;
 use crate::reply::ReplyError;
@@ -240,11 +239,7 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.expire(now_ms, count_max, removed)
     }
 
-    fn lock_passed(&mut self, passed: Passed) {
-        self.table.lock_passed(passed);
-    }
-
-    fn serves(&mut self, slots: &SlotSet, change: Option<Change<'_>>) {
-        self.table.serves(slots, change);
+    fn emit(&mut self, effect: Effect<'_>) {
+        self.table.emit(effect);
     }
 }

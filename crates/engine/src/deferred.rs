@@ -1,0 +1,159 @@
+//! Replies whose `KEYS` results are computed after the view is dropped.
+//!
+//! Matching a pattern takes seconds on a large database. So the view only yields a snapshot of the
+//! key index, which belongs to the same instant as the batch's other replies.
+
+use core::cell::RefCell;
+
+use bytes::{Bytes, BytesMut};
+use kv_core::view::{self, key_only};
+use kv_core::{
+    Batch, Command, KeyPattern, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError, SlotSet,
+    StateMachine, View,
+};
+
+use crate::error::EngineError;
+use crate::key_index::KeySnapshot;
+
+/// The most keys that a pattern returns from one group, and their bytes.
+pub(crate) const MATCHING_MAX: usize = 1 << 24;
+const MATCHING_BYTES_MAX: usize = 512 << 20;
+
+/// Matching keys share allocations of this size.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// The replies to a batch of reads. See [`crate::ReadView::answer_batch`].
+#[derive(Debug)]
+pub struct DeferredReplies {
+    replies: Vec<Reply>,
+    /// The commands whose replies are incomplete, and for each its position and patterns.
+    deferred: Batch,
+    patterns: Vec<(usize, Vec<KeyPattern>)>,
+    keys: Option<KeySnapshot>,
+}
+
+/// A view that matches no key, and records the patterns instead.
+struct Deferring<'v, V> {
+    view: &'v V,
+    patterns: RefCell<Vec<KeyPattern>>,
+}
+
+impl DeferredReplies {
+    pub(crate) fn with_capacity(replies: usize) -> Self {
+        Self {
+            replies: Vec::with_capacity(replies),
+            deferred: Batch::new(),
+            patterns: Vec::new(),
+            keys: None,
+        }
+    }
+
+    pub(crate) fn push(&mut self, reply: Reply) {
+        self.replies.push(reply);
+    }
+
+    /// Answers a command that contains `Keys`, except for those. `keys` is from the same view.
+    pub(crate) fn defer<V: View>(
+        &mut self,
+        view: &V,
+        command: &Command<'_>,
+        keys: KeySnapshot,
+    ) -> Result<(), V::Error> {
+        let patterns = RefCell::default();
+        let view = Deferring { view, patterns };
+        let reply = view::answer(&view, command)?.unwrap_or(Reply::Ok);
+        let position = self.replies.len();
+        self.patterns.push((position, view.patterns.into_inner()));
+        self.deferred.push(command);
+        self.keys = Some(keys);
+        self.replies.push(reply);
+        Ok(())
+    }
+
+    /// Whether [`Self::finish`] returns at once. Otherwise call it on a thread that may block.
+    #[must_use]
+    pub const fn is_finished(&self) -> bool {
+        self.keys.is_none()
+    }
+
+    /// Matches the patterns, and returns one reply per command.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    pub fn finish(mut self) -> Result<Vec<Reply>, EngineError> {
+        let Some(keys) = &self.keys else {
+            return Ok(self.replies);
+        };
+        for ((command, _), (position, patterns)) in self.deferred.each().zip(&self.patterns) {
+            let replies = view::replies_to_keys(&command, &mut self.replies[*position]);
+            for (reply, pattern) in replies.into_iter().zip(patterns) {
+                match (matching(keys, pattern)?, reply) {
+                    (Some(items), Reply::Listing(page)) => page.items = items,
+                    (_, reply) => *reply = Reply::Error(ReplyError::AnswerTooLarge),
+                }
+            }
+        }
+        Ok(self.replies)
+    }
+}
+
+/// `None` if the keys exceed a limit.
+fn matching(
+    keys: &KeySnapshot,
+    pattern: &KeyPattern,
+) -> Result<Option<Vec<ListItem>>, EngineError> {
+    let (mut items, mut chunk) = (Vec::new(), BytesMut::new());
+    let (mut bytes, mut fits) = (0, true);
+    let range = ListQuery::new(pattern.prefix(), None, usize::MAX);
+    keys.for_each(&range, &mut |key| {
+        if pattern.matches(key) {
+            if chunk.capacity() < key.len() {
+                chunk = BytesMut::with_capacity(CHUNK_BYTES);
+            }
+            chunk.extend_from_slice(key);
+            items.push(key_only(chunk.split().freeze()));
+            bytes += key.len();
+            fits = items.len() <= MATCHING_MAX && bytes <= MATCHING_BYTES_MAX;
+        }
+        fits
+    })?;
+    Ok(fits.then_some(items))
+}
+
+impl<V: View> View for Deferring<'_, V> {
+    type Error = V::Error;
+
+    fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, V::Error> {
+        self.patterns.borrow_mut().push(pattern);
+        Ok(Vec::new())
+    }
+
+    fn machine(&self) -> &StateMachine {
+        self.view.machine()
+    }
+
+    fn applied(&self) -> Option<u64> {
+        self.view.applied()
+    }
+
+    fn key_set_stamp(&self) -> Option<[u64; 2]> {
+        self.view.key_set_stamp()
+    }
+
+    fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, V::Error> {
+        self.view.record(key, with_value)
+    }
+
+    fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, V::Error> {
+        self.view.page(query)
+    }
+
+    fn count_outside(&self, excluded: &SlotSet) -> Result<u64, V::Error> {
+        self.view.count_outside(excluded)
+    }
+
+    fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, V::Error> {
+        self.view.matching(filter)
+    }
+}

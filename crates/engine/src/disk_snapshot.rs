@@ -1,0 +1,90 @@
+//! Snapshots that are read from the last checkpoint.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use fjall::Readable;
+use kv_core::SLOT_COUNT;
+use kv_core::layout::{split_key, split_value};
+use stdx::{LogIndex, Term};
+
+use crate::disk::Disk;
+use crate::error::EngineError;
+use crate::snapshot::{Header, SnapshotSource, Writer};
+
+/// A snapshot being streamed from the LSM's own snapshot.
+pub(crate) struct DiskSnapshot {
+    header: Header,
+    /// `None` when the stream has ended.
+    writer: Option<Writer>,
+    records: fjall::Iter,
+    ready: io::Cursor<Vec<u8>>,
+    disk: Arc<Disk>,
+}
+
+impl DiskSnapshot {
+    /// No checkpoint may be running.
+    pub(crate) fn open(disk: Arc<Disk>) -> Result<Self, EngineError> {
+        let view = disk.database()?.snapshot();
+        let saved = disk.saved()?;
+        let (from, to) = (disk.slot_prefix(0), disk.slot_prefix(SLOT_COUNT));
+        let records = view.range(disk.keyspace()?, from..to);
+        let header = Header {
+            index: saved.applied,
+            term: saved.term,
+            machine: saved.machine,
+        };
+        Ok(Self {
+            writer: Some(Writer::new(&header)),
+            header,
+            records,
+            ready: io::Cursor::default(),
+            disk,
+        })
+    }
+
+    /// Makes the next bytes ready; false at the end.
+    fn refill(&mut self) -> Result<bool, EngineError> {
+        let Some(mut writer) = self.writer.take() else {
+            return Ok(false);
+        };
+        for _ in 0..1_024 {
+            let Some(pair) = self.records.next() else {
+                self.ready = io::Cursor::new(writer.finish());
+                return Ok(true);
+            };
+            let pair = pair.into_inner();
+            let (stored_key, stored) = pair.map_err(self.disk.failed("read a snapshot"))?;
+            let (.., key) = split_key(&stored_key).ok_or_else(|| self.disk.corrupt("a key"))?;
+            split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
+            writer.stored(key, &[&stored]);
+        }
+        writer.pass(&mut self.ready);
+        self.writer = Some(writer);
+        Ok(true)
+    }
+}
+
+impl Read for DiskSnapshot {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let count = self.ready.read(buf)?;
+            if count > 0 || buf.is_empty() {
+                return Ok(count);
+            }
+            if !self.refill().map_err(io::Error::other)? {
+                return Ok(0);
+            }
+        }
+    }
+}
+
+impl SnapshotSource for DiskSnapshot {
+    fn index(&self) -> LogIndex {
+        self.header.index
+    }
+
+    fn term(&self) -> Term {
+        self.header.term
+    }
+}

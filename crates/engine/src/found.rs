@@ -1,0 +1,31 @@
+//! Results of reads.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use kv_core::{Kind, Meta};
+
+/// A record found.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Found<'a> {
+    /// Version, type, deadline.
+    pub meta: Meta,
+    /// The value: borrowed from memory, or owned if it came from disk.
+    pub value: Cow<'a, [u8]>,
+}
+
+impl Found<'_> {
+    /// Whether it is a record that users see.
+    pub(crate) fn is_users(&self) -> bool {
+        self.meta.kind != Kind::Answer
+    }
+}
+
+/// One step of an iteration with an integer cursor.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ScanPage {
+    /// Where to go on; 0 when the iteration is complete.
+    pub cursor: u64,
+    /// The keys of this step; may be none before the end.
+    pub keys: Vec<Bytes>,
+}

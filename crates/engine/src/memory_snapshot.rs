@@ -1,0 +1,142 @@
+//! Snapshots that are read from memory while entries are applied.
+
+use std::io::{self, BufRead as _, Read};
+use std::sync::Arc;
+
+use kv_core::SLOT_COUNT;
+use parking_lot::RwLock;
+use stdx::{LogIndex, Term};
+
+use crate::copies::Copies;
+use crate::courtesy::Courtesy;
+use crate::snapshot::{Header, SnapshotSource, Writer};
+use crate::state::State;
+
+/// Records copied out under one hold of the lock, about: some tens of microseconds.
+const CHUNK: usize = 256;
+
+/// A snapshot of a store that has a [`crate::photo::Photo`], until it is dropped.
+pub(crate) struct PhotoStream {
+    pub(crate) header: Header,
+    /// `None` when the stream has ended.
+    writer: Option<Writer>,
+    state: Arc<RwLock<State>>,
+    /// The next slot.
+    slot: u16,
+    /// What was copied last, and where in it each slot ends. Kept for its memory.
+    taken: Copies,
+    ends: Vec<usize>,
+    ready: io::Cursor<Vec<u8>>,
+    courtesy: Courtesy,
+}
+
+impl PhotoStream {
+    /// Begins a snapshot of the state as it is. No entry may be half applied, and no other snapshot may have
+    /// a photo.
+    pub(crate) fn begin(shared: &Arc<RwLock<State>>, state: &mut State) -> Self {
+        assert!(state.store.photo.is_none());
+        state.store.settle_answers();
+        state.store.photo = Some(Box::default());
+        let header = Header {
+            index: state.applied,
+            term: state.term,
+            machine: state.machine.clone(),
+        };
+        Self {
+            writer: Some(Writer::new(&header)),
+            header,
+            state: Arc::clone(shared),
+            slot: 0,
+            taken: Copies::default(),
+            ends: Vec::new(),
+            ready: io::Cursor::default(),
+            courtesy: Courtesy::default(),
+        }
+    }
+
+    /// Copies some slots.
+    fn take_some(&mut self) {
+        self.taken.clear();
+        self.ends.clear();
+        let mut state = self.state.write();
+        let store = &mut state.store;
+        let photo = store.photo.as_mut().expect("it goes with the stream");
+        // A slot costs something, too.
+        while self.taken.len() + self.ends.len() < CHUNK && self.slot < SLOT_COUNT {
+            photo.take(self.slot, &store.slots, &mut self.taken);
+            self.ends.push(self.taken.len());
+            self.slot += 1;
+        }
+    }
+
+    /// Makes the next bytes ready; false at the end.
+    fn refill(&mut self) -> bool {
+        let Some(mut writer) = self.writer.take() else {
+            return false;
+        };
+        self.courtesy.give_way();
+        self.take_some();
+        let mut from = 0;
+        for end in &self.ends {
+            self.taken.sort_part(from..*end);
+            from = *end;
+        }
+        for (key, stored) in self.taken.iter() {
+            writer.stored(key, &[stored.expect("tombstones are left out")]);
+        }
+        if self.ends.is_empty() {
+            self.ready = io::Cursor::new(writer.finish());
+        } else {
+            writer.pass(&mut self.ready);
+            self.writer = Some(writer);
+        }
+        true
+    }
+}
+
+impl Drop for PhotoStream {
+    fn drop(&mut self) {
+        let photo = self.state.write().store.photo.take();
+        // Freeing what it kept takes a while.
+        drop(photo);
+    }
+}
+
+impl Read for PhotoStream {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let count = self.ready.read(buf)?;
+            if count > 0 || buf.is_empty() || !self.refill() {
+                return Ok(count);
+            }
+        }
+    }
+}
+
+impl SnapshotSource for PhotoStream {
+    fn index(&self) -> LogIndex {
+        self.header.index
+    }
+
+    fn term(&self) -> Term {
+        self.header.term
+    }
+
+    /// Without what the usual way costs: to fill the room with zeros first.
+    fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
+        let end = out.len() + bytes;
+        while out.len() < end {
+            let ready = self.ready.fill_buf()?;
+            if ready.is_empty() {
+                if !self.refill() {
+                    break;
+                }
+                continue;
+            }
+            let count = ready.len().min(end - out.len());
+            out.extend_from_slice(&ready[..count]);
+            self.ready.consume(count);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! The effects of applying an entry that clients may wait for.
+//!
+//! ```text
+//! state machine   Table::put, remove, ...; Table::emit(Effect)
+//! Recorded        collects them in a Recording
+//! engine          Recording::finish -> Effects, once per entry, to History and to subscribers
+//! node            one registry of waiters
+//! ```
+//!
+//! Effects follow from the log alone, so every replica produces the same ones.
+
+use bytes::Bytes;
+use stdx::LogIndex;
+
+use crate::changes::Change;
+use crate::lock::Passed;
+use crate::slot_set::SlotSet;
+
+/// One effect of an entry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Effect<'a> {
+    /// Keys were written, deleted or expired, or their slots migrated. Watches see these.
+    Changed(Change<'a>),
+    /// A lock was granted to an owner that waited for it.
+    LockGranted(&'a Passed),
+    /// The group serves exactly these slots from now on.
+    SlotsServed {
+        /// The slots.
+        slots: &'a SlotSet,
+        /// [`Change::Left`] or [`Change::Came`], if a migration is the cause.
+        cause: Option<Change<'a>>,
+    },
+    /// The state changed by more than is reported: a snapshot was installed, a backup restored, or
+    /// some slots were cleared. Waiters must read the state again.
+    Reset,
+}
+
+/// All effects of one entry.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Effects {
+    pub(crate) index: LogIndex,
+    /// For [`Change::all`]. They stay encoded, so that nothing is spent on them without a waiter.
+    pub(crate) changes: Bytes,
+    pub(crate) grants: Vec<Passed>,
+    pub(crate) served: Vec<(SlotSet, Option<Change<'static>>)>,
+    pub(crate) is_reset: bool,
+}
+
+impl Effects {
+    /// The effects of replacing the whole state by one whose last entry is `index`.
+    #[must_use]
+    pub fn reset(index: LogIndex) -> Self {
+        Self {
+            index,
+            is_reset: true,
+            ..Self::default()
+        }
+    }
+
+    /// The entry's log index, which is its revision.
+    #[must_use]
+    pub const fn index(&self) -> LogIndex {
+        self.index
+    }
+
+    /// The changes in the order in which they happened, then [`Self::events`].
+    pub fn iter(&self) -> impl Iterator<Item = Effect<'_>> {
+        let changes = Change::all(&self.changes).map(Effect::Changed);
+        changes.chain(self.events())
+    }
+
+    /// The effects other than changes. They are rare, and [`crate::History`] does not retain them.
+    pub fn events(&self) -> impl Iterator<Item = Effect<'_>> {
+        let grants = self.grants.iter().map(Effect::LockGranted);
+        let served = self.served.iter().map(|(slots, cause)| {
+            let cause = *cause;
+            Effect::SlotsServed { slots, cause }
+        });
+        grants
+            .chain(served)
+            .chain(self.is_reset.then_some(Effect::Reset))
+    }
+}

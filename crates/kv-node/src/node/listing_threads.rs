@@ -1,0 +1,31 @@
+//! Limits on the blocking threads that listings and `KEYS` occupy.
+
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+/// Listings of one replica that build the key index or read the disk at the same time.
+const PREPARATIONS_MAX: usize = 8;
+
+/// `KEYS` commands that one replica matches, and that one node assembles, at the same time. Each
+/// may hold gigabytes. Others wait.
+const BULK_READS_MAX: usize = 4;
+
+/// A replica's share of the blocking threads. A bulk read waits for the other two kinds of work,
+/// so they cannot share permits.
+#[derive(Debug)]
+pub(crate) struct ListingThreads {
+    pub(crate) preparations: Arc<Semaphore>,
+    pub(crate) matches: Arc<Semaphore>,
+    pub(crate) bulk_reads: Arc<Semaphore>,
+}
+
+impl Default for ListingThreads {
+    fn default() -> Self {
+        Self {
+            preparations: Arc::new(Semaphore::new(PREPARATIONS_MAX)),
+            matches: Arc::new(Semaphore::new(BULK_READS_MAX)),
+            bulk_reads: Arc::new(Semaphore::new(BULK_READS_MAX)),
+        }
+    }
+}
