@@ -16,12 +16,14 @@ use clap::{Args, ValueEnum};
 use crate::sh;
 
 mod actors;
+mod all;
 mod cores;
 mod encryption;
 mod geo;
 mod geo_store;
 mod kmeans;
 mod kv;
+mod listing;
 mod lsp;
 mod mapreduce;
 mod market;
@@ -35,13 +37,18 @@ mod redis_cluster;
 pub(crate) mod report;
 mod restart;
 mod shard;
+mod summary;
 mod systems;
 
 /// Which benchmark.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum Bench {
+    /// Every ratio of the summary in docs/benchmarks.md; fails if one has dropped by over 15 %.
+    All,
     /// The database beside Redis and etcd.
     Kv,
+    /// Prefix listings, KEYS and DBSIZE on many keys, and what they cost writers.
+    Listing,
     /// MapReduce beside DuckDB, Polars, Spark and GNU sort.
     Mapreduce,
     /// The consensus core beside raft-rs and openraft.
@@ -76,9 +83,22 @@ pub(crate) struct BenchArgs {
     /// How often everything is measured; the table has medians. `geo` measures once.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// A fifth of the requests: to see that it works, not to compare.
+    /// A fifth of the requests: to see that it works, not to compare. Of `all`: two rounds at
+    /// full size, about ten minutes.
     #[arg(long)]
     quick: bool,
+    /// Of `all`: only these benchmarks.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    benches: Vec<Bench>,
+    /// Of `all`: write the measured ratios into the summary instead of failing on a drop.
+    #[arg(long, conflicts_with = "dry")]
+    update: bool,
+    /// Of `kv`: also measure this other `kontiki` binary in every round, and compare the two.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// Of `listing`: so many keys.
+    #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(10_000..=100_000_000))]
+    keys: u64,
     /// Of `kv`: only these rows.
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<kv::Rows>,
@@ -120,7 +140,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
         bail!("--rounds must be at least 1");
     }
     let tables = match args.bench {
+        Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,
+        Bench::Listing => vec![listing::run(args)?],
         Bench::Mapreduce => mapreduce::run(args)?,
         Bench::Raft => vec![cores::run(args)?],
         Bench::Lsp => vec![lsp::run(args)?],
@@ -147,8 +169,13 @@ fn directory() -> Result<PathBuf> {
     Ok(directory)
 }
 
-/// Builds a program of the `bench/` workspace and says where it is.
+/// Builds a program of the `bench/` workspace and returns its path, unless the directory
+/// `KONTIKI_BENCH_PROGRAMS` has it.
 fn build_peer(package: &str) -> Result<PathBuf> {
+    let prebuilt = std::env::var_os("KONTIKI_BENCH_PROGRAMS").map(PathBuf::from);
+    if let Some(program) = prebuilt.map(|it| it.join(package)).filter(|it| it.exists()) {
+        return Ok(program);
+    }
     let manifest = sh::root().join("bench/Cargo.toml").display().to_string();
     let target = sh::root().join("bench/target").display().to_string();
     let words = ["build", "--quiet", "--release", "--package", package];

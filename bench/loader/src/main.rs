@@ -18,6 +18,7 @@ mod calls;
 mod events;
 mod failover;
 mod fill;
+mod listing;
 mod locks;
 mod pairs;
 mod run;
@@ -60,6 +61,8 @@ enum Command {
     Watches(Watches),
     /// Watch all keys while batches write them at a steady rate.
     Events(Events),
+    /// List the keys that `fill` wrote, and measure how long that delays writes.
+    Listing(Listing),
     /// Take a lock and free it, again and again.
     Locks(Locks),
     /// Kill the leader of a Kontiki cluster, and see what goes on.
@@ -218,6 +221,25 @@ struct Events {
 }
 
 #[derive(clap::Args, Clone, Debug)]
+struct Listing {
+    /// `host:port` of a node's gRPC listener.
+    #[arg(long)]
+    grpc: String,
+    /// `host:port` of its RESP listener.
+    #[arg(long)]
+    resp: String,
+    /// How many keys `fill` wrote.
+    #[arg(long)]
+    keys: u64,
+    /// The duration of each repeated read.
+    #[arg(long, default_value_t = 5.0)]
+    seconds: f64,
+    /// Only list one page, which builds the key index.
+    #[arg(long)]
+    only_first: bool,
+}
+
+#[derive(clap::Args, Clone, Debug)]
 struct Locks {
     #[arg(long, value_enum)]
     system: System,
@@ -270,6 +292,7 @@ async fn main() -> Result<()> {
         Command::Steady(args) => steady::run(args).await,
         Command::Watches(args) => watches::run(args).await,
         Command::Events(args) => events::run(args).await,
+        Command::Listing(args) => listing::run(args).await,
         Command::Locks(args) => locks::run(args).await,
         Command::Failover(args) => failover::run(args).await,
     }

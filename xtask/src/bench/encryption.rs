@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::sh;
 
 /// An authority, and one certificate of it for this machine.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Certificates(PathBuf);
 
 /// Where a system speaks RESP over TLS.

@@ -15,6 +15,8 @@ use crate::sh;
 const PORT: u16 = 23_200;
 const REDIS_PORT: &str = "23199";
 
+const STREAMS: &str = "operations through two gRPC streams";
+
 const METHOD: &str = "\
 The load is 50 % reads and 50 % writes on 100,000 keys of 16 B with 64 B\n\
 values, without persistence. Operations are sent in batches of 100; for Redis,\n\
@@ -35,15 +37,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             Command::new(&program).args(["inside", "--seconds", seconds]),
             "per_second",
         )?;
-        let streams = {
-            let _server = serve(&program, &directory, 0, &[])?;
-            let at = format!("127.0.0.1:{0},127.0.0.1:{0}", PORT + 1);
-            let mut load = Command::new(&program);
-            measure(
-                load.args(["streams", "--at", &at, "--seconds", seconds]),
-                "per_second",
-            )?
-        };
+        let streams = streams(&program, &directory, seconds)?;
         let redis = redis(&directory, args.quick)?;
         let (rate, converged) = regions(&program, &directory, seconds)?;
         eprintln!(
@@ -67,6 +61,29 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     })
 }
 
+/// The rows of the summary: gRPC streams beside Redis.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let program = build_peer("geo-bench")?;
+    let directory = bench::directory()?.join("geo-store");
+    fs::create_dir_all(&directory)?;
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..args.rounds {
+        ours.push(streams(&program, &directory, "8")?);
+        theirs.push(redis(&directory, args.quick)?);
+    }
+    let pair = (median(ours), median(theirs));
+    Ok(vec![Row::at_least(STREAMS, pair, "Redis", 1.0)])
+}
+
+/// Operations per second through two streams.
+fn streams(program: &Path, directory: &Path, seconds: &str) -> Result<f64> {
+    let _server = serve(program, directory, 0, &[])?;
+    let at = format!("127.0.0.1:{0},127.0.0.1:{0}", PORT + 1);
+    let mut load = Command::new(program);
+    load.args(["streams", "--at", &at, "--seconds", seconds]);
+    measure(&mut load, "per_second")
+}
+
 fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
     let [
         inside,
@@ -85,12 +102,7 @@ fn rows(medians: [Option<f64>; 9]) -> Vec<Row> {
         row.met = value.map(|value| value >= aim);
         row
     };
-    let mut beside = Row::at_least(
-        "operations through two gRPC streams",
-        (streams, redis),
-        "Redis",
-        1.0,
-    );
+    let mut beside = Row::at_least(STREAMS, (streams, redis), "Redis", 1.0);
     ">= 300,000".clone_into(&mut beside.aim);
     beside.met = streams.map(|streams| streams >= 3e5);
     let mut late = Row::at_most(

@@ -100,15 +100,23 @@ struct Bench {
     place: PathBuf,
 }
 
+/// The rows of the summary: iterations on the shapes with 32 dimensions.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let (bench, mut rows) = (Bench::new()?, Vec::new());
+    ensure!(
+        bench.python.is_some(),
+        "peers are missing: numpy, scikit-learn and faiss-cpu could not be installed from PyPI"
+    );
+    for (at, shape) in SHAPES.iter().enumerate() {
+        if shape.dimension == 32 {
+            bench.shape(at, shape, args, &mut rows)?;
+        }
+    }
+    Ok(rows)
+}
+
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let place = directory()?.join("kmeans");
-    fs::create_dir_all(&place)?;
-    fs::write(place.join("peers.py"), SCRIPT)?;
-    let bench = Bench {
-        kontiki: build_kontiki()?,
-        python: python::with(&PACKAGES)?,
-        place,
-    };
+    let bench = Bench::new()?;
     let mut rows = Vec::new();
     for (at, shape) in SHAPES.iter().enumerate() {
         bench.shape(at, shape, args, &mut rows)?;
@@ -138,6 +146,17 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
 }
 
 impl Bench {
+    fn new() -> Result<Self> {
+        let place = directory()?.join("kmeans");
+        fs::create_dir_all(&place)?;
+        fs::write(place.join("peers.py"), SCRIPT)?;
+        Ok(Self {
+            kontiki: build_kontiki()?,
+            python: python::with(&PACKAGES)?,
+            place,
+        })
+    }
+
     fn shape(&self, at: usize, shape: &Shape, args: &BenchArgs, rows: &mut Vec<Row>) -> Result<()> {
         let divisor = if args.quick { 5 } else { 1 };
         let count = shape.rows / divisor;

@@ -1,17 +1,17 @@
 //! The database beside Redis and etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
 
-use crate::bench::encryption::Certificates;
+use crate::bench::BenchArgs;
 use crate::bench::measure::{RedisLoad, Sample, Tools};
 use crate::bench::process::resident_bytes;
-use crate::bench::report::Table;
+use crate::bench::report::{Row, Table};
 use crate::bench::restart;
-use crate::bench::systems::{Programs, Running, System, clean};
-use crate::bench::{BenchArgs, build_kontiki, build_peer, directory};
+use crate::bench::systems::{Programs, Running, System};
 use crate::sh;
 
 mod promises;
@@ -147,21 +147,12 @@ fn wants(args: &BenchArgs, rows: Rows) -> bool {
 
 /// The tables that were measured as a whole. Others are only shown.
 pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
-    if !sh::have("redis-benchmark", &["--version"]) {
-        bail!("redis-benchmark is the client of most rows: install redis-tools");
-    }
-    let loader = build_peer("loader")?;
-    let data = directory()?.join("data");
-    clean(&data)?;
-    let kontiki = build_kontiki()?;
-    let certificates = Certificates::make(&kontiki, data.join("certificates"))?;
-    let programs = Programs {
-        kontiki,
-        certificates,
-        loader: loader.clone(),
-        directory: data,
-    };
-    let tools = Tools::new(loader);
+    let is_runnable = |binary: &PathBuf| sh::have(&binary.display().to_string(), &["--version"]);
+    ensure!(
+        args.baseline.as_ref().is_none_or(is_runnable),
+        "--baseline must name a kontiki binary"
+    );
+    let programs = Programs::build()?;
     let chosen = |system: &System| {
         let loads = Load::of(*system).into_iter();
         let extra = [Rows::Sessions, Rows::Watch, Rows::Backup];
@@ -176,14 +167,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let wanted = systems.len();
     systems.retain(|system| system.is_available());
     let everybody = args.only.is_empty() && systems.len() == wanted;
-    let mut results = Results::default();
-    for round in 1..=args.rounds {
-        for system in &systems {
-            eprintln!("round {round} of {}: {}", args.rounds, system.name());
-            session(&programs, &tools, *system, args, &mut results)
-                .with_context(|| system.name())?;
-        }
-    }
+    let mut results = rounds(&programs, &systems, args)?;
     if systems.contains(&System::Kontiki3) && !args.no_restart && wants(args, Rows::Redis) {
         // A failure here must not cost the figures that took minutes.
         match restart::run(&programs, args.quick) {
@@ -215,6 +199,66 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
         }
     }
     Ok(tables)
+}
+
+/// Measures the systems in turn. Prints the comparison with the baseline, if there is one.
+fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<Results> {
+    let tools = Tools::new(programs.loader.clone());
+    let baseline = args.baseline.clone().map(|kontiki| Programs {
+        kontiki,
+        ..programs.clone()
+    });
+    let (mut results, mut of_baseline) = (Results::default(), Results::default());
+    for round in 1..=args.rounds {
+        for &system in systems {
+            let mut turns = vec![("", programs, &mut results)];
+            if let (Some(baseline), System::Kontiki1 | System::Kontiki3) = (&baseline, system) {
+                // Neither binary always runs first.
+                turns.insert(round % 2, (", baseline", baseline, &mut of_baseline));
+            }
+            for (which, programs, results) in turns {
+                let name = format!("{}{which}", system.name());
+                eprintln!("round {round} of {}: {name}", args.rounds);
+                session(programs, &tools, system, args, results).context(name)?;
+            }
+        }
+    }
+    if baseline.is_some() {
+        let table = table::against_baseline(args, &results, &of_baseline);
+        println!("{}", table.markdown());
+    }
+    Ok(results)
+}
+
+/// The rows of the summary.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    use Load::{GetPipelined, GrpcPut, SetPipelined};
+
+    let programs = Programs::build()?;
+    let tools = Tools::new(programs.loader.clone());
+    let mut systems = vec![
+        (System::Redis, &[GetPipelined, SetPipelined][..]),
+        (System::Kontiki3, &[GetPipelined, SetPipelined, GrpcPut]),
+        (System::Kontiki1, &[SetPipelined]),
+        (System::Etcd3, &[GrpcPut]),
+    ];
+    systems.retain(|(system, _)| system.is_available());
+    let mut results = Results::default();
+    for _ in 0..args.rounds {
+        for &(system, loads) in &systems {
+            let running = programs.start(system).context(system.name())?;
+            if system != System::Etcd3 {
+                fill(&programs, &running)?;
+            }
+            for &load in loads {
+                let sample = measure(&tools, &running, load, args.quick)?;
+                eprintln!("  {}, {load:?}: {:.0}/s", system.name(), sample.per_second);
+                let samples = results.samples.entry((system, load)).or_default();
+                samples.push(sample);
+            }
+        }
+    }
+    Ok(table::table(args, &results).rows)
 }
 
 /// Starts a system, runs every load on it, kills it.

@@ -108,6 +108,18 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(table(&samples))
 }
 
+/// The rows of the summary: small messages on loopback.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let tools = Tools {
+        link: PathBuf::new(),
+        peer: bench::build_peer("lsp-bench")?,
+        quick: args.quick,
+    };
+    let mut samples = Samples::new();
+    (0..args.rounds).for_each(|_| tools.loopback(&mut samples));
+    Ok(table(&samples).rows)
+}
+
 /// Whether links can be made here; says why not.
 fn can_link() -> bool {
     let can = sh::have("test", &["-w", "/dev/net/tun"]) && sh::have("ip", &["netns", "list"]);

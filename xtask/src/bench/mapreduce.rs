@@ -44,9 +44,30 @@ pub(crate) struct Bench<'a> {
     pub(crate) dir: PathBuf,
     /// Runs jobs.
     pub(crate) kontiki: kontiki::Runner,
+    /// The peers that are left out.
+    excluded: &'static [&'static str],
 }
 
-impl Bench<'_> {
+impl<'a> Bench<'a> {
+    fn new(args: &'a BenchArgs, excluded: &'static [&'static str]) -> Result<Self> {
+        let dir = directory()?.join("mapreduce");
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        Ok(Self {
+            args,
+            dir,
+            kontiki: kontiki::build()?,
+            excluded,
+        })
+    }
+
+    /// A Python with a peer's package, unless the peer is left out or cannot be installed.
+    fn python_for(&self, peer: &str, package: &str) -> Result<Option<PathBuf>> {
+        if self.excluded.contains(&peer) {
+            return Ok(None);
+        }
+        python::with(&[(package, package)])
+    }
+
     /// Whether a part was asked for.
     fn wants(&self, part: Part) -> bool {
         self.args.parts.is_empty() || self.args.parts.contains(&part)
@@ -104,14 +125,14 @@ const SECTIONS: [Section; 2] = [
     },
 ];
 
+/// The rows of the summary.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let bench = Bench::new(args, &["Polars", "Spark"])?;
+    Ok([words::rows(&bench)?, sort::rows(&bench)?].concat())
+}
+
 pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
-    let dir = directory()?.join("mapreduce");
-    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    let bench = Bench {
-        args,
-        dir,
-        kontiki: kontiki::build()?,
-    };
+    let bench = Bench::new(args, &[])?;
     let how = match &bench.kontiki {
         kontiki::Runner::Processes(_) => "Kontiki runs a coordinator and two workers.",
         kontiki::Runner::Threads(_) => "Kontiki runs on two threads of one process.",

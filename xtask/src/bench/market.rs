@@ -14,11 +14,13 @@ use crate::bench::BenchArgs;
 use crate::bench::encryption::Certificates;
 use crate::bench::process::{Server, resident_bytes};
 use crate::bench::report::{Row, Table, median};
-use crate::bench::systems::{Programs, System, clean};
+use crate::bench::systems::{Programs, Running, System, clean};
 
 /// Where the market listens: calls, pages.
 const MARKET: &str = "127.0.0.1:50951";
 const WEB: &str = "127.0.0.1:50952";
+
+const PURCHASES: &str = "purchases of 100 hot items";
 
 /// Purchases a second that must be possible, and half of that, at which all must be quick.
 const ENOUGH: f64 = 5_000.0;
@@ -56,16 +58,7 @@ struct Round {
 }
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let kontiki = super::build_kontiki()?;
-    let directory = super::directory()?.join("market");
-    clean(&directory)?;
-    fs::create_dir_all(&directory)?;
-    let programs = Programs {
-        certificates: Certificates::make(&kontiki, directory.join("certificates"))?,
-        kontiki,
-        loader: PathBuf::new(),
-        directory,
-    };
+    let programs = programs()?;
     let sizes = Sizes::of(args.quick);
     let mut rounds = Vec::new();
     for round in 1..=args.rounds {
@@ -81,6 +74,37 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         method: method(&sizes),
         rows: rows(&rounds, &sizes),
         command: format!("cargo xtask bench market --rounds {}", args.rounds),
+    })
+}
+
+/// The rows of the summary: purchases beside Postgres.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let (programs, seconds) = (programs()?, Sizes::of(args.quick).seconds);
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..args.rounds {
+        let servers = start(&programs)?;
+        let bought = load(
+            &programs,
+            &["buy", "--market", MARKET, "--seconds", seconds],
+        )?;
+        ours.push(number(&bought, "per_second")?);
+        drop(servers);
+        theirs.extend(postgres(&programs.directory, seconds)?);
+    }
+    let pair = (median(ours), median(theirs));
+    Ok(vec![Row::at_least(PURCHASES, pair, "PostgreSQL", 1.0)])
+}
+
+fn programs() -> Result<Programs> {
+    let kontiki = super::build_kontiki()?;
+    let directory = super::directory()?.join("market");
+    clean(&directory)?;
+    fs::create_dir_all(&directory)?;
+    Ok(Programs {
+        certificates: Certificates::make(&kontiki, directory.join("certificates"))?,
+        kontiki,
+        loader: PathBuf::new(),
+        directory,
     })
 }
 
@@ -157,12 +181,7 @@ fn rows(rounds: &[Round], sizes: &Sizes) -> Vec<Row> {
         ..Row::at_least("the same", (ours, None), "", 1.0)
     };
     let mut rows = vec![
-        Row::at_least(
-            "purchases of 100 hot items",
-            (ours, theirs),
-            "PostgreSQL",
-            1.0,
-        ),
+        Row::at_least(PURCHASES, (ours, theirs), "PostgreSQL", 1.0),
         enough,
     ];
     let calm = format!("at {CALM} a second");
@@ -209,14 +228,19 @@ fn times(value: &Value) -> Result<[f64; 3]> {
     ])
 }
 
-fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
+/// Starts a market server and the cluster that it keeps its state in.
+fn start(programs: &Programs) -> Result<(Server, Running)> {
     let nodes = programs.start(System::Kontiki3)?;
     let store = nodes.grpc.clone().context("the nodes have gRPC doors")?;
     let mut serve = Command::new(&programs.kontiki);
     serve.args(["market", "serve", "--web", WEB, "--listen", MARKET]);
     serve.args(["--store", &store]);
     let log = programs.directory.join("market.log");
-    let market = Server::start_until(&mut serve, &log, "ready")?;
+    Ok((Server::start_until(&mut serve, &log, "ready")?, nodes))
+}
+
+fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
+    let servers = start(programs)?;
     let Sizes {
         seconds,
         items,
@@ -243,7 +267,7 @@ fn market(programs: &Programs, sizes: &Sizes) -> Result<Round> {
         "100",
     ];
     let search = load(programs, &search)?;
-    let memory = resident_bytes(&market.pids()) as f64 / 1e6;
+    let memory = resident_bytes(&servers.0.pids()) as f64 / 1e6;
     let heard = load(programs, &["streams", "--market", MARKET, streams])?;
     let shop = ["shoppers", "--web", WEB, shoppers, "--seconds", "20"];
     let shop = load(programs, &shop)?;

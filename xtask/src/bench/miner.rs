@@ -62,6 +62,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     })
 }
 
+/// The rows of the summary: the kernels, for which the example runs its own rounds.
+pub(crate) fn headlines() -> Result<Vec<Row>> {
+    kernel_rows(&lines("miner-kernels", "speeds", &["500"])?)
+}
+
 /// The JSON that an example prints.
 fn lines(package: &str, example: &str, args: &[&str]) -> Result<Vec<Value>> {
     let build = [

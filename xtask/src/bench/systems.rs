@@ -10,6 +10,7 @@ use clap::ValueEnum;
 
 use crate::bench::encryption::{Certificates, Encrypted};
 use crate::bench::process::{Server, wait_until};
+use crate::bench::{build_kontiki, build_peer, directory};
 use crate::sh;
 
 /// How many ports a system may use, from its first.
@@ -78,7 +79,9 @@ pub(crate) struct Running {
     pub(crate) nodes: String,
     directory: PathBuf,
     /// For every node of Kontiki.
-    serve_args: Vec<String>,
+    pub(crate) serve_args: Vec<String>,
+    /// The number of Raft groups that hold keys.
+    groups: u32,
 }
 
 impl Running {
@@ -112,7 +115,7 @@ impl Drop for Running {
 }
 
 /// Programs to start.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Programs {
     pub(crate) kontiki: PathBuf,
     pub(crate) loader: PathBuf,
@@ -121,6 +124,24 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
+    /// Builds `kontiki` and the loader, and empties the data directory.
+    pub(crate) fn build() -> Result<Self> {
+        let has_client = sh::have("redis-benchmark", &["--version"]);
+        ensure!(
+            has_client,
+            "redis-benchmark is missing: install redis-tools"
+        );
+        let (loader, kontiki) = (build_peer("loader")?, build_kontiki()?);
+        let directory = directory()?.join("data");
+        clean(&directory)?;
+        Ok(Self {
+            certificates: Certificates::make(&kontiki, directory.join("certificates"))?,
+            kontiki,
+            loader,
+            directory,
+        })
+    }
+
     /// Starts a system on an empty directory and waits until it serves.
     pub(crate) fn start(&self, system: System) -> Result<Running> {
         self.start_with(system, &[])
@@ -128,6 +149,16 @@ impl Programs {
 
     /// The same, with arguments for every node of Kontiki.
     pub(crate) fn start_with(&self, system: System, serve_args: &[&str]) -> Result<Running> {
+        self.start_groups(system, serve_args, 1)
+    }
+
+    /// The same, with the keys in several groups.
+    pub(crate) fn start_groups(
+        &self,
+        system: System,
+        serve_args: &[&str],
+        groups: u32,
+    ) -> Result<Running> {
         let directory = self.directory.join(format!("{system:?}").to_lowercase());
         if directory.exists() {
             fs::remove_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -144,6 +175,7 @@ impl Programs {
             nodes: String::new(),
             directory,
             serve_args: serve_args.iter().map(|arg| (*arg).to_owned()).collect(),
+            groups,
         };
         self.start_again(&mut running)?;
         Ok(running)
@@ -172,9 +204,11 @@ impl Programs {
                 "--grpc-port",
                 &grpc.to_string(),
             ])
-            .args(["--http-port", &http.to_string()])
-            .arg("--")
-            .args(&running.serve_args);
+            .args(["--http-port", &http.to_string()]);
+        if running.groups > 1 {
+            command.args(["--groups", &running.groups.to_string()]);
+        }
+        command.arg("--").args(&running.serve_args);
         if running.system == System::Kontiki1 {
             // Whoever doesn't encrypt is served as ever.
             let certificates = self.certificates.node().display().to_string();

@@ -275,6 +275,31 @@ pub(crate) fn table(args: &BenchArgs, results: &Results) -> Table {
     }
 }
 
+/// This binary beside another one, under every load that both ran.
+pub(super) fn against_baseline(args: &BenchArgs, ours: &Results, baseline: &Results) -> Table {
+    let mut rows = Vec::new();
+    for &key in baseline.samples.keys() {
+        let pair =
+            |of: fn(&Sample) -> Option<f64>| (ours.median(key, of), baseline.median(key, of));
+        let what = format!("{}: {:?}", key.0.name(), key.1);
+        let (rates, cpu) = (
+            pair(|it| Some(it.per_second)),
+            pair(|it| Some(it.processor_us)),
+        );
+        rows.push(Row::at_least(&what, rates, "baseline", 1.0).reported());
+        rows.push(Row::at_most(&what, cpu, "baseline", "us of CPU/op").reported());
+    }
+    let binary = args.baseline.clone().unwrap_or_default();
+    let command = command(args, Rows::value_variants());
+    Table {
+        name: "kv-baseline",
+        title: "Against the baseline",
+        method: "Both binaries ran in every round, in alternating order.".to_owned(),
+        rows,
+        command: format!("{command} --baseline {}", binary.display()),
+    }
+}
+
 /// What measures these rows.
 pub(super) fn command(args: &BenchArgs, rows: &[Rows]) -> String {
     let rows = rows.iter().filter(|rows| wants(args, **rows));

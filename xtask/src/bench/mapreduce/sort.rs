@@ -71,7 +71,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     } else {
         eprintln!("skip: no GNU sort");
     }
-    if let Some(python) = python::with(&[("pyspark", "pyspark")])? {
+    if let Some(python) = bench.python_for("Spark", "pyspark")? {
         let input = input.clone();
         systems.push(System {
             name: "Spark",

@@ -83,7 +83,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         }),
     }];
     for (name, package, script) in PEERS {
-        let Some(python) = python::with(&[(package, package)])? else {
+        let Some(python) = bench.python_for(name, package)? else {
             continue;
         };
         let input = input.clone();
