@@ -22,7 +22,7 @@ use crate::shards::follow::{FollowError, Following, Places, begin_here};
 use crate::shards::{Order, is_moving};
 use crate::trace::Record;
 
-/// How long the reply to an idempotent write is kept for retries.
+/// The time for which the reply to an idempotent write is kept for retries.
 pub const ANSWER_KEPT: Duration = Duration::from_secs(600);
 
 type Routed<'a> = Pin<Box<dyn Future<Output = Result<Vec<Reply>, ExecuteError>> + Send + 'a>>;
@@ -108,7 +108,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// What `read` returns, or when the storage can't be read.
+    /// The error of `read`, or a storage error.
     pub fn read_now<T>(
         &self,
         scope: Scope<'_>,
@@ -136,7 +136,7 @@ impl Database {
     ///
     /// # Errors
     ///
-    /// What `read` returns.
+    /// The error of `read`.
     pub fn read_within<T, E>(
         &self,
         bound: Duration,
