@@ -3,7 +3,7 @@
 //! Every system runs on its own fresh directory on loopback, one system at a time, and the
 //! rounds are interleaved (A B C, A B C, ..) so that a disturbance hits all of them alike.
 //! The table has medians. Throughput on a shared machine says little by itself, so the
-//! processor time and the fsyncs of each operation stand beside it: those hardly depend on
+//! CPU time and the fsyncs of each operation stand beside it: those hardly depend on
 //! what else was running.
 
 use std::fs;

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use engine::{Courtesy, EngineError, SnapshotReader};
+use engine::{EngineError, SnapshotReader, Yielder};
 use thiserror::Error;
 
 use crate::about::About;
@@ -61,7 +61,7 @@ pub fn copy<'a>(
         pieces,
         piece: Bytes::new(),
         plain_bytes: 0,
-        courtesy: Courtesy::default(),
+        yielder: Yielder::default(),
         writer: Writer::new(out, about)?,
     };
     let mut snapshot = SnapshotReader::open(tee)?;
@@ -86,7 +86,7 @@ struct Tee<'a> {
     piece: Bytes,
     plain_bytes: u64,
     /// A node may be on the same machine.
-    courtesy: Courtesy,
+    yielder: Yielder,
     writer: Writer<&'a mut (dyn Write + 'a)>,
 }
 
@@ -100,7 +100,7 @@ impl Read for Tee<'_> {
             self.plain_bytes += self.piece.len() as u64;
             self.writer.write_all(&self.piece)?;
         }
-        self.courtesy.give_way();
+        self.yielder.yield_if_due();
         let count = self.piece.len().min(into.len());
         into[..count].copy_from_slice(&self.piece.split_to(count));
         Ok(count)

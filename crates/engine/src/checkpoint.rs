@@ -17,13 +17,13 @@ use kv_core::SLOT_COUNT;
 use stdx::LogIndex;
 
 use crate::copies::Copies;
-use crate::courtesy::Courtesy;
 use crate::disk::{Disk, Saved, Sink};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry};
 use crate::error::EngineError;
 use crate::fjall_engine::{CheckpointState, FjallEngine};
 use crate::state::State;
 use crate::store::{Changed, ChangedList, Checkpoint};
+use crate::yielder::Yielder;
 
 /// Entries copied out under one hold of the lock: some tens of microseconds.
 const CHUNK: usize = 256;
@@ -169,10 +169,10 @@ impl FjallEngine {
         if !is_due || self.check_room(bytes).is_err() {
             return;
         }
-        let mut courtesy = Courtesy::default();
+        let mut yielder = Yielder::default();
         for slot in 0..SLOT_COUNT {
             self.state.write().store.touch(slot);
-            courtesy.give_way();
+            yielder.yield_if_due();
         }
         let store = &mut self.state.write().store;
         // Since the first slot was touched, records of the others may have been dropped.
@@ -247,7 +247,7 @@ impl FjallEngine {
         sink: &mut Sink<'_>,
         tombstones: &mut Vec<Changed>,
     ) -> Result<Option<Saved>, EngineError> {
-        let (mut copies, mut courtesy) = (Copies::default(), Courtesy::default());
+        let (mut copies, mut yielder) = (Copies::default(), Yielder::default());
         // A new generation has nothing that a tombstone could hide.
         let is_needed = |entry: &Entry| !(cut.replaces_disk && entry.is_tombstone());
         for changed in cut.changed.chunk_by(|one, two| one.slot() == two.slot()) {
@@ -280,7 +280,7 @@ impl FjallEngine {
                 sink.put(slot, key, stored)?;
             }
             if !sink.hurries {
-                courtesy.give_way();
+                yielder.yield_if_due();
             }
         }
         Ok(Some(cut.saved.clone()))
@@ -297,10 +297,10 @@ impl FjallEngine {
         drop(live);
         // Perhaps the last user of an old generation: closing it takes a while.
         drop(replaced);
-        let mut courtesy = Courtesy::default();
+        let mut yielder = Yielder::default();
         for chunk in tombstones.chunks(CHUNK) {
             self.state.write().store.drop_tombstones(chunk);
-            courtesy.give_way();
+            yielder.yield_if_due();
         }
     }
 }
@@ -308,12 +308,12 @@ impl FjallEngine {
 /// Sorts by slot in linear time.
 fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
     let mut starts = vec![0_usize; usize::from(SLOT_COUNT) + 1];
-    let mut courtesy = Courtesy::default();
+    let mut yielder = Yielder::default();
     for piece in &pieces {
         for at in piece {
             starts[usize::from(at.slot()) + 1] += 1;
         }
-        courtesy.give_way();
+        yielder.yield_if_due();
     }
     for slot in 1..starts.len() {
         starts[slot] += starts[slot - 1];
@@ -325,7 +325,7 @@ fn sorted_by_slot(pieces: ChangedList) -> Vec<Changed> {
             sorted[*place] = at;
             *place += 1;
         }
-        courtesy.give_way();
+        yielder.yield_if_due();
     }
     sorted
 }

@@ -1,4 +1,4 @@
-//! Copies of entries, to be sorted and written where nobody waits.
+//! Copies of entries, to be sorted and written without the engine's lock.
 
 use core::ops::Range;
 

@@ -13,7 +13,7 @@
 //! **fjall's journal is not used.** Records go in as *ingestions*: sorted tables,
 //! written and fsynced, that become visible together by one atomic, fsynced change of
 //! fjall's manifest. Measured against its write batches this costs two thirds of the
-//! processor time, and it leaves nothing for its journal to lose or to get wrong.
+//! CPU time, and it leaves nothing for its journal to lose or to get wrong.
 
 use std::fs;
 use std::io::{self, Write};
@@ -30,8 +30,8 @@ use kv_core::{Kind, StateMachine};
 use stdx::{LogIndex, Term};
 
 use crate::error::{EngineError, says_disk_full};
-use crate::evenly::Evenly;
 use crate::options::Options;
+use crate::paced_sync::PacedSync;
 
 /// The version of everything in the directory.
 const FORMAT_VERSION: u32 = 1;
@@ -387,7 +387,7 @@ pub(crate) struct Sink<'a> {
     disk: &'a Disk,
     key: Vec<u8>,
     write: &'a mut PutStored<'a>,
-    evenly: Evenly,
+    paced_sync: PacedSync,
     /// There is no time to leave the disk to others.
     pub(crate) hurries: bool,
 }
@@ -406,7 +406,7 @@ impl Sink<'_> {
         let bytes = self.key.len() + stored.map_or(0, <[u8]>::len);
         self.disk.spend(bytes)?;
         (self.write)(&self.key, stored).map_err(self.disk.failed("write a checkpoint"))?;
-        self.evenly.wrote(bytes, self.hurries);
+        self.paced_sync.wrote(bytes, self.hurries);
         Ok(())
     }
 }
@@ -446,20 +446,20 @@ impl Disk {
             disk: self,
             key: Vec::new(),
             write: &mut write,
-            evenly: Evenly::new(self.keyspace()?.path(), &self.is_merging),
+            paced_sync: PacedSync::new(self.keyspace()?.path(), &self.is_merging),
             hurries: false,
         };
         let Some(saved) = fill(&mut sink)? else {
             return Ok(None);
         };
-        let evenly = sink.evenly;
+        let paced_sync = sink.paced_sync;
         let state = ingestion.write(self.state_key().as_slice(), saved.encode().as_ref());
         state.map_err(self.failed("write a checkpoint"))?;
         ingestion
             .finish()
             .map_err(self.failed("finish a checkpoint"))?;
         // Now and then the LSM merges several checkpoints.
-        evenly.follow_merging();
+        paced_sync.follow_merging();
         Ok(Some(saved))
     }
 }

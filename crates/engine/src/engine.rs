@@ -5,11 +5,11 @@ use std::io::Read;
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
-use crate::appointment::Waiting;
 use crate::compat::LockCallback;
 use crate::error::EngineError;
 use crate::history::{History, Subscriber};
 use crate::options::Budget;
+use crate::rendezvous::Waiting;
 use crate::snapshot::SnapshotSource;
 use crate::view::ReadView;
 
@@ -80,9 +80,9 @@ pub trait Engine: Send + Sync {
     /// When storage fails.
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, EngineError>;
 
-    /// The same at the entry with which a halt begins that is yet to come ([`kv_core::StateMachine::halt`]). Calls
-    /// `wait` when it is ready for that, and then again and again until the halt comes; `None` if that said that nobody
-    /// waits any more, or everything was cleared right behind the halt.
+    /// A snapshot at a future write barrier ([`kv_core::StateMachine::halt`]). Calls `wait` once
+    /// the engine is ready, then periodically until the barrier is applied. Returns `None` if
+    /// `wait` returned false, or if all keys were cleared right after the barrier.
     ///
     /// # Errors
     ///
@@ -105,10 +105,10 @@ pub trait Engine: Send + Sync {
     /// The latest changes.
     fn history(&self) -> &History;
 
-    /// From now on notes which records of some slots are written or removed. What was noted before is forgotten.
+    /// Starts recording which keys of some slots are written or removed, and forgets earlier ones.
     fn track(&self, slots: SlotSet);
 
-    /// What was noted since the last call.
+    /// The keys recorded since the last call.
     fn take_touched(&self) -> Touched;
 
     /// Passes the [`Effects`] of every later entry and snapshot to `subscriber`, once they are
@@ -130,19 +130,20 @@ pub trait Engine: Send + Sync {
         }));
     }
 
-    /// The earliest deadline of any key or lock, by the count of the cluster's time. When a leader's count
-    /// has passed it, it should propose a `Tick`.
+    /// The earliest deadline of any key or lock, in cluster time. A leader whose time has passed it
+    /// should propose a `Tick`.
     fn next_deadline(&self) -> Option<u64>;
 
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;
 
-    /// Whether [`Self::apply`] will soon wait for a checkpoint. Who can't afford that applies nothing until the next one has begun.
+    /// Whether [`Self::apply`] will soon block for a checkpoint. A caller that must not block
+    /// applies nothing until the next checkpoint has begun.
     fn is_saturated(&self) -> bool {
         false
     }
 
-    /// Takes no more memory than this from now on, as far as it has a disk for the rest.
+    /// Changes the memory budget. An engine with a disk evicts records to meet it.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);
     }

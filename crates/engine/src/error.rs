@@ -1,4 +1,4 @@
-//! What can go wrong with storage.
+//! Storage errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -103,7 +103,7 @@ impl EngineError {
         matches!(self, Self::DiskFull { .. })
     }
 
-    /// Whether what is on disk can't be what was written, so that trying again is in vain.
+    /// Whether stored data is corrupt, so that a retry cannot succeed.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {

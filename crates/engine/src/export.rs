@@ -1,7 +1,8 @@
-//! Records on their way to another group, answers to repeated requests among them.
+//! Export of records, saved replies included, for slot migration.
 //!
-//! Of each slot comes first what only memory may have, in the order of `SCAN`, then what the disk has, in the order of the keys. A
-//! record leaves memory only when the disk has it, so none is missed; some come twice.
+//! Each slot yields first the records that only memory may have, in `SCAN` order, then those on
+//! disk, in key order. A record leaves memory only when the disk has it, so none is missed; some
+//! come twice.
 
 use std::borrow::Cow;
 
@@ -20,7 +21,7 @@ const LOOK_BYTES: usize = 16;
 /// Room for pieces up to this size is taken at once, with an eighth more for the last record.
 const RESERVED_MAX: usize = 1 << 20;
 
-/// Where an export goes on; by default at its beginning.
+/// The position of an export; by default its start.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Bookmark {
     pub(crate) position: Position,
@@ -40,9 +41,9 @@ impl From<Position> for Bookmark {
 pub struct Exported {
     /// Records for [`kv_core::layout::take_record`].
     pub records: Vec<u8>,
-    /// How long their keys and values are together.
+    /// The total size of their keys and values.
     pub data_bytes: u64,
-    /// Where to go on; `None` at the end.
+    /// The position of the rest; `None` at the end.
     pub next: Option<Bookmark>,
 }
 
@@ -98,8 +99,10 @@ impl Store {
             .reserve(bytes_max.min(RESERVED_MAX) / 8 * 9);
         if *from == Bookmark::default() {
             // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
-            let fresh = self.fresh.iter();
-            for (key, meta, value) in fresh.filter(|(key, ..)| slots.contains(hash_slot(key))) {
+            let recent_replies = self.recent_replies.iter();
+            for (key, meta, value) in
+                recent_replies.filter(|(key, ..)| slots.contains(hash_slot(key)))
+            {
                 exported.add(key, meta, value);
             }
         }

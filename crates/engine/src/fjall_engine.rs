@@ -12,7 +12,6 @@ use kv_core::{Command, Effects, Recorded, Recording, Reply, SLOT_COUNT, SlotSet,
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
-use crate::appointment::{Appointment, Waiting};
 use crate::checkpoint::Cut;
 use crate::cursor::hash_key;
 use crate::disk::{Disk, Saved};
@@ -23,9 +22,10 @@ use crate::fjall_view::FjallView;
 use crate::history::History;
 use crate::key_index::IndexOptions;
 use crate::load::load;
-use crate::memory_snapshot::PhotoStream;
+use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
 use crate::preparation::{BackgroundBuild, Preparation};
+use crate::rendezvous::{Rendezvous, Waiting};
 use crate::slots::{Located, Slot, WARM_COUNT};
 use crate::snapshot::{self, Header, SnapshotSource};
 use crate::state::State;
@@ -66,7 +66,7 @@ pub struct FjallEngine {
     checkpoints: AtomicU64,
     history: History,
     /// Who waits for a halt to take a snapshot of it. Has the checkpoint lock.
-    halts: Appointment<Cut<ChangedList>>,
+    barriers: Rendezvous<Cut<ChangedList>>,
 }
 
 /// What only the writer of a checkpoint touches.
@@ -123,7 +123,7 @@ impl FjallEngine {
             checkpoint_index: AtomicU64::new(checkpointed.get()),
             checkpoints: AtomicU64::new(0),
             history,
-            halts: Appointment::default(),
+            barriers: Rendezvous::default(),
         })
     }
 
@@ -216,10 +216,10 @@ impl FjallEngine {
         (state.applied, state.term, state.is_applying) = (index, term, false);
         self.evict_some(&mut state, &mut applier.evict_at);
         let hides = (was_restoring, state.machine.is_restoring());
-        if self.halts.is_open()
+        if self.barriers.is_open()
             && let Some(halt) = state.machine.halt().map(<[u8]>::to_vec)
         {
-            self.halts.come(&halt, || Cut::new(&mut state));
+            self.barriers.arrive(&halt, || Cut::new(&mut state));
         }
         let lacks_index = core::mem::take(&mut state.store.lacks_index);
         drop(state);
@@ -259,7 +259,7 @@ impl FjallEngine {
             let live = &mut *state;
             live.store.slots.warm(keys.iter().copied());
             live.store
-                .fresh
+                .recent_replies
                 .warm(chunk.iter().filter_map(|(command, _)| match command {
                     Command::Once(once) => Some(once.name.bytes),
                     _ => None,
@@ -343,23 +343,23 @@ impl FjallEngine {
     }
 
     /// A snapshot of what is in memory, if that is everything, not too much, and nobody reads one.
-    fn photograph(&self) -> Option<PhotoStream> {
+    fn memory_snapshot(&self) -> Option<MemorySnapshot> {
         let photo_bytes_max = self.options.photo_bytes_max.get();
         // No entry is half applied while this lock is held.
         let _between_entries = self.apply_lock.lock();
         let mut state = self.state.write();
         let store = &state.store;
-        let is_fit = store.photo.is_none()
+        let is_fit = store.snapshot_images.is_none()
             && store.complete
             && store.resident_bytes <= photo_bytes_max
             // Whoever changes much of a slot copies it, and others wait.
             && store.slots.iter().all(Slot::is_small);
-        is_fit.then(|| PhotoStream::begin(&self.state, &mut state))
+        is_fit.then(|| MemorySnapshot::begin(&self.state, &mut state))
     }
 
     /// Waits for the checkpoint that is under way, but not for one that itself waits for an entry.
     fn next_checkpoint(&self) -> Option<MutexGuard<'_, CheckpointState>> {
-        while !self.halts.is_open() {
+        while !self.barriers.is_open() {
             if let Some(checkpoint) = self.checkpoint.try_lock_for(LOCK_PERIOD) {
                 return Some(checkpoint);
             }
@@ -475,8 +475,8 @@ impl Engine for FjallEngine {
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, EngineError> {
         self.check_poisoned()?;
-        if let Some(photo) = self.photograph() {
-            return Ok(Box::new(photo));
+        if let Some(snapshot) = self.memory_snapshot() {
+            return Ok(Box::new(snapshot));
         }
         let mut checkpoint = self.checkpoint.lock();
         self.check_poisoned()?;
@@ -493,7 +493,7 @@ impl Engine for FjallEngine {
         self.check_poisoned()?;
         // Then there is little to write of the moment itself.
         self.poison_on_error(self.checkpoint_locked(&mut checkpoint))?;
-        let Some(cut) = self.halts.keep(halt, wait) else {
+        let Some(cut) = self.barriers.wait_for(halt, wait) else {
             return Ok(None);
         };
         let written = self.write_down(&mut checkpoint, &cut.sorted());
@@ -518,7 +518,7 @@ impl Engine for FjallEngine {
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
-        next.store.photo = state.store.last_photo();
+        next.store.snapshot_images = state.store.last_snapshot_images();
         let replaced = std::mem::replace(&mut *state, next);
         drop(state);
         self.checkpointed(&mut checkpoint, header.index);
@@ -546,7 +546,7 @@ impl Engine for FjallEngine {
         let state = self.state.read();
         let key = state.store.deadlines.first().map(|(deadline, _)| *deadline);
         let others = [
-            state.store.fresh.earliest_ms(),
+            state.store.recent_replies.earliest_ms(),
             state.machine.next_lock_end(),
             state.machine.restores_until(),
         ];
@@ -558,7 +558,7 @@ impl Engine for FjallEngine {
         self.state.read().store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
             // No checkpoint would come in either case: one needs room, the other an entry.
             && !self.disk_full.load(Ordering::Acquire)
-            && !self.halts.is_open()
+            && !self.barriers.is_open()
     }
 
     fn set_budget(&self, budget: Budget) {
@@ -577,9 +577,9 @@ impl Engine for FjallEngine {
         let store = &state.store;
         EngineStats {
             keys: store.keys - store.answers.count,
-            expiring_keys: store.deadlines.len() as u64 + store.fresh.count(),
+            expiring_keys: store.deadlines.len() as u64 + store.recent_replies.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
-            data_bytes: store.data_bytes + store.fresh.bytes(),
+            data_bytes: store.data_bytes + store.recent_replies.bytes(),
             resident_keys: store.resident_keys,
             resident_bytes: store.resident_bytes,
             history_bytes,

@@ -174,7 +174,7 @@ impl<'a> FjallView<'a> {
     /// The record of a key, whatever it is.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
-        match self.store().fresh.find(key.bytes) {
+        match self.store().recent_replies.find(key.bytes) {
             Some((meta, value)) => Ok(Some(Found {
                 meta,
                 value: value.into(),

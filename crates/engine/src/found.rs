@@ -24,7 +24,7 @@ impl Found<'_> {
 /// One step of an iteration with an integer cursor.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ScanPage {
-    /// Where to go on; 0 when the iteration is complete.
+    /// The cursor for the next step; 0 when the iteration is complete.
     pub cursor: u64,
     /// The keys of this step; may be none before the end.
     pub keys: Vec<Bytes>,

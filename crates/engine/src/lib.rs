@@ -33,26 +33,21 @@
 //!
 //! `docs/internals/storage.md` has the formats, the argument for safety, and figures.
 
-mod appointment;
 mod checkpoint;
 mod compaction;
 mod compat;
 mod copies;
-mod courtesy;
 mod cursor;
 mod deferred;
 mod disk;
 mod disk_snapshot;
-mod emptying;
 mod engine;
 mod entry;
 mod error;
-mod evenly;
 mod export;
 mod fjall_engine;
 mod fjall_view;
 mod found;
-mod fresh;
 mod history;
 mod key_counts;
 mod key_index;
@@ -61,20 +56,23 @@ mod load;
 mod memory;
 mod memory_snapshot;
 mod options;
-mod photo;
+mod paced_sync;
 mod prefetch;
 mod preparation;
+mod recent_replies;
+mod rendezvous;
+mod slot_removal;
 mod slots;
 mod snapshot;
+mod snapshot_images;
 mod state;
 mod store;
 mod union;
 mod view;
+mod yielder;
 
-pub use appointment::Waiting;
 #[expect(deprecated, reason = "former names stay importable")]
-pub use compat::LockBell;
-pub use courtesy::Courtesy;
+pub use compat::{Courtesy, LockBell};
 pub use deferred::DeferredReplies;
 pub use engine::{Engine, EngineStats};
 pub use error::EngineError;
@@ -86,6 +84,8 @@ pub use kv_core::{ListItem, ListPage};
 pub use memory::MemoryEngine;
 pub use options::{Budget, Options};
 pub use preparation::Preparation;
+pub use rendezvous::Waiting;
 pub use snapshot::{SnapshotReader, SnapshotSource};
 pub use union::Union;
 pub use view::{ReadView, cursor_of_slot, slot_of_cursor};
+pub use yielder::Yielder;

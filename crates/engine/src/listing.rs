@@ -1,5 +1,4 @@
-//! Looking at the records of a store: at one, at those of some slots, and in the order of their
-//! keys.
+//! Reads of a store's records: by key, by slot, and in key order.
 
 use std::borrow::Cow;
 use std::collections::BinaryHeap;

@@ -20,7 +20,7 @@ use crate::options::Options;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
 
-/// More threads than this wait for the disk rather than the processor.
+/// More threads than this wait for the disk rather than the CPU.
 const THREADS_MAX: usize = 4;
 
 /// What one thread has read.

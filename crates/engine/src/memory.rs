@@ -12,7 +12,6 @@ use kv_core::{
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use stdx::{LogIndex, Term};
 
-use crate::appointment::{Appointment, Waiting};
 use crate::cursor::{Position, hash_key, order_of, take_step};
 use crate::engine::{Engine, EngineStats};
 use crate::error::EngineError;
@@ -20,6 +19,7 @@ use crate::export::{Bookmark, Exported};
 use crate::found::{Found, ScanPage};
 use crate::history::History;
 use crate::options::Options;
+use crate::rendezvous::{Rendezvous, Waiting};
 use crate::snapshot::{self, Header, SnapshotSource, Writer};
 use crate::view::{ReadView, Source};
 
@@ -30,7 +30,7 @@ pub struct MemoryEngine {
     changes: Mutex<Recording>,
     history: History,
     /// Who waits for a halt, one at a time.
-    halts: Appointment<snapshot::Buffered>,
+    barriers: Rendezvous<snapshot::Buffered>,
     halt: Mutex<()>,
 }
 
@@ -60,7 +60,7 @@ impl MemoryEngine {
             state: RwLock::default(),
             changes: Mutex::default(),
             history: History::new(Options::default().history_bytes_max, LogIndex::ZERO),
-            halts: Appointment::default(),
+            barriers: Rendezvous::default(),
             halt: Mutex::default(),
         }
     }
@@ -123,7 +123,7 @@ impl Engine for MemoryEngine {
         (state.applied, state.applied_term) = (index, term);
         let hides = (was_restoring, state.machine.is_restoring());
         if let Some(halt) = state.machine.halt() {
-            self.halts.come(halt, || state.snapshot());
+            self.barriers.arrive(halt, || state.snapshot());
         }
         drop(guard);
         self.history.publish(&changes.finish(index, hides));
@@ -154,7 +154,7 @@ impl Engine for MemoryEngine {
         wait: &mut dyn FnMut(Waiting) -> bool,
     ) -> Result<Option<Box<dyn SnapshotSource>>, EngineError> {
         let _one_at_a_time = self.halt.lock();
-        let found = self.halts.keep(halt, wait);
+        let found = self.barriers.wait_for(halt, wait);
         Ok(found.map(|snapshot| Box::new(snapshot) as Box<dyn SnapshotSource>))
     }
 

@@ -8,15 +8,15 @@ use parking_lot::RwLock;
 use stdx::{LogIndex, Term};
 
 use crate::copies::Copies;
-use crate::courtesy::Courtesy;
 use crate::snapshot::{Header, SnapshotSource, Writer};
 use crate::state::State;
+use crate::yielder::Yielder;
 
 /// Records copied out under one hold of the lock, about: some tens of microseconds.
 const CHUNK: usize = 256;
 
-/// A snapshot of a store that has a [`crate::photo::Photo`], until it is dropped.
-pub(crate) struct PhotoStream {
+/// A snapshot that keeps copy-on-write images in its store until it is dropped.
+pub(crate) struct MemorySnapshot {
     pub(crate) header: Header,
     /// `None` when the stream has ended.
     writer: Option<Writer>,
@@ -27,16 +27,16 @@ pub(crate) struct PhotoStream {
     taken: Copies,
     ends: Vec<usize>,
     ready: io::Cursor<Vec<u8>>,
-    courtesy: Courtesy,
+    yielder: Yielder,
 }
 
-impl PhotoStream {
+impl MemorySnapshot {
     /// Begins a snapshot of the state as it is. No entry may be half applied, and no other snapshot may have
-    /// a photo.
+    /// images.
     pub(crate) fn begin(shared: &Arc<RwLock<State>>, state: &mut State) -> Self {
-        assert!(state.store.photo.is_none());
+        assert!(state.store.snapshot_images.is_none());
         state.store.settle_answers();
-        state.store.photo = Some(Box::default());
+        state.store.snapshot_images = Some(Box::default());
         let header = Header {
             index: state.applied,
             term: state.term,
@@ -50,7 +50,7 @@ impl PhotoStream {
             taken: Copies::default(),
             ends: Vec::new(),
             ready: io::Cursor::default(),
-            courtesy: Courtesy::default(),
+            yielder: Yielder::default(),
         }
     }
 
@@ -60,10 +60,13 @@ impl PhotoStream {
         self.ends.clear();
         let mut state = self.state.write();
         let store = &mut state.store;
-        let photo = store.photo.as_mut().expect("it goes with the stream");
+        let snapshot_images = store
+            .snapshot_images
+            .as_mut()
+            .expect("it goes with the stream");
         // A slot costs something, too.
         while self.taken.len() + self.ends.len() < CHUNK && self.slot < SLOT_COUNT {
-            photo.take(self.slot, &store.slots, &mut self.taken);
+            snapshot_images.take(self.slot, &store.slots, &mut self.taken);
             self.ends.push(self.taken.len());
             self.slot += 1;
         }
@@ -74,7 +77,7 @@ impl PhotoStream {
         let Some(mut writer) = self.writer.take() else {
             return false;
         };
-        self.courtesy.give_way();
+        self.yielder.yield_if_due();
         self.take_some();
         let mut from = 0;
         for end in &self.ends {
@@ -94,15 +97,15 @@ impl PhotoStream {
     }
 }
 
-impl Drop for PhotoStream {
+impl Drop for MemorySnapshot {
     fn drop(&mut self) {
-        let photo = self.state.write().store.photo.take();
+        let snapshot_images = self.state.write().store.snapshot_images.take();
         // Freeing what it kept takes a while.
-        drop(photo);
+        drop(snapshot_images);
     }
 }
 
-impl Read for PhotoStream {
+impl Read for MemorySnapshot {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         loop {
             let count = self.ready.read(buf)?;
@@ -113,7 +116,7 @@ impl Read for PhotoStream {
     }
 }
 
-impl SnapshotSource for PhotoStream {
+impl SnapshotSource for MemorySnapshot {
     fn index(&self) -> LogIndex {
         self.header.index
     }

@@ -1,8 +1,8 @@
-//! The knobs of the engine.
+//! Engine configuration.
 
 use stdx::ByteSize;
 
-/// How a [`crate::FjallEngine`] is set up.
+/// The configuration of a [`crate::FjallEngine`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Options {
     /// The Raft group whose state this is: the first part of every stored key. Must be
@@ -17,9 +17,8 @@ pub struct Options {
     /// background long before, at about an eighth, and at three quarters the engine
     /// [is saturated](crate::Engine::is_saturated). Default 512 MiB.
     pub dirty_bytes_max: ByteSize,
-    /// How much more than twice all records the disk may hold before a checkpoint writes everything
-    /// anew, which frees what is outdated. Only while all records are in memory and take at most half
-    /// of `dirty_bytes_max`. Default 16 MiB.
+    /// A checkpoint rewrites all records when the disk holds this much more than twice their size,
+    /// provided that all are in memory and take at most half of `dirty_bytes_max`. Default 16 MiB.
     pub outdated_bytes_max: ByteSize,
     /// Snapshots are taken from memory while all records are there and take no more than this; a snapshot
     /// that is read slowly may hold as much again. Others are read from the last checkpoint. Default 512 MiB.
@@ -27,7 +26,7 @@ pub struct Options {
     /// Memory for blocks of the LSM, which only reads of dropped records use; the
     /// operating system's cache stands behind it. Default 16 MiB.
     pub cache_bytes: ByteSize,
-    /// Memory for the latest changes, which watches go on from. Default 64 MiB.
+    /// Memory for the latest changes, from which watches resume. Default 64 MiB.
     pub history_bytes_max: ByteSize,
 }
 
@@ -45,7 +44,7 @@ impl Default for Options {
     }
 }
 
-/// The limits that may change while an engine runs, because others in its process need memory too.
+/// The limits that may change at run time, because the engines of a process share its memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Budget {
     /// Instead of [`Options::memory_bytes_max`].

@@ -15,7 +15,7 @@ use crate::entry::Entry;
 /// A part is split when it has more entries than this.
 const PART_ENTRIES_MAX: usize = 4_096;
 
-/// Keys that are warmed together: about as many cache misses as a processor has under
+/// Keys that are warmed together: about as many cache misses as a CPU has under
 /// way.
 pub(crate) const WARM_COUNT: usize = 32;
 
@@ -121,7 +121,7 @@ impl Slots {
         self.slots.iter()
     }
 
-    /// Brings the memory around some keys, by slot and hash, into the processor's cache.
+    /// Brings the memory around some keys, by slot and hash, into the CPU cache.
     ///
     /// A look-up waits for memory two or three times, each time for what the last
     /// told. For many keys the waits of each kind overlap when they are done together.
@@ -216,7 +216,7 @@ impl Slot {
         found.ok().map(|occupied| occupied.remove().0)
     }
 
-    /// Brings the entries of a small slot into the processor's cache. Each is somewhere else in memory: the waits for it overlap
+    /// Brings the entries of a small slot into the CPU cache. Each is somewhere else in memory: the waits for it overlap
     /// when nothing else is done.
     pub(crate) fn warm(&self) {
         if let Self::One(table) = self {

@@ -46,11 +46,11 @@ pub trait SnapshotSource: Read + Send {
     /// That entry's term.
     fn term(&self) -> Term;
 
-    /// Appends the next bytes of the stream, so many unless it ends before.
+    /// Appends the next `bytes` bytes of the stream, or fewer at its end.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
         Read::take(self, bytes as u64).read_to_end(out)?;
         Ok(())

@@ -17,15 +17,15 @@ use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Record, SlotSet, Table};
 
 use crate::disk::{Disk, Saved};
-use crate::emptying::Emptying;
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
-use crate::fresh::Fresh;
 use crate::key_counts::KeyCounts;
 use crate::key_index::KeyIndex;
-use crate::photo::Photo;
 use crate::prefetch::Prefetches;
+use crate::recent_replies::RecentReplies;
+use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
+use crate::snapshot_images::SnapshotImages;
 
 /// Where to find an entry that changed: slot and hash, ten bytes without padding.
 #[derive(Clone, Copy, Debug, Default)]
@@ -115,7 +115,7 @@ pub(crate) struct Store {
     /// Those among them that are answers.
     pub(crate) answers: Answers,
     /// More answers, which nothing else here counts or lists.
-    pub(crate) fresh: Fresh,
+    pub(crate) recent_replies: RecentReplies,
     /// Entries in memory and what they take.
     pub(crate) resident_keys: u64,
     pub(crate) resident_bytes: u64,
@@ -128,8 +128,8 @@ pub(crate) struct Store {
     images: BTreeMap<u16, Vec<Entry>>,
     pub(crate) checkpoint: Checkpoint,
     /// For a snapshot that is being read.
-    pub(crate) photo: Option<Box<Photo>>,
-    pub(crate) emptying: Emptying,
+    pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
+    pub(crate) slot_removal: SlotRemoval,
     pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
     /// Whether a listing in the current entry had to scan for want of the index.
@@ -154,7 +154,7 @@ impl Store {
             keys: saved.keys,
             data_bytes: saved.data_bytes,
             answers: Answers::default(),
-            fresh: Fresh::default(),
+            recent_replies: RecentReplies::default(),
             resident_keys,
             resident_bytes,
             epoch: DIRTY_EVEN,
@@ -162,8 +162,8 @@ impl Store {
             dirty_bytes: 0,
             images: BTreeMap::new(),
             checkpoint: Checkpoint::Idle,
-            photo: None,
-            emptying: Emptying::default(),
+            snapshot_images: None,
+            slot_removal: SlotRemoval::default(),
             counts: KeyCounts::default(),
             index: KeyIndex::default(),
             lacks_index: false,
@@ -173,24 +173,24 @@ impl Store {
 
     /// Makes the latest answers records like others.
     pub(crate) fn settle_answers(&mut self) {
-        for (key, meta, value) in std::mem::take(&mut self.fresh).iter() {
+        for (key, meta, value) in std::mem::take(&mut self.recent_replies).iter() {
             self.write(Located::new(key), value, |_| meta);
         }
     }
 
     /// Has to be called before a record changes.
     #[inline]
-    fn keep_for_photo(&mut self, key: Located<'_>) {
-        if let Some(photo) = &mut self.photo {
-            photo.keep_record(key, &self.slots);
+    fn keep_for_snapshot(&mut self, key: Located<'_>) {
+        if let Some(snapshot_images) = &mut self.snapshot_images {
+            snapshot_images.keep_record(key, &self.slots);
         }
     }
 
     /// What a snapshot needs that is being read, if all of this is about to go.
-    pub(crate) fn last_photo(&mut self) -> Option<Box<Photo>> {
-        let mut photo = self.photo.take()?;
-        photo.keep_all(std::mem::take(&mut self.slots));
-        Some(photo)
+    pub(crate) fn last_snapshot_images(&mut self) -> Option<Box<SnapshotImages>> {
+        let mut snapshot_images = self.snapshot_images.take()?;
+        snapshot_images.keep_all(std::mem::take(&mut self.slots));
+        Some(snapshot_images)
     }
 
     /// Marks all entries of a slot as changed, so that the next checkpoint writes them.
@@ -319,8 +319,8 @@ impl Store {
             Checkpoint::Idle,
             "an entry handed over may not be on disk yet"
         );
-        if let Some(photo) = &mut self.photo {
-            photo.keep(slot, &self.slots);
+        if let Some(snapshot_images) = &mut self.snapshot_images {
+            snapshot_images.keep(slot, &self.slots);
         }
         let (mut keys, mut bytes, mut records) = (0, 0, 0);
         self.slots.slot_mut(slot).retain(|entry| {
@@ -366,7 +366,7 @@ impl Store {
         value: &[u8],
         next: impl FnOnce(Option<Meta>) -> Meta,
     ) -> Meta {
-        self.keep_for_photo(key);
+        self.keep_for_snapshot(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             let meta = next(None);
@@ -439,7 +439,7 @@ impl Store {
     }
 
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
-        self.emptying.forget(key.slot);
+        self.slot_removal.forget(key.slot);
         if meta.kind != Kind::Answer {
             self.record_key(key, true);
         }
@@ -471,7 +471,7 @@ impl Table for Store {
     fn get(&mut self, key: Located<'_>) -> Result<Option<Record<'_>>, EngineError> {
         self.load(key)?;
         let found = self
-            .fresh
+            .recent_replies
             .find(key.bytes)
             .or_else(|| self.slots.find(key)?.value());
         Ok(found.map(|(meta, value)| Record { meta, value }))
@@ -500,8 +500,8 @@ impl Table for Store {
 
     fn answers(&self) -> (u64, u64) {
         (
-            self.answers.count + self.fresh.count(),
-            self.answers.bytes + self.fresh.bytes(),
+            self.answers.count + self.recent_replies.count(),
+            self.answers.bytes + self.recent_replies.bytes(),
         )
     }
 
@@ -512,19 +512,19 @@ impl Table for Store {
     /// Every answer has a deadline, so none has to be looked for on disk.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
         let settled = self.deadlines.iter().map(|(_, key)| &**key);
-        let keys = settled.chain(self.fresh.iter().map(|(key, ..)| key));
+        let keys = settled.chain(self.recent_replies.iter().map(|(key, ..)| key));
         let answers = keys.filter(|key| kv_core::once::may_be_answer(key));
         Ok(answers.map(Box::from).collect())
     }
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
         self.load(key)?;
-        self.fresh.remove(key.bytes);
-        if Fresh::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
-            if self.fresh.is_full() {
+        self.recent_replies.remove(key.bytes);
+        if RecentReplies::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
+            if self.recent_replies.is_full() {
                 self.settle_answers();
             }
-            if self.fresh.insert(key.bytes, meta, value) {
+            if self.recent_replies.insert(key.bytes, meta, value) {
                 return Ok(());
             }
         }
@@ -542,7 +542,7 @@ impl Table for Store {
         if !self.complete {
             self.load(key)?;
         }
-        if self.fresh.find(key.bytes).is_some() {
+        if self.recent_replies.find(key.bytes).is_some() {
             self.settle_answers();
         }
         let written = self.write(key, value, |old| Meta {
@@ -554,11 +554,11 @@ impl Table for Store {
     }
 
     fn remove(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {
-        if self.fresh.remove(key.bytes) {
+        if self.recent_replies.remove(key.bytes) {
             return Ok(Some(0));
         }
         self.load(key)?;
-        self.keep_for_photo(key);
+        self.keep_for_snapshot(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             return Ok(None);
@@ -604,15 +604,15 @@ impl Table for Store {
     }
 
     fn clear(&mut self) -> Result<(), EngineError> {
-        self.photo = self.last_photo();
+        self.snapshot_images = self.last_snapshot_images();
         self.slots = Slots::default();
         self.deadlines = BTreeSet::new();
         self.complete = true;
         self.replaces_disk = true;
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
-        self.fresh = Fresh::default();
-        self.emptying = Emptying::default();
+        self.recent_replies = RecentReplies::default();
+        self.slot_removal = SlotRemoval::default();
         (self.counts, self.index) = Default::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
@@ -630,7 +630,11 @@ impl Table for Store {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, EngineError> {
-        if self.fresh.earliest_ms().is_some_and(|it| it <= now_ms) {
+        if self
+            .recent_replies
+            .earliest_ms()
+            .is_some_and(|it| it <= now_ms)
+        {
             self.settle_answers();
         }
         for count in 0..count_max {

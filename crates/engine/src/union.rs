@@ -1,6 +1,6 @@
-//! One snapshot out of those of several groups that stood still at the same moment.
+//! Merges the snapshots that several groups took at one write barrier.
 //!
-//! It is in the form of any snapshot, in the order of slots and keys, as if one group had everything.
+//! The result is an ordinary snapshot, ordered by slot and key, as if one group held everything.
 
 use std::fmt;
 use std::io::{self, Read};

@@ -1,4 +1,4 @@
-//! Reading: what a front door may ask while it holds a view.
+//! Read views: the queries that a frontend may run on applied state.
 
 use core::borrow::Borrow;
 
@@ -47,7 +47,8 @@ impl ReadView<'_> {
         delegate!(self, source => source.is_restoring())
     }
 
-    /// The restore for which this group among several has everything, if it isn't decided yet what becomes of it.
+    /// The sharded restore whose data this group has received in full, while its outcome is
+    /// undecided.
     #[must_use]
     pub fn sealed_restore(&self) -> Option<u64> {
         self.machine().sealed_restore().map(|(id, _)| id)
@@ -71,26 +72,26 @@ impl ReadView<'_> {
         self.machine().lock(name)
     }
 
-    /// Where somebody stands who wants a lock.
+    /// An owner's position in the queue of a lock.
     #[must_use]
     pub fn turn(&self, name: &[u8], owner: &[u8]) -> Turn {
         self.machine().turn(name, owner)
     }
 
-    /// What the state machine knows beside the records.
+    /// The state machine's state other than records.
     #[must_use]
     pub fn machine(&self) -> &StateMachine {
         delegate!(self, source => source.machine())
     }
 
-    /// The count of the replicated time in ms. A key whose deadline is at or before it does not
-    /// exist; a later one does, whatever a local clock says.
+    /// The cluster time in milliseconds. A key exists until this reaches its deadline, whatever the
+    /// local clock says.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.time().now_ms()
     }
 
-    /// The records of the system.
+    /// The system records: replicated metadata.
     #[must_use]
     pub fn system(&self) -> &SystemRecords {
         self.machine().system()
@@ -115,7 +116,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         if self.is_restoring() {
             return Ok(None);
@@ -136,7 +137,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn meta(&self, key: &[u8]) -> Result<Option<Meta>, EngineError> {
         Ok(self.get(key)?.map(|found| found.meta))
     }
@@ -145,7 +146,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn exists(&self, key: &[u8]) -> Result<bool, EngineError> {
         Ok(self.get(key)?.is_some())
     }
@@ -157,7 +158,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn scan(
         &self,
         cursor: u64,
@@ -170,12 +171,13 @@ impl ReadView<'_> {
         delegate!(self, source => source.scan(cursor, count, filter))
     }
 
-    /// Records of some slots, answers to repeated requests among them, from a bookmark on, until there are so many bytes or
-    /// as much was done in vain. What doesn't change until the end comes at least once.
+    /// Records of some slots, saved replies included, from a bookmark on, up to `bytes_max` or the
+    /// equivalent in skipped records. A record that does not change during the export is returned
+    /// at least once.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn export(
         &self,
         slots: &SlotSet,
@@ -189,7 +191,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn export_keys<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -204,7 +206,7 @@ impl ReadView<'_> {
         Ok((exported, gone))
     }
 
-    /// What the state machine knows of its slots, and of what happens to them.
+    /// The slots that the group serves; `None` if it has always served all.
     #[must_use]
     pub fn slots(&self) -> Option<&SlotSet> {
         self.machine().slots()
@@ -217,30 +219,30 @@ impl ReadView<'_> {
             .is_none_or(|slots| slots.len() == usize::from(SLOT_COUNT))
     }
 
-    /// The shifts that the group is in the middle of.
+    /// The slot migrations in which the group takes part.
     #[must_use]
     pub fn shifts(&self) -> Vec<Underway> {
         self.machine().shifts()
     }
 
-    /// The parts of commands whose keys are held for so long, in milliseconds.
+    /// The prepared parts of cross-shard transactions that have held their locks for `age_ms`.
     #[must_use]
     pub fn parts_older_than(&self, age_ms: u64) -> Vec<HeldPart> {
         let until_ms = self.now_ms().saturating_sub(age_ms);
         self.machine().parts_since(until_ms)
     }
 
-    /// The versions above which new keys of some slots begin.
+    /// The version floors of some slots.
     #[must_use]
     pub fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
         self.machine().versions_of(slots)
     }
 
-    /// The answer to a command that only looks; `None` if this one does more.
+    /// The reply to a read-only command; `None` for any other.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn answer(&self, command: &Command<'_>) -> Result<Option<Reply>, EngineError> {
         let time = self.time();
         Ok(Some(match command {
@@ -330,7 +332,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn keys(
         &self,
         count_max: usize,
@@ -364,7 +366,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn answer_batch(&self, batch: &Batch) -> Result<DeferredReplies, EngineError> {
         let mut replies = DeferredReplies::with_capacity(batch.len());
         for (command, _) in batch.each() {
@@ -390,7 +392,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         let time = self.time();
         if self.is_restoring() {
@@ -407,7 +409,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn keys_in_slot(&self, slot: u16, count_max: usize) -> Result<Vec<Bytes>, EngineError> {
         if self.is_restoring() {
             return Ok(Vec::new());
@@ -419,7 +421,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn count_in_slot(&self, slot: u16) -> Result<u64, EngineError> {
         if self.is_restoring() {
             return Ok(0);
@@ -468,13 +470,13 @@ impl View for ReadView<'_> {
     }
 }
 
-/// The cursor at which an iteration comes to a slot.
+/// The `SCAN` cursor at which a slot begins.
 #[must_use]
 pub fn cursor_of_slot(slot: u16) -> u64 {
     Position { slot, order: 0 }.cursor()
 }
 
-/// The slot at which a cursor stands; `None` if it is none of ours.
+/// The slot of a `SCAN` cursor; `None` if the cursor is invalid.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Option<u16> {
     Position::from_cursor(cursor).map(|position| position.slot)

@@ -44,14 +44,14 @@ pub enum Change<'a> {
     },
     /// All keys were deleted.
     Cleared,
-    /// Slots went to another group. What follows of their keys is told there.
+    /// Slots migrated to another group, which reports their later changes.
     Left {
-        /// The number of the shift.
+        /// The migration's number.
         shift: u64,
     },
-    /// Slots came from another group. What was before is told there, until it says that they left.
+    /// Slots migrated from another group, which reported their changes up to its `Left`.
     Came {
-        /// The number of the shift.
+        /// The migration's number.
         shift: u64,
     },
 }
@@ -66,30 +66,31 @@ pub struct Recording {
     changes: BytesMut,
     /// What was written of slots that somebody copies.
     touched: Option<Box<Touched>>,
-    /// Locks that went to somebody who waited.
+    /// Lock grants.
     passed: Vec<Passed>,
     /// The changes of the served slots in this entry.
     slot_changes: Vec<(SlotSet, Option<Change<'static>>)>,
-    /// The slots whose changes are told; `None`: all.
+    /// The slots whose changes are reported; `None` for all.
     served: Option<Box<SlotSet>>,
-    /// Keys that expired while their slots were served by nobody, and their versions: whoever gets the slots tells it.
+    /// Keys that expired while their slots were migrating, and their versions. The group that ends
+    /// up with the slots reports them.
     late: BTreeMap<Box<[u8]>, u64>,
     /// Some may have expired before this began.
     is_unsure: bool,
-    /// So much went at once that nobody can be told.
+    /// More changed than can be reported: see [`Effect::Reset`].
     is_lost: bool,
 }
 
-/// More keys that expired late are told to nobody: who watches has to begin again.
+/// Beyond this many such keys, watches are reset instead.
 const LATE_MAX: usize = 100_000;
 
-/// What was written of some slots, answers among it.
+/// The keys that were written in some slots, saved replies included.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Touched {
     slots: SlotSet,
     /// The keys.
     pub keys: BTreeSet<Box<[u8]>>,
-    /// So much went at once that it has no list of keys.
+    /// Too many keys were removed at once to list them.
     pub everything: bool,
 }
 
@@ -179,15 +180,16 @@ impl Recording {
         }
     }
 
-    /// What was added since the last call, for [`Change::all`].
+    /// The changes since the last call, for [`Change::all`].
     pub fn take(&mut self) -> Bytes {
         self.slot_changes.clear();
         self.changes.split().freeze()
     }
 
-    /// Begins with a state in which the group serves these slots; `None`: all. `is_quiet`: none comes or goes.
+    /// Starts from a state in which the group serves `slots` (`None`: all). `is_quiet` means that
+    /// no slot is migrating.
     ///
-    /// How it came about is not known, so whoever copies slots has to begin again.
+    /// The changes that led to it are unknown, so a migration must copy its slots again.
     pub fn begin(&mut self, slots: Option<&SlotSet>, is_quiet: bool) {
         self.touch_all(&SlotSet::all());
         self.served = slots.map(|slots| Box::new(slots.clone()));
@@ -231,12 +233,12 @@ impl Recording {
             .is_none_or(|served| served.contains(slot))
     }
 
-    /// Whether more was removed at once since the last call than anybody is told of.
+    /// Whether more has changed since the last call than was reported.
     pub fn take_lost(&mut self) -> bool {
         core::mem::take(&mut self.is_lost)
     }
 
-    /// From now on notes what is written of some slots; none of them ends it.
+    /// Starts recording the written keys of some slots; an empty set stops it.
     pub fn track(&mut self, slots: SlotSet) {
         self.touched = (!slots.is_empty()).then(|| {
             Box::new(Touched {
@@ -246,7 +248,7 @@ impl Recording {
         });
     }
 
-    /// What was noted since the last call.
+    /// The keys recorded since the last call.
     pub fn take_touched(&mut self) -> Touched {
         let Some(touched) = &mut self.touched else {
             return Touched::default();
@@ -274,7 +276,7 @@ impl Recording {
         }
     }
 
-    /// The locks that went to somebody who waited, since the last call.
+    /// The lock grants since the last call.
     pub fn take_passed(&mut self) -> Vec<Passed> {
         core::mem::take(&mut self.passed)
     }
@@ -326,12 +328,12 @@ impl<'a> Change<'a> {
     }
 }
 
-/// A table whose changes are written down.
+/// A table whose changes are recorded.
 #[derive(Debug)]
 pub struct Recorded<'t, T> {
     /// The table.
     pub table: &'t mut T,
-    /// What became of it.
+    /// The recording.
     pub changes: &'t mut Recording,
 }
 

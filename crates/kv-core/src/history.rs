@@ -8,7 +8,7 @@ use stdx::{ByteSize, LogIndex};
 use crate::effects::Effects;
 use crate::planted::{Planted, planted};
 
-/// What one entry changed.
+/// The changes of one entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Revision {
     /// The entry's place in the log.
@@ -17,20 +17,20 @@ pub struct Revision {
     pub changes: Bytes,
 }
 
-/// Some of the history.
+/// A range of the history.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Piece {
-    /// Those that changed something, in order.
+    /// The entries that changed something, in order.
     pub revisions: Vec<Revision>,
     /// Everything through here is in `revisions`.
     pub through: LogIndex,
 }
 
-/// The history that was asked for is not kept any more.
+/// The requested revisions are no longer retained.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the history before revision {} is gone", .first.get())]
 pub struct HistoryGone {
-    /// Where it begins now.
+    /// The first retained revision.
     pub first: LogIndex,
 }
 
@@ -61,13 +61,13 @@ impl History {
         }
     }
 
-    /// Keeps so much from now on.
+    /// Changes the size limit.
     pub fn limit(&mut self, bytes_max: ByteSize) {
         self.bytes_max = bytes_max.get();
         self.trim();
     }
 
-    /// How much is kept.
+    /// The size of the retained changes.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
@@ -87,8 +87,8 @@ impl History {
         }
     }
 
-    /// Notes what an entry did, given whether a backup was being restored before and after it. Nobody
-    /// is to see a part of that: until it is there nothing changes, and then everything has.
+    /// Retains the changes of an entry, given whether a backup was being restored before and after
+    /// it. A restore shows no changes, and its end restarts the history.
     pub fn note(&mut self, index: LogIndex, changes: Bytes, restoring: (bool, bool)) {
         match restoring {
             (false, false) => self.push(index, changes),
@@ -97,7 +97,7 @@ impl History {
         }
     }
 
-    /// Everything was replaced by a state in which `applied` is the last entry.
+    /// Restarts the history, because the state was replaced by one whose last entry is `applied`.
     pub fn begin_again(&mut self, applied: LogIndex) {
         self.first = applied.next();
         self.through = applied;

@@ -28,49 +28,49 @@ use crate::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_WAITERS_MAX,
 use crate::planted::{Planted, planted};
 use crate::reply::ReplyError;
 
-/// What a command does to a lock.
+/// An operation on a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LockCommand<'a> {
-    /// Takes the lock, or queues up for it. Reply: `Version`, the token, if it is this owner's now;
-    /// `Integer`, how many come first, while it waits; `Nil` if it doesn't wait.
+    /// Acquires the lock or queues for it. Reply: `Version` (the fencing token) if this owner holds
+    /// it; `Integer` (the number of owners ahead) while it waits; `Nil` if it does not wait.
     ///
-    /// The same again changes nothing but the times: an owner has one place.
+    /// Repeating it only updates the times: an owner is queued at most once.
     Acquire {
         /// The lock.
         name: &'a [u8],
-        /// Who wants it: bytes that nobody else uses.
+        /// A unique identifier of the client.
         owner: &'a [u8],
-        /// How long it is held unless it is renewed, in milliseconds.
+        /// The time to live, in milliseconds.
         ttl_ms: u64,
-        /// How long to wait for it at most, in milliseconds; 0: not at all.
+        /// The longest wait, in milliseconds; 0 does not wait.
         wait_ms: u64,
     },
-    /// Holds the lock for so long from now on. Reply: `Ok`, or why the token is worth nothing.
+    /// Restarts the time to live. Reply: `Ok`, or an error if the token is stale or unknown.
     Renew {
         /// The lock, and the token under which it is held.
         fence: Fence<'a>,
         /// In milliseconds.
         ttl_ms: u64,
     },
-    /// Frees the lock or gives up waiting for it. Reply: `Integer`, 1 if it was held, else 0.
+    /// Releases the lock or leaves its queue. Reply: `Integer`, 1 if it was held, else 0.
     Release {
         /// The lock.
         name: &'a [u8],
-        /// Whose hold or place ends.
+        /// The holder or waiter.
         who: Claimant<'a>,
     },
 }
 
-/// Who has something of a lock.
+/// Identifies a holder or waiter of a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Claimant<'a> {
-    /// Whoever holds it under this token.
+    /// The holder with this fencing token.
     Token(u64),
     /// This owner, who holds it or waits for it.
     Owner(&'a [u8]),
 }
 
-/// Under which token a lock must be held.
+/// A lock, and the fencing token with which it must be held.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fence<'a> {
     /// The lock.
@@ -84,38 +84,38 @@ pub struct Fence<'a> {
 pub struct Fenced<'a> {
     /// The lock and its token.
     pub fence: Fence<'a>,
-    /// What is asked for. It has no name (see [`crate::Once`]) and no other fence.
+    /// The command. It has no idempotency key (see [`crate::Once`]) and no other fence.
     pub command: Command<'a>,
 }
 
-/// What is known of a lock that is held.
+/// The state of a held lock.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct HeldLock {
-    /// Who holds it.
+    /// The holder.
     pub owner: Box<[u8]>,
     /// Its token.
     pub token: u64,
-    /// When it ends unless it is renewed, by the count of [`crate::ClusterTime`].
+    /// Its expiry unless it is renewed, in [`crate::ClusterTime`].
     pub ends_ms: u64,
-    /// How many wait for it.
+    /// The number of waiters.
     pub waiting: usize,
 }
 
-/// A lock that went to somebody who waited for it.
+/// The grant of a lock to an owner that waited for it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Passed {
     /// The lock.
     pub name: Box<[u8]>,
-    /// Who has it now.
+    /// The new holder.
     pub owner: Box<[u8]>,
 }
 
-/// Where somebody stands who wants a lock.
+/// An owner's position with respect to a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Turn {
-    /// They hold it, under this token.
+    /// It holds the lock with this token.
     Holds(u64),
-    /// They wait; so many come first, the holder among them.
+    /// It waits behind this many owners, the holder included.
     Waits(usize),
     /// Neither.
     Out,
@@ -268,8 +268,7 @@ impl Locks {
         Ok(())
     }
 
-    /// Ends a hold or a place in the queue; whether the lock was held, and who has it now that waited
-    /// for it.
+    /// Releases the lock or removes a waiter. Returns whether the lock was held, and any grant.
     pub(crate) fn release(
         &mut self,
         now_ms: u64,
@@ -307,17 +306,20 @@ impl Locks {
         Err(ReplyError::Fenced { current })
     }
 
-    /// Ends the lock that ends first; who has it now that waited for it.
+    /// Expires the lock with the earliest deadline, and returns any grant.
     pub(crate) fn end_first(&mut self, now_ms: u64) -> Option<Passed> {
         let (_, name) = self.ends.first()?;
         let name = name.clone();
         self.pass_on(now_ms, &name)
     }
 
-    /// Gives a held lock to the next in the queue whose time isn't over, or to nobody.
+    /// Grants a held lock to the first waiter that has not expired, or frees it.
     fn pass_on(&mut self, now_ms: u64, name: &[u8]) -> Option<Passed> {
         let late_ones_too = planted!(self.planted, LateWaiters);
-        let lock = self.held.get_mut(name).expect("whoever calls has seen it");
+        let lock = self
+            .held
+            .get_mut(name)
+            .expect("the caller has looked it up");
         self.ends.remove(&(lock.ends_ms, name.into()));
         self.bytes -= cost(name, &lock.owner);
         while let Some(ticket) = lock.queue.pop_front() {
@@ -340,7 +342,10 @@ impl Locks {
     }
 
     fn set_end(&mut self, name: &[u8], ends_ms: u64) {
-        let lock = self.held.get_mut(name).expect("whoever calls has seen it");
+        let lock = self
+            .held
+            .get_mut(name)
+            .expect("the caller has looked it up");
         let before = core::mem::replace(&mut lock.ends_ms, ends_ms);
         self.ends.remove(&(before, name.into()));
         self.ends.insert((ends_ms, name.into()));

@@ -36,7 +36,7 @@ impl Certificates {
         self.0.join("node")
     }
 
-    /// A door that has them.
+    /// A listener that has them.
     pub(crate) fn at(&self, port: u16) -> Encrypted {
         let authority = self.node().join("ca.crt");
         Encrypted { port, authority }

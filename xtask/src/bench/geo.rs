@@ -4,7 +4,7 @@
 //! far the nearest majority is: 0.2, 30 or 100 ms there and back. Clients are on the leader's
 //! machine. Everything is measured twice: with real processes in network namespaces that a
 //! program of `bench/` joins, where the machine allows that, and in the simulated world, which
-//! has no processor to run out of and runs everywhere.
+//! has no CPU to run out of and runs everywhere.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -81,7 +81,7 @@ struct Place {
     write_p50_ms: f64,
     write_p99_ms: f64,
     /// Of one client that does one read after the other, which the simulated world doesn't need:
-    /// nobody waits for a processor there.
+    /// nobody waits for a CPU there.
     #[serde(default)]
     single: Option<Single>,
 }

@@ -296,11 +296,11 @@ fn session(
     for load in loads.filter(|load| wants(args, load.rows())) {
         let sample = measure(tools, &running, load, args.quick)?;
         eprintln!(
-            "  {load:?}: {:.0}/s, p50 {:.0} us, p99 {:.0} us, {:.2} us processor, {} fsyncs/op",
+            "  {load:?}: {:.0}/s, p50 {:.0} us, p99 {:.0} us, {:.2} us CPU, {} fsyncs/op",
             sample.per_second,
             sample.p50_us,
             sample.p99_us,
-            sample.processor_us,
+            sample.cpu_us,
             sample
                 .fsyncs
                 .map_or_else(|| "?".to_owned(), |fsyncs| format!("{fsyncs:.4}")),
@@ -334,7 +334,7 @@ fn fill(programs: &Programs, running: &Running) -> Result<()> {
         (None, Some(grpc)) => {
             programs.fill(&["--system", "etcd", "--endpoint", grpc, "--keys", &keys])
         }
-        (None, None) => bail!("the system has no door"),
+        (None, None) => bail!("the system has no listener"),
     }
 }
 
@@ -342,8 +342,8 @@ fn measure(tools: &Tools, running: &Running, load: Load, quick: bool) -> Result<
     if let Some(redis) = load.redis(quick) {
         let pids = running.pids();
         if Load::ENCRYPTED.contains(&load) {
-            let door = running.encrypted.as_ref().context("it speaks TLS")?;
-            return tools.redis_benchmark(&pids, door.port, &redis, Some(&door.authority));
+            let listener = running.encrypted.as_ref().context("it speaks TLS")?;
+            return tools.redis_benchmark(&pids, listener.port, &redis, Some(&listener.authority));
         }
         let port = running.resp_port.context("the system speaks RESP")?;
         return tools.redis_benchmark(&pids, port, &redis, None);

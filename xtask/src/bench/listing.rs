@@ -158,7 +158,7 @@ fn set_rows(programs: &Programs, keys: u64, rounds: usize) -> Result<Vec<Row>> {
             aim: format!(">= {SET_RATIO_MIN} x"),
             ..Row::at_least(&what, pair(|it| it.per_second), "without", SET_RATIO_MIN)
         });
-        let (what, cpu) = (format!("CPU time: {what}"), pair(|it| it.processor_us));
+        let (what, cpu) = (format!("CPU time: {what}"), pair(|it| it.cpu_us));
         rows.push(Row::at_most(&what, cpu, "without", "us/op").reported());
     }
     Ok(rows)

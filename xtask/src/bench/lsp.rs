@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use serde_json::Value;
 
-use crate::bench::process::{processor_time, resident_bytes};
+use crate::bench::process::{cpu_time, resident_bytes};
 use crate::bench::program::Program;
 use crate::bench::report::{Row, Table, median};
 use crate::bench::{self, BenchArgs};
@@ -188,9 +188,9 @@ impl Tools {
         let clients = Program::start(&mut clients)?;
         clients.wait_for("ready")?;
         sleep(Duration::from_secs(3));
-        let before = processor_time(&pids);
+        let before = cpu_time(&pids);
         sleep(Duration::from_secs(IDLE_SECONDS));
-        let used = processor_time(&pids).saturating_sub(before).as_secs_f64();
+        let used = cpu_time(&pids).saturating_sub(before).as_secs_f64();
         let held = resident_bytes(&pids).saturating_sub(empty);
         note(samples, "idle/cores".to_owned(), used / IDLE_SECONDS as f64);
         let each = held as f64 / f64::from(IDLE_CONNECTIONS);

@@ -231,7 +231,10 @@ fn times(value: &Value) -> Result<[f64; 3]> {
 /// Starts a market server and the cluster that it keeps its state in.
 fn start(programs: &Programs) -> Result<(Server, Running)> {
     let nodes = programs.start(System::Kontiki3)?;
-    let store = nodes.grpc.clone().context("the nodes have gRPC doors")?;
+    let store = nodes
+        .grpc
+        .clone()
+        .context("the nodes have gRPC listeners")?;
     let mut serve = Command::new(&programs.kontiki);
     serve.args(["market", "serve", "--web", WEB, "--listen", MARKET]);
     serve.args(["--store", &store]);

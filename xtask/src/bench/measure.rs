@@ -1,4 +1,4 @@
-//! One measurement: a load runs against a server while its processor time and its fsyncs
+//! One measurement: a load runs against a server while its CPU time and its fsyncs
 //! are counted.
 
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::{env, fs, process};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::bench::process::processor_time;
+use crate::bench::process::cpu_time;
 
 const FSYNC_EVENTS: &str =
     "syscalls:sys_enter_fdatasync,syscalls:sys_enter_fsync,syscalls:sys_enter_sync_file_range";
@@ -18,8 +18,8 @@ pub(crate) struct Sample {
     pub(crate) per_second: f64,
     pub(crate) p50_us: f64,
     pub(crate) p99_us: f64,
-    /// Processor time of all server processes, for each operation.
-    pub(crate) processor_us: f64,
+    /// CPU time of all server processes, for each operation.
+    pub(crate) cpu_us: f64,
     /// `None` where perf may not count system calls.
     pub(crate) fsyncs: Option<f64>,
 }
@@ -89,7 +89,7 @@ impl Tools {
             eprintln!("  note: {} calls failed", number("errors"));
         }
         let warmed = number("seconds") / (number("seconds") + WARMUP_SECONDS);
-        // Processor time and fsyncs are counted over the warm-up too.
+        // CPU time and fsyncs are counted over the warm-up too.
         let operations = number("operations") / warmed;
         Ok(measured.sample(
             operations,
@@ -119,10 +119,10 @@ impl Tools {
         } else {
             Command::new(program)
         };
-        let before = processor_time(pids);
+        let before = cpu_time(pids);
         let output = command.args(words).output();
         let output = output.with_context(|| format!("cannot run {}", program.display()))?;
-        let processor_us = (processor_time(pids).saturating_sub(before)).as_secs_f64() * 1e6;
+        let cpu_us = (cpu_time(pids).saturating_sub(before)).as_secs_f64() * 1e6;
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
             bail!(
@@ -142,7 +142,7 @@ impl Tools {
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(Measured {
             output,
-            processor_us,
+            cpu_us,
             fsyncs,
         })
     }
@@ -165,7 +165,7 @@ pub(crate) struct RedisLoad {
 #[derive(Debug)]
 struct Measured {
     output: String,
-    processor_us: f64,
+    cpu_us: f64,
     fsyncs: Option<f64>,
 }
 
@@ -175,7 +175,7 @@ impl Measured {
             per_second,
             p50_us,
             p99_us,
-            processor_us: self.processor_us / operations,
+            cpu_us: self.cpu_us / operations,
             fsyncs: self.fsyncs.map(|fsyncs| fsyncs / operations),
         }
     }

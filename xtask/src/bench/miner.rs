@@ -1,4 +1,4 @@
-//! The miner: its kernels beside plain code, and a pool beside its workers' bare processors.
+//! The miner: its kernels beside plain code, and a pool beside its workers' bare cores.
 
 use std::process::Command;
 

@@ -14,14 +14,14 @@ use crate::bench::{self, BenchArgs, build_kontiki, build_peer};
 use crate::sh;
 
 const PORT: u16 = 23_300;
-/// The database with the accounts: its doors for RESP, gRPC and HTTP.
+/// The database with the accounts: its listeners for RESP, gRPC and HTTP.
 const ACCOUNTS: [&str; 3] = ["23301", "23302", "23303"];
 
 /// Evennia's bots have one thing to do a second, as our players.
 const EVENNIA_PLAYERS: u64 = 100;
 
 /// Evennia's bots take a while to come in.
-const PATIENCE: Duration = Duration::from_secs(240);
+const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// What Evennia's project gets besides its own settings. Its page for bots says to include the last line.
 const SETTINGS: &str = "\nWEBSERVER_ENABLED = False\nAMP_PORT = 23311\nTELNET_PORTS = [23310]\n\
@@ -36,8 +36,8 @@ struct Measured {
     p50_ms: f64,
     p99_ms: f64,
     megabytes: f64,
-    /// Processor time of the game for each command, in microseconds.
-    processor_us: f64,
+    /// CPU time of the game for each command, in microseconds.
+    cpu_us: f64,
 }
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
@@ -61,14 +61,14 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             ours.p50_ms,
             ours.p99_ms,
             ours.megabytes,
-            ours.processor_us,
+            ours.cpu_us,
         ];
         let theirs = theirs.map(|(rate, lag)| [rate, lag]).unwrap_or_default();
         for (results, value) in results.iter_mut().zip(values.into_iter().chain(theirs)) {
             results.push(value);
         }
     }
-    let [rate, middle, late, memory, processor, their_rate, their_lag] = results.map(median);
+    let [rate, middle, late, memory, cpu, their_rate, their_lag] = results.map(median);
     let theirs = |value: Option<f64>| value.filter(|value| *value > 0.0);
     let mut answers = Row::at_most("p99 latency of a command", (late, None), "", "ms");
     "< 100".clone_into(&mut answers.aim);
@@ -95,13 +95,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
                 "ms",
             )
             .reported(),
-            Row::at_most(
-                "CPU time of the game per command",
-                (processor, None),
-                "",
-                "us",
-            )
-            .reported(),
+            Row::at_most("CPU time of the game per command", (cpu, None), "", "us").reported(),
             Row::at_most("memory of the game", (memory, None), "", "MB").reported(),
         ],
         command: format!("cargo xtask bench mud --rounds {}", args.rounds),
@@ -169,7 +163,7 @@ fn kontiki(
         p50_ms: field("p50_ms")?,
         p99_ms: field("p99_ms")?,
         megabytes: resident_bytes(&server.pids()) as f64 / 1e6,
-        processor_us: field("user_us")? + field("system_us")?,
+        cpu_us: field("user_us")? + field("system_us")?,
     })
 }
 
@@ -217,7 +211,7 @@ fn bots(game: &Path) -> Result<(f64, f64)> {
     command.env("PYTHONUNBUFFERED", "1").current_dir(game);
     let log = game.join("bots.log");
     let _bots = Server::start(&mut command, &log)?;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let text = fs::read_to_string(&log)?;
         let reports = text.lines().filter(|line| line.contains("30s average"));

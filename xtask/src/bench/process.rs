@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-/// Ticks in a second of processor time: fixed by Linux for what /proc shows.
+/// Ticks in a second of CPU time: fixed by Linux for what /proc shows.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// A running server. Dropping it kills it, and what it started.
@@ -110,8 +110,8 @@ fn children(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-/// Processor time that these processes have used so far.
-pub(crate) fn processor_time(pids: &[u32]) -> Duration {
+/// CPU time that these processes have used so far.
+pub(crate) fn cpu_time(pids: &[u32]) -> Duration {
     let ticks = |pid: &u32| -> u64 {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         // The name may hold spaces; what follows it does not. utime and stime are the 12th

@@ -59,8 +59,8 @@ impl Program {
     }
 
     /// Waits for its end; the last line that it said. `None` when it takes longer.
-    pub(crate) fn last_line(&mut self, patience: Duration) -> Result<Option<String>> {
-        let deadline = Instant::now() + patience;
+    pub(crate) fn last_line(&mut self, timeout: Duration) -> Result<Option<String>> {
+        let deadline = Instant::now() + timeout;
         let mut last = None;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

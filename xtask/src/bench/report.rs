@@ -205,7 +205,7 @@ pub(crate) fn circumstances() -> String {
     let commit = output("git", &["describe", "--always", "--dirty"]).unwrap_or_default();
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let load: Vec<&str> = load.split_whitespace().take(3).collect();
-    let processors = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
+    let cores = std::thread::available_parallelism().map_or(0, std::num::NonZero::get);
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kib = memory
         .split_whitespace()
@@ -213,7 +213,7 @@ pub(crate) fn circumstances() -> String {
         .and_then(|word| word.parse::<u64>().ok());
     let gigabytes = kib.unwrap_or(0) >> 20;
     format!(
-        "Machine: {processors} cores, {gigabytes} GiB, shared with other work; \
+        "Machine: {cores} cores, {gigabytes} GiB, shared with other work; \
          commit {commit}, {date}; load average at the end {}.",
         load.join(" ")
     )

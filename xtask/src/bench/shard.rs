@@ -13,7 +13,7 @@ use serde_json::Value;
 use self::growth::Growth;
 use crate::bench::encryption::Certificates;
 use crate::bench::measure::{RedisLoad, Tools};
-use crate::bench::process::{Stolen, processor_time};
+use crate::bench::process::{Stolen, cpu_time};
 use crate::bench::redis_cluster::move_slots;
 use crate::bench::report::Table;
 use crate::bench::systems::{Programs, Running, System, clean};
@@ -45,7 +45,7 @@ struct Round {
     single: Seen,
     quiet: Seen,
     moving: Seen,
-    /// Percent of the machine's processor time that its host kept back, while nothing moves and while slots do.
+    /// Percent of the machine's CPU time that its host kept back, while nothing moves and while slots do.
     stolen: [f64; 2],
     /// For how long nobody served slots that moved under load, at most, as the nodes tell it; in milliseconds.
     frozen: f64,
@@ -224,9 +224,9 @@ impl<'p> Cluster<'p> {
     /// Percent of a core that all nodes take, for so long.
     fn usage(&self, span: Duration) -> f64 {
         let pids = self.running.pids();
-        let before = processor_time(&pids);
+        let before = cpu_time(&pids);
         thread::sleep(span);
-        let spent = processor_time(&pids).saturating_sub(before);
+        let spent = cpu_time(&pids).saturating_sub(before);
         100.0 * spent.as_secs_f64() / span.as_secs_f64()
     }
 

@@ -73,7 +73,7 @@ pub(crate) struct Running {
     pub(crate) resp_port: Option<u16>,
     /// The same over TLS, where it is measured.
     pub(crate) encrypted: Option<Encrypted>,
-    /// `host:port` of the leader's gRPC door.
+    /// `host:port` of the leader's gRPC listener.
     pub(crate) grpc: Option<String>,
     /// The same of all nodes of Kontiki, with commas.
     pub(crate) nodes: String,

@@ -19,36 +19,36 @@ use crate::clock;
 use crate::error::{ExecuteError, ReadError};
 use crate::node::push::{Push, PushLimits, PushQueue};
 
-/// The shortest time for which a lock is taken: a few rounds of slow disks.
+/// The shortest time to live: a few commits on slow disks.
 const TTL_MIN: Duration = Duration::from_millis(100);
 
-/// How long a place in a queue outlives the last sign of its owner, and how often the node gives one.
+/// The time to live of a place in a lock's queue, and the interval at which the node renews it.
 const PLACE_KEPT: Duration = Duration::from_secs(10);
 const PLACE_RENEWED: Duration = Duration::from_secs(4);
 
 /// The pause before a command on a lock whose outcome is unknown is sent again.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why nothing came of a request about a lock.
+/// Why a lock operation failed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum LockError {
-    /// It can never be done.
+    /// The request is invalid.
     #[error("{what}")]
     Invalid {
-        /// What is wrong.
+        /// The reason.
         what: Box<str>,
     },
-    /// The state machine refused: the token is worth nothing, or too many locks are held.
+    /// The state machine refused: the fencing token is stale, or too many locks are held.
     #[error(transparent)]
     Refused(#[from] ReplyError),
-    /// The command could not be executed, or nobody knows.
+    /// The command was not executed, or its outcome is unknown.
     #[error(transparent)]
     Execute(#[from] ExecuteError),
 }
 
 impl Database {
-    /// Takes a lock for an owner, waiting for it at most as long as is said; its token, or `None` if it
-    /// wasn't free in time. The same owner may ask again, at any node, and keeps what it has.
+    /// Acquires a lock, waiting at most `wait`. Returns its fencing token, or `None` on timeout.
+    /// The same owner may retry at any node, and keeps the lock or its place in the queue.
     ///
     /// # Errors
     ///
@@ -87,7 +87,7 @@ impl Database {
         loop {
             let left = until.since(clock::now());
             if left.is_zero() && !wait.is_zero() {
-                // Whatever came in the last moment goes to the next one.
+                // A grant that arrived just now passes to the next waiter.
                 self.release_lock(name, Claimant::Owner(owner)).await?;
                 return Ok(None);
             }
@@ -101,7 +101,7 @@ impl Database {
                 Ok(Reply::Version(token)) => return Ok(Some(token)),
                 Ok(Reply::Nil) => return Ok(None),
                 Ok(_) => {}
-                // Who waits anyway waits for a leader, too.
+                // A waiting client also waits for a leader.
                 Err(LockError::Execute(
                     ExecuteError::NoLeader { .. }
                     | ExecuteError::Overloaded
@@ -136,7 +136,7 @@ impl Database {
         }
     }
 
-    /// Holds a lock for so long from now on.
+    /// Restarts a lock's time to live.
     ///
     /// # Errors
     ///
@@ -148,11 +148,11 @@ impl Database {
         self.run_on_lock(renew).await.map(drop)
     }
 
-    /// Frees a lock or gives up waiting for it; whether it was held.
+    /// Releases a lock or leaves its queue. Returns whether the lock was held.
     ///
     /// # Errors
     ///
-    /// When it could not be done, or nobody knows. The lock ends after its time all the same.
+    /// When the release failed or its outcome is unknown. The lock still expires.
     pub async fn release_lock(&self, name: &[u8], who: Claimant<'_>) -> Result<bool, LockError> {
         check_name(name)?;
         if let Claimant::Owner(owner) = who {
@@ -162,7 +162,7 @@ impl Database {
         Ok(self.run_on_lock(release).await? == Reply::Integer(1))
     }
 
-    /// Who holds a lock, and how long if it isn't renewed.
+    /// The holder of a lock, and its remaining time to live.
     ///
     /// # Errors
     ///
@@ -188,7 +188,7 @@ impl Database {
         Some((lock, Duration::from_millis(left_ms)))
     }
 
-    /// Runs a command on a lock. Each can be repeated, so an unknown outcome is settled by doing that.
+    /// Runs a lock command. All are idempotent, so an unknown outcome is retried.
     async fn run_on_lock(&self, command: LockCommand<'_>) -> Result<Reply, LockError> {
         let until = clock::now().after(self.home.node().config.execute_timeout);
         let mut batch = Batch::new();
@@ -208,7 +208,7 @@ impl Database {
     }
 }
 
-/// Refuses what can't name a lock.
+/// Validates the name of a lock.
 ///
 /// # Errors
 ///
@@ -230,7 +230,7 @@ fn check_length(what: &str, bytes: &[u8], bytes_max: usize) -> Result<(), LockEr
     Err(LockError::Invalid { what })
 }
 
-/// The time in milliseconds, if a lock can be held for so long at once.
+/// Validates a time to live, and returns it in milliseconds.
 ///
 /// # Errors
 ///

@@ -207,7 +207,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Reads and writes side by side, on a schedule that leaves the processors idle.
+    /// Reads and writes side by side, on a schedule that leaves the cores idle.
     fn latencies(&self, leader: usize, round_trip_ms: f64, seconds: &str) -> Result<Place> {
         let mut reads = self.steady(leader, "get", "400", seconds)?;
         let mut writes = self.steady(leader, "put", "100", seconds)?;
@@ -332,7 +332,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// The address of a node's gRPC door.
+/// The address of a node's gRPC listener.
 fn address(id: usize) -> String {
     format!("10.99.0.{id}:7379")
 }

@@ -260,7 +260,7 @@ pub(crate) fn table(args: &BenchArgs, results: &Results) -> Table {
     let mut rows: Vec<Row> = results.speeds(&SPEEDS).collect();
     rows.extend(results.restart());
     rows.extend(results.memory());
-    rows.extend(results.costs("CPU time", "us/op", |sample| Some(sample.processor_us)));
+    rows.extend(results.costs("CPU time", "us/op", |sample| Some(sample.cpu_us)));
     rows.extend(results.costs("fsyncs", "per 1000 op", |sample| {
         sample.fsyncs.map(|n| n * 1e3)
     }));
@@ -282,10 +282,7 @@ pub(super) fn against_baseline(args: &BenchArgs, ours: &Results, baseline: &Resu
         let pair =
             |of: fn(&Sample) -> Option<f64>| (ours.median(key, of), baseline.median(key, of));
         let what = format!("{}: {:?}", key.0.name(), key.1);
-        let (rates, cpu) = (
-            pair(|it| Some(it.per_second)),
-            pair(|it| Some(it.processor_us)),
-        );
+        let (rates, cpu) = (pair(|it| Some(it.per_second)), pair(|it| Some(it.cpu_us)));
         rows.push(Row::at_least(&what, rates, "baseline", 1.0).reported());
         rows.push(Row::at_most(&what, cpu, "baseline", "us of CPU/op").reported());
     }

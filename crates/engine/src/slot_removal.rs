@@ -1,7 +1,8 @@
-//! Removing the records of slots, a few at a time.
+//! Incremental removal of the records of some slots.
 //!
-//! Which ones go first must depend on nothing but the keys: what is left may still expire, and it decides with which entry the last
-//! one goes. So it is the order of the keys, whether a replica has them in memory or on disk.
+//! The order of removal must be the same on every replica: the remaining records may still expire,
+//! and the order decides which entry removes the last one. So records go in key order, whether they
+//! are in memory or on disk.
 
 use core::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,7 +19,7 @@ use crate::store::Store;
 
 /// How far slots are emptied. It only saves looking again at what is gone.
 #[derive(Debug, Default)]
-pub(crate) struct Emptying {
+pub(crate) struct SlotRemoval {
     /// Slots whose records were removed, all of them: there may be many tombstones, and nothing else.
     done: SlotSet,
     begun: Option<Rest>,
@@ -34,7 +35,7 @@ struct Rest {
     from: Slice,
 }
 
-impl Emptying {
+impl SlotRemoval {
     /// A slot has a new record.
     #[inline]
     pub(crate) fn forget(&mut self, slot: u16) {
@@ -52,24 +53,24 @@ impl Store {
     ) -> Result<usize, EngineError> {
         self.settle_answers();
         let mut left = slots.clone();
-        left.remove(&self.emptying.done);
+        left.remove(&self.slot_removal.done);
         let mut count = 0;
         for slot in left.iter() {
-            let begun = self.emptying.begun.take_if(|rest| rest.slot == slot);
+            let begun = self.slot_removal.begun.take_if(|rest| rest.slot == slot);
             if begun.is_none()
                 && let Some(removed) = self.remove_all(slot, count_max - count)?
             {
                 count += removed;
-                self.emptying.done.insert(slot);
+                self.slot_removal.done.insert(slot);
                 continue;
             }
             let mut rest = begun.unwrap_or_else(|| self.whole(slot));
             count += self.remove_first(&mut rest, count_max - count)?;
             if count == count_max {
-                self.emptying.begun = Some(rest);
+                self.slot_removal.begun = Some(rest);
                 break;
             }
-            self.emptying.done.insert(slot);
+            self.slot_removal.done.insert(slot);
         }
         Ok(count)
     }

@@ -1,11 +1,11 @@
-//! Tables reach the disk while they grow, not all at once when they are whole, and leave it as gently.
+//! Incremental syncing of the LSM's growing tables, and gradual removal of obsolete ones.
 //!
-//! The LSM syncs a table when it has written it: tens of megabytes are due at that moment, and whoever syncs a log on
-//! the same disk waits behind them. Synced piece by piece, with pauses, they are hardly noticed. The LSM removes a table
-//! that was merged away when nobody reads it any more; its file is held here, and let go as gently ([`files::let_go`]).
+//! The LSM syncs a table once it is complete, and a log on the same disk then waits behind tens of
+//! megabytes. Syncing in pieces, with pauses, avoids that. The file of a table that compaction has
+//! replaced is kept open here and truncated gradually ([`files::let_go`]).
 //!
-//! Nothing depends on this for what is durable: the LSM syncs its tables by itself before it counts them. An error of
-//! the disk reaches it there, too, since Linux tells every open file of it.
+//! Durability does not depend on this: the LSM syncs its tables before it uses them. It also sees
+//! any disk error, since Linux reports one to every open file.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -26,7 +26,7 @@ const HELD_MAX: usize = 256;
 
 /// The tables of an LSM, as they grow and go.
 #[derive(Debug)]
-pub(crate) struct Evenly {
+pub(crate) struct PacedSync {
     directory: PathBuf,
     tables: HashMap<PathBuf, Table>,
     /// Written since the last piece.
@@ -41,7 +41,7 @@ struct Table {
     held: Option<File>,
 }
 
-impl Evenly {
+impl PacedSync {
     /// For the LSM's directory. `is_merging` is the same for all of its checkpoints.
     pub(crate) fn new(lsm: &Path, is_merging: &Arc<AtomicBool>) -> Self {
         let directory = lsm.join("tables");
@@ -154,19 +154,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tables = directory.path().join("tables");
         fs::create_dir(&tables).unwrap();
-        let mut evenly = Evenly::new(directory.path(), &Arc::default());
-        assert!(!evenly.sync().unwrap());
+        let mut paced_sync = PacedSync::new(directory.path(), &Arc::default());
+        assert!(!paced_sync.sync().unwrap());
         fs::write(tables.join("1"), "some").unwrap();
-        assert!(evenly.sync().unwrap());
-        assert!(!evenly.sync().unwrap());
+        assert!(paced_sync.sync().unwrap());
+        assert!(!paced_sync.sync().unwrap());
         fs::write(tables.join("1"), "some more").unwrap();
         fs::write(tables.join("2"), "new").unwrap();
-        assert!(evenly.sync().unwrap());
+        assert!(paced_sync.sync().unwrap());
         fs::remove_file(tables.join("1")).unwrap();
-        assert!(evenly.sync().unwrap());
-        assert_eq!(evenly.tables.len(), 1);
-        assert!(!evenly.sync().unwrap());
+        assert!(paced_sync.sync().unwrap());
+        assert_eq!(paced_sync.tables.len(), 1);
+        assert!(!paced_sync.sync().unwrap());
         fs::remove_dir_all(&tables).unwrap();
-        assert!(evenly.sync().is_err());
+        assert!(paced_sync.sync().is_err());
     }
 }

@@ -1,8 +1,9 @@
-//! Snapshots from memory: the records as they are between two entries, read while more are applied.
+//! Copy-on-write for snapshots that are read from memory while entries are applied.
 //!
-//! Nothing is copied when one begins. Whoever changes a record that was not read yet copies it first. So a
-//! snapshot costs no checkpoint and no look at the disk, and at most as much memory as the records take;
-//! where that is much, or some records are only on disk, the last checkpoint is read instead.
+//! Nothing is copied when a snapshot begins. A write to a record that it has not read yet copies
+//! the record first. So a snapshot needs no checkpoint or disk read, and at most as much memory as
+//! the records. If that is too much, or some records are only on disk, the last checkpoint is read
+//! instead.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ const SINGLES_MAX: usize = 16;
 
 /// What a snapshot that is being read still needs of a store.
 #[derive(Debug, Default)]
-pub(crate) struct Photo {
+pub(crate) struct SnapshotImages {
     /// Slots that were read, or copied.
     safe: SlotSet,
     /// Those that were changed before they were read, as they had been.
@@ -28,7 +29,7 @@ pub(crate) struct Photo {
     left: Option<Slots>,
 }
 
-impl Photo {
+impl SnapshotImages {
     /// Keeps a record, or that there is none, before that changes.
     #[inline]
     pub(crate) fn keep_record(&mut self, key: Located<'_>, slots: &Slots) {

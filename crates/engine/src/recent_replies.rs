@@ -1,11 +1,12 @@
-//! The latest answers of sessions, before they become records like others.
+//! The latest saved replies of sessions, before they become ordinary records.
 //!
-//! A busy session's answer lives for a few milliseconds, each time in another slot. To put it there, into the list of changes and
-//! among the deadlines, and to take it out again, would cost more than the write that it answers. So it stays in this small table
-//! until the table is full, something may expire, or all records are looked at.
+//! A busy session's reply lives for a few milliseconds, each time in another slot. Adding it to
+//! that slot, the list of changes and the deadlines, and removing it again, would cost more than
+//! the write itself. So it stays in this small table until the table is full, a reply may expire,
+//! or all records are read.
 //!
-//! What counts is how often it waits for memory. So answers stand in the table itself, and are placed by their session's name alone:
-//! the last one, which goes, is where the next one is looked for.
+//! Cache misses dominate the cost. So replies are stored inline and hashed by session alone: a
+//! session's next reply replaces its last one in place.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
@@ -14,7 +15,7 @@ use kv_core::{Kind, Meta};
 
 use crate::cursor::hash_key;
 
-/// More than sessions that write at once, and few enough for the processor's cache.
+/// More than sessions that write at once, and few enough for the CPU cache.
 const COUNT_MAX: usize = 2_048;
 
 /// Room for key and value, in two lines of the cache. Longer answers are no answers to plain writes.
@@ -22,7 +23,7 @@ const BYTES_MAX: usize = 118;
 
 /// Answers for whose keys the store has nothing else, in memory or on disk; one of a session at most.
 #[derive(Debug, Default)]
-pub(crate) struct Fresh {
+pub(crate) struct RecentReplies {
     answers: HashTable<Answer>,
     /// Of their keys and values.
     bytes: u64,
@@ -64,7 +65,7 @@ fn place_of(key: &[u8]) -> Option<u64> {
     name_in(key).map(hash_key)
 }
 
-impl Fresh {
+impl RecentReplies {
     /// Whether a record is of the kind that is kept here.
     pub(crate) fn takes(key: &[u8], meta: Meta, value: &[u8]) -> bool {
         meta.kind == Kind::Answer
@@ -121,7 +122,7 @@ impl Fresh {
         found.map(Answer::record)
     }
 
-    /// Brings the answers of some sessions into the processor's cache, with waits that overlap.
+    /// Brings the answers of some sessions into the CPU cache, with waits that overlap.
     pub(crate) fn warm<'n>(&self, names: impl Iterator<Item = &'n [u8]>) {
         let found = names.filter_map(|name| self.answers.find(hash_key(name), |_| true));
         std::hint::black_box(found.fold(0, |sum, it| sum ^ it.key_end ^ it.bytes[BYTES_MAX - 1]));

@@ -1,5 +1,5 @@
-//! Where two threads meet at a moment that the log names: one waits for the state as it is then, the other one applies
-//! the log.
+//! A rendezvous at a write barrier: one thread waits for the state at that log position, and the
+//! applying thread supplies it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// How often who waits looks whether that still makes sense.
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+/// The interval at which the waiter checks whether to keep waiting.
+const CHECK_PERIOD: Duration = Duration::from_millis(50);
 
-/// How it stands with a halt that a snapshot is to be taken of.
+/// The progress of a snapshot that waits for a write barrier.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Waiting {
-    /// It may come now.
+    /// The engine is ready: the barrier may be proposed.
     Ready,
-    /// It didn't come yet.
+    /// The barrier has not been applied yet.
     Still,
 }
 
-/// A place for one who waits.
-pub(crate) struct Appointment<T> {
+/// Has at most one waiter.
+pub(crate) struct Rendezvous<T> {
     is_open: AtomicBool,
     meeting: Mutex<Option<Meeting<T>>>,
-    bell: Condvar,
+    arrived: Condvar,
 }
 
 struct Meeting<T> {
@@ -31,15 +31,15 @@ struct Meeting<T> {
     brought: Option<T>,
 }
 
-impl<T> Appointment<T> {
-    /// Whether somebody waits.
+impl<T> Rendezvous<T> {
+    /// Whether a thread is waiting.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Waits for the moment with this name, as long as `wait` says so. Nobody else may wait meanwhile.
-    pub(crate) fn keep(&self, name: &[u8], wait: &mut dyn FnMut(Waiting) -> bool) -> Option<T> {
+    /// Waits for the named barrier while `wait` returns true. No other thread may be waiting.
+    pub(crate) fn wait_for(&self, name: &[u8], wait: &mut dyn FnMut(Waiting) -> bool) -> Option<T> {
         *self.meeting.lock() = Some(Meeting {
             name: name.into(),
             brought: None,
@@ -48,7 +48,11 @@ impl<T> Appointment<T> {
         let mut goes_on = wait(Waiting::Ready);
         let mut meeting = self.meeting.lock();
         while goes_on && meeting.as_ref().is_some_and(|it| it.brought.is_none()) {
-            if self.bell.wait_for(&mut meeting, LOOK_PERIOD).timed_out() {
+            if self
+                .arrived
+                .wait_for(&mut meeting, CHECK_PERIOD)
+                .timed_out()
+            {
                 goes_on = wait(Waiting::Still);
             }
         }
@@ -56,32 +60,32 @@ impl<T> Appointment<T> {
         meeting.take()?.brought
     }
 
-    /// Brings what is wanted of this moment, if somebody waits for it.
-    pub(crate) fn come(&self, name: &[u8], bring: impl FnOnce() -> T) {
+    /// Supplies the value if a thread is waiting for this barrier.
+    pub(crate) fn arrive(&self, name: &[u8], bring: impl FnOnce() -> T) {
         let mut meeting = self.meeting.lock();
         if let Some(meeting) = &mut *meeting
             && *meeting.name == *name
             && meeting.brought.is_none()
         {
             meeting.brought = Some(bring());
-            self.bell.notify_one();
+            self.arrived.notify_one();
         }
     }
 }
 
-impl<T> Default for Appointment<T> {
+impl<T> Default for Rendezvous<T> {
     fn default() -> Self {
         Self {
             is_open: AtomicBool::new(false),
             meeting: Mutex::new(None),
-            bell: Condvar::new(),
+            arrived: Condvar::new(),
         }
     }
 }
 
-impl<T> fmt::Debug for Appointment<T> {
+impl<T> fmt::Debug for Rendezvous<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Appointment")
+        f.debug_struct("Rendezvous")
             .field("is_open", &self.is_open)
             .finish_non_exhaustive()
     }
