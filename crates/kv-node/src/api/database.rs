@@ -229,19 +229,26 @@ impl Database {
         self.home.run_preparation(needed).await
     }
 
-    /// Answers read-only commands from one instant of the home group's applied state: linearizable
-    /// after [`Self::read_barrier`]. Listings and `KEYS` do not block writes, as they may in a view.
+    /// Answers a read-only command from one instant of the applied state: linearizable after
+    /// [`Self::read_barrier`]. Listings and `KEYS` do not block writes, as they may in a view.
+    /// `None` if the home group lacks some slots, because the cluster is sharded or about to be.
     ///
     /// # Errors
     ///
     /// When the storage cannot be read.
-    pub async fn answer_applied(&self, batch: &Batch) -> Result<Vec<Reply>, EngineError> {
-        let _prepared = self
-            .home
-            .run_preparation(self.home.preparation(batch))
-            .await?;
-        let replies = self.view().answer_batch(batch)?;
-        self.home.finish(replies).await
+    pub async fn answer_applied(&self, read: &Command<'_>) -> Result<Option<Reply>, EngineError> {
+        let needed = self.view().prepare([read]);
+        let _prepared = self.home.run_preparation(needed).await?;
+        let mut batch = Batch::new();
+        batch.push(read);
+        let replies = {
+            let view = self.view();
+            if !view.has_all_slots() {
+                return Ok(None);
+            }
+            view.answer_batch(&batch)?
+        };
+        Ok(self.home.finish(replies).await?.pop())
     }
 
     /// Runs a read whose reply may have millions of keys on a blocking thread, so that merging,

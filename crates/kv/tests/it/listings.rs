@@ -22,17 +22,18 @@ async fn fill(handle: &Handle) {
 async fn keys(handle: &Handle, pattern: &'static [u8]) -> Vec<String> {
     let database = handle.database().clone();
     let read = handle.database().run_bulk_read(async move {
-        let mut batch = Batch::new();
-        batch.push(&Command::Keys { pattern });
-        if database.is_sharded() {
-            return database.execute(batch).await.unwrap();
-        }
+        let command = Command::Keys { pattern };
         database.read_barrier().await.unwrap();
-        database.answer_applied(&batch).await.unwrap()
+        if let Some(reply) = database.answer_applied(&command).await.unwrap() {
+            return reply;
+        }
+        let mut batch = Batch::new();
+        batch.push(&command);
+        database.execute(batch).await.unwrap().remove(0)
     });
-    let replies = within("KEYS", read).await;
-    let [Reply::Listing(page)] = &replies[..] else {
-        panic!("{replies:?}");
+    let reply = within("KEYS", read).await;
+    let Reply::Listing(page) = &reply else {
+        panic!("{reply:?}");
     };
     let keys = page.items.iter().map(|it| it.key.to_vec());
     let mut keys: Vec<_> = keys.map(|key| String::from_utf8(key).unwrap()).collect();
