@@ -1,15 +1,16 @@
 //! The interface of storage engines.
 
-use std::fmt;
-use std::io::{self, Read};
-use std::sync::OnceLock;
+use std::io::Read;
 
-use kv_core::{Passed, Reply, SlotSet, Touched};
+use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
+use crate::compat::LockCallback;
 use crate::error::EngineError;
-use crate::history::History;
+use crate::history::{History, Subscriber};
 use crate::options::Budget;
+use crate::rendezvous::Waiting;
+use crate::snapshot::SnapshotSource;
 use crate::view::ReadView;
 
 /// Storage of one Raft group's state machine: one thread applies, many read.
@@ -79,9 +80,9 @@ pub trait Engine: Send + Sync {
     /// When storage fails.
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, EngineError>;
 
-    /// The same at the entry with which a halt begins that is yet to come ([`kv_core::StateMachine::halt`]). Calls
-    /// `wait` when it is ready for that, and then again and again until the halt comes; `None` if that said that nobody
-    /// waits any more, or everything was cleared right behind the halt.
+    /// A snapshot at a future write barrier ([`kv_core::StateMachine::halt`]). Calls `wait` once
+    /// the engine is ready, then periodically until the barrier is applied. Returns `None` if
+    /// `wait` returned false, or if all keys were cleared right after the barrier.
     ///
     /// # Errors
     ///
@@ -104,86 +105,47 @@ pub trait Engine: Send + Sync {
     /// The latest changes.
     fn history(&self) -> &History;
 
-    /// From now on notes which records of some slots are written or removed. What was noted before is forgotten.
+    /// Starts recording which keys of some slots are written or removed, and forgets earlier ones.
     fn track(&self, slots: SlotSet);
 
-    /// What was noted since the last call.
+    /// The keys recorded since the last call.
     fn take_touched(&self) -> Touched;
 
-    /// Has somebody told of every lock that goes to whoever waited for it, right after the entry that
-    /// gave it away was applied. Only the first one that is named here is told.
-    fn on_lock_passed(&self, tell: LockBell);
+    /// Passes the [`Effects`] of every later entry and snapshot to `subscriber`, once they are
+    /// visible to views and in the history. It runs on the applying thread: it must be quick, and
+    /// may call only [`Self::view`] and read [`Self::history`].
+    fn subscribe(&self, subscriber: Subscriber) {
+        self.history().subscribe(subscriber);
+    }
 
-    /// The earliest deadline of any key or lock, by the count of the cluster's time. When a leader's count
-    /// has passed it, it should propose a `Tick`.
+    #[doc(hidden)]
+    #[deprecated(note = "use `subscribe`")]
+    fn on_lock_passed(&self, tell: LockCallback) {
+        self.subscribe(Box::new(move |effects: &Effects| {
+            for effect in effects.events() {
+                if let Effect::LockGranted(grant) = effect {
+                    tell(grant);
+                }
+            }
+        }));
+    }
+
+    /// The earliest deadline of any key or lock, in cluster time. A leader whose time has passed it
+    /// should propose a `Tick`.
     fn next_deadline(&self) -> Option<u64>;
 
     /// Sizes and counters.
     fn stats(&self) -> EngineStats;
 
-    /// Whether [`Self::apply`] will soon wait for a checkpoint. Who can't afford that applies nothing until the next one has begun.
+    /// Whether [`Self::apply`] will soon block for a checkpoint. A caller that must not block
+    /// applies nothing until the next checkpoint has begun.
     fn is_saturated(&self) -> bool {
         false
     }
 
-    /// Takes no more memory than this from now on, as far as it has a disk for the rest.
+    /// Changes the memory budget. An engine with a disk evicts records to meet it.
     fn set_budget(&self, budget: Budget) {
         self.history().limit(budget.history_bytes_max);
-    }
-}
-
-/// How it stands with a halt that a snapshot is to be taken of.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Waiting {
-    /// It may come now.
-    Ready,
-    /// It didn't come yet.
-    Still,
-}
-
-/// Who is told when a lock goes to somebody who waited for it.
-pub type LockBell = Box<dyn Fn(&Passed) + Send + Sync>;
-
-/// The place of an engine's [`LockBell`].
-#[derive(Default)]
-pub(crate) struct Bell(OnceLock<LockBell>);
-
-impl Bell {
-    pub(crate) fn set(&self, tell: LockBell) {
-        // The first one stays.
-        drop(self.0.set(tell));
-    }
-
-    pub(crate) fn ring(&self, passed: &[Passed]) {
-        if let Some(tell) = self.0.get() {
-            passed.iter().for_each(tell);
-        }
-    }
-}
-
-impl fmt::Debug for Bell {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bell").finish_non_exhaustive()
-    }
-}
-
-/// A snapshot being read: a stream of bytes with its own checksums, the same for every
-/// engine. It keeps disk space in use until it is dropped.
-pub trait SnapshotSource: Read + Send {
-    /// The last entry that the snapshot contains.
-    fn index(&self) -> LogIndex;
-
-    /// That entry's term.
-    fn term(&self) -> Term;
-
-    /// Appends the next bytes of the stream, so many unless it ends before.
-    ///
-    /// # Errors
-    ///
-    /// When the storage can't be read.
-    fn append_to(&mut self, out: &mut Vec<u8>, bytes: usize) -> io::Result<()> {
-        Read::take(self, bytes as u64).read_to_end(out)?;
-        Ok(())
     }
 }
 

@@ -1,33 +1,35 @@
 //! The engine of real nodes: records in memory, checkpoints in an LSM.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use fjall::Readable;
-use kv_core::layout::{split_key, split_value};
 use kv_core::machine::EXPIRE_CHUNK;
 use kv_core::once::answer_key;
-use kv_core::{Command, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, StateMachine, Touched};
+use kv_core::{Command, Effects, Recorded, Recording, Reply, SLOT_COUNT, SlotSet, Touched};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use stdx::{ByteSize, LogIndex, Term};
 
-use crate::appointment::Appointment;
 use crate::checkpoint::Cut;
 use crate::cursor::hash_key;
 use crate::disk::{Disk, Saved};
-use crate::engine::{Bell, Engine, EngineStats, LockBell, SnapshotSource, Waiting};
+use crate::disk_snapshot::DiskSnapshot;
+use crate::engine::{Engine, EngineStats};
 use crate::error::EngineError;
 use crate::fjall_view::FjallView;
 use crate::history::History;
+use crate::key_index::IndexOptions;
 use crate::load::load;
+use crate::memory_snapshot::MemorySnapshot;
 use crate::options::{Budget, Options};
-use crate::photo::PhotoStream;
+use crate::preparation::{BackgroundBuild, Preparation};
+use crate::rendezvous::{Rendezvous, Waiting};
 use crate::slots::{Located, Slot, WARM_COUNT};
-use crate::snapshot::{self, Header, Writer};
-use crate::store::{ChangedList, Checkpoint, Store};
+use crate::snapshot::{self, Header, SnapshotSource};
+use crate::state::State;
+use crate::store::{ChangedList, Checkpoint};
 use crate::view::{ReadView, Source};
 
 /// Bits that remember which records were read lately, a byte each.
@@ -63,9 +65,8 @@ pub struct FjallEngine {
     checkpoint_index: AtomicU64,
     checkpoints: AtomicU64,
     history: History,
-    lock_bell: Bell,
     /// Who waits for a halt to take a snapshot of it. Has the checkpoint lock.
-    halts: Appointment<Cut<ChangedList>>,
+    barriers: Rendezvous<Cut<ChangedList>>,
 }
 
 /// What only the writer of a checkpoint touches.
@@ -84,29 +85,8 @@ pub(crate) struct Applier {
     evict_at: u16,
     /// Of the entry that is being applied.
     changes: Recording,
-}
-
-/// What readers see.
-#[derive(Debug)]
-pub(crate) struct State {
-    pub(crate) applied: LogIndex,
-    /// Whether part of the entry after `applied` is visible.
-    pub(crate) is_applying: bool,
-    pub(crate) term: Term,
-    pub(crate) machine: StateMachine,
-    pub(crate) store: Store,
-}
-
-impl State {
-    fn new(store: Store, saved: Saved) -> Self {
-        Self {
-            applied: saved.applied,
-            is_applying: false,
-            term: saved.term,
-            machine: saved.machine,
-            store,
-        }
-    }
+    /// Started after a listing in an entry had to scan, so that the next one does not.
+    index_build: Option<BackgroundBuild>,
 }
 
 impl FjallEngine {
@@ -143,8 +123,7 @@ impl FjallEngine {
             checkpoint_index: AtomicU64::new(checkpointed.get()),
             checkpoints: AtomicU64::new(0),
             history,
-            lock_bell: Bell::default(),
-            halts: Appointment::default(),
+            barriers: Rendezvous::default(),
         })
     }
 
@@ -178,9 +157,13 @@ impl FjallEngine {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The memory budget for records.
-    pub(crate) fn memory_bytes_max(&self) -> u64 {
-        self.memory_bytes_max.load(Ordering::Relaxed)
+    /// A preparation that builds the key index.
+    pub(crate) fn preparation(&self) -> Preparation {
+        let options = IndexOptions {
+            dir: self.dir.clone(),
+            memory_bytes_max: self.memory_bytes_max.load(Ordering::Relaxed),
+        };
+        Preparation::new(&self.state, options)
     }
 
     /// Marks a record as read lately.
@@ -233,17 +216,18 @@ impl FjallEngine {
         (state.applied, state.term, state.is_applying) = (index, term, false);
         self.evict_some(&mut state, &mut applier.evict_at);
         let hides = (was_restoring, state.machine.is_restoring());
-        if self.halts.is_open()
+        if self.barriers.is_open()
             && let Some(halt) = state.machine.halt().map(<[u8]>::to_vec)
         {
-            self.halts.come(&halt, || Cut::new(&mut state));
+            self.barriers.arrive(&halt, || Cut::new(&mut state));
         }
+        let lacks_index = core::mem::take(&mut state.store.lacks_index);
         drop(state);
-        self.history.note(index, applier.changes.take(), hides);
-        if applier.changes.take_lost() {
-            self.history.begin_again(index);
+        self.history.publish(&applier.changes.finish(index, hides));
+        let build = &mut applier.index_build;
+        if lacks_index && build.as_ref().is_none_or(BackgroundBuild::is_finished) {
+            *build = Some(BackgroundBuild::start(self.preparation()));
         }
-        self.lock_bell.ring(&applier.changes.take_passed());
         Ok(())
     }
 
@@ -275,7 +259,7 @@ impl FjallEngine {
             let live = &mut *state;
             live.store.slots.warm(keys.iter().copied());
             live.store
-                .fresh
+                .recent_replies
                 .warm(chunk.iter().filter_map(|(command, _)| match command {
                     Command::Once(once) => Some(once.name.bytes),
                     _ => None,
@@ -353,44 +337,29 @@ impl FjallEngine {
     }
 
     /// The last checkpoint, to be read; the caller holds the checkpoint lock.
-    fn stream(&self) -> Result<Stream, EngineError> {
+    fn stream(&self) -> Result<DiskSnapshot, EngineError> {
         let disk = Arc::clone(&self.state.read().store.disk);
-        let view = disk.database()?.snapshot();
-        let saved = disk.saved()?;
-        let (from, to) = (disk.slot_prefix(0), disk.slot_prefix(SLOT_COUNT));
-        let records = view.range(disk.keyspace()?, from..to);
-        let header = Header {
-            index: saved.applied,
-            term: saved.term,
-            machine: saved.machine,
-        };
-        Ok(Stream {
-            writer: Some(Writer::new(&header)),
-            header,
-            records,
-            ready: io::Cursor::default(),
-            disk,
-        })
+        DiskSnapshot::open(disk)
     }
 
     /// A snapshot of what is in memory, if that is everything, not too much, and nobody reads one.
-    fn photograph(&self) -> Option<PhotoStream> {
+    fn memory_snapshot(&self) -> Option<MemorySnapshot> {
         let photo_bytes_max = self.options.photo_bytes_max.get();
         // No entry is half applied while this lock is held.
         let _between_entries = self.apply_lock.lock();
         let mut state = self.state.write();
         let store = &state.store;
-        let is_fit = store.photo.is_none()
+        let is_fit = store.snapshot_images.is_none()
             && store.complete
             && store.resident_bytes <= photo_bytes_max
             // Whoever changes much of a slot copies it, and others wait.
             && store.slots.iter().all(Slot::is_small);
-        is_fit.then(|| PhotoStream::begin(&self.state, &mut state))
+        is_fit.then(|| MemorySnapshot::begin(&self.state, &mut state))
     }
 
     /// Waits for the checkpoint that is under way, but not for one that itself waits for an entry.
     fn next_checkpoint(&self) -> Option<MutexGuard<'_, CheckpointState>> {
-        while !self.halts.is_open() {
+        while !self.barriers.is_open() {
             if let Some(checkpoint) = self.checkpoint.try_lock_for(LOCK_PERIOD) {
                 return Some(checkpoint);
             }
@@ -506,8 +475,8 @@ impl Engine for FjallEngine {
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotSource>, EngineError> {
         self.check_poisoned()?;
-        if let Some(photo) = self.photograph() {
-            return Ok(Box::new(photo));
+        if let Some(snapshot) = self.memory_snapshot() {
+            return Ok(Box::new(snapshot));
         }
         let mut checkpoint = self.checkpoint.lock();
         self.check_poisoned()?;
@@ -524,7 +493,7 @@ impl Engine for FjallEngine {
         self.check_poisoned()?;
         // Then there is little to write of the moment itself.
         self.poison_on_error(self.checkpoint_locked(&mut checkpoint))?;
-        let Some(cut) = self.halts.keep(halt, wait) else {
+        let Some(cut) = self.barriers.wait_for(halt, wait) else {
             return Ok(None);
         };
         let written = self.write_down(&mut checkpoint, &cut.sorted());
@@ -549,7 +518,7 @@ impl Engine for FjallEngine {
         self.poison_on_error(target.promote(&self.dir, &old))?;
         let mut next = State::new(store, saved);
         let mut state = self.state.write();
-        next.store.photo = state.store.last_photo();
+        next.store.snapshot_images = state.store.last_snapshot_images();
         let replaced = std::mem::replace(&mut *state, next);
         drop(state);
         self.checkpointed(&mut checkpoint, header.index);
@@ -557,7 +526,7 @@ impl Engine for FjallEngine {
         let machine = &header.machine;
         let is_quiet = machine.shifts().is_empty();
         between_entries.changes.begin(machine.slots(), is_quiet);
-        self.history.begin_again(header.index);
+        self.history.publish(&Effects::reset(header.index));
         Ok((header.index, header.term))
     }
 
@@ -573,15 +542,11 @@ impl Engine for FjallEngine {
         self.apply_lock.lock().changes.take_touched()
     }
 
-    fn on_lock_passed(&self, tell: LockBell) {
-        self.lock_bell.set(tell);
-    }
-
     fn next_deadline(&self) -> Option<u64> {
         let state = self.state.read();
         let key = state.store.deadlines.first().map(|(deadline, _)| *deadline);
         let others = [
-            state.store.fresh.earliest_ms(),
+            state.store.recent_replies.earliest_ms(),
             state.machine.next_lock_end(),
             state.machine.restores_until(),
         ];
@@ -593,7 +558,7 @@ impl Engine for FjallEngine {
         self.state.read().store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
             // No checkpoint would come in either case: one needs room, the other an entry.
             && !self.disk_full.load(Ordering::Acquire)
-            && !self.halts.is_open()
+            && !self.barriers.is_open()
     }
 
     fn set_budget(&self, budget: Budget) {
@@ -612,9 +577,9 @@ impl Engine for FjallEngine {
         let store = &state.store;
         EngineStats {
             keys: store.keys - store.answers.count,
-            expiring_keys: store.deadlines.len() as u64 + store.fresh.count(),
+            expiring_keys: store.deadlines.len() as u64 + store.recent_replies.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
-            data_bytes: store.data_bytes + store.fresh.bytes(),
+            data_bytes: store.data_bytes + store.recent_replies.bytes(),
             resident_keys: store.resident_keys,
             resident_bytes: store.resident_bytes,
             history_bytes,
@@ -627,62 +592,5 @@ impl Engine for FjallEngine {
             disk_bytes: store.disk.bytes(),
             damaged: store.disk.is_damaged(),
         }
-    }
-}
-
-/// A snapshot being streamed from the LSM's own snapshot.
-struct Stream {
-    header: Header,
-    /// `None` when the stream has ended.
-    writer: Option<Writer>,
-    records: fjall::Iter,
-    ready: io::Cursor<Vec<u8>>,
-    disk: Arc<Disk>,
-}
-
-impl Stream {
-    /// Makes the next bytes ready; false at the end.
-    fn refill(&mut self) -> Result<bool, EngineError> {
-        let Some(mut writer) = self.writer.take() else {
-            return Ok(false);
-        };
-        for _ in 0..1_024 {
-            let Some(pair) = self.records.next() else {
-                self.ready = io::Cursor::new(writer.finish());
-                return Ok(true);
-            };
-            let pair = pair.into_inner();
-            let (stored_key, stored) = pair.map_err(self.disk.failed("read a snapshot"))?;
-            let (.., key) = split_key(&stored_key).ok_or_else(|| self.disk.corrupt("a key"))?;
-            split_value(&stored).ok_or_else(|| self.disk.corrupt("a record's header"))?;
-            writer.stored(key, &[&stored]);
-        }
-        writer.pass(&mut self.ready);
-        self.writer = Some(writer);
-        Ok(true)
-    }
-}
-
-impl Read for Stream {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let count = self.ready.read(buf)?;
-            if count > 0 || buf.is_empty() {
-                return Ok(count);
-            }
-            if !self.refill().map_err(io::Error::other)? {
-                return Ok(0);
-            }
-        }
-    }
-}
-
-impl SnapshotSource for Stream {
-    fn index(&self) -> LogIndex {
-        self.header.index
-    }
-
-    fn term(&self) -> Term {
-        self.header.term
     }
 }

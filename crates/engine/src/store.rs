@@ -17,13 +17,15 @@ use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Record, SlotSet, Table};
 
 use crate::disk::{Disk, Saved};
-use crate::emptying::Emptying;
 use crate::entry::{DIRTY_EVEN, DIRTY_ODD, Entry, ON_DISK, TOMBSTONE};
 use crate::error::EngineError;
-use crate::fresh::Fresh;
+use crate::key_counts::KeyCounts;
 use crate::key_index::KeyIndex;
-use crate::photo::Photo;
+use crate::prefetch::Prefetches;
+use crate::recent_replies::RecentReplies;
+use crate::slot_removal::SlotRemoval;
 use crate::slots::{Located, Slots};
+use crate::snapshot_images::SnapshotImages;
 
 /// Where to find an entry that changed: slot and hash, ten bytes without padding.
 #[derive(Clone, Copy, Debug, Default)]
@@ -113,7 +115,7 @@ pub(crate) struct Store {
     /// Those among them that are answers.
     pub(crate) answers: Answers,
     /// More answers, which nothing else here counts or lists.
-    pub(crate) fresh: Fresh,
+    pub(crate) recent_replies: RecentReplies,
     /// Entries in memory and what they take.
     pub(crate) resident_keys: u64,
     pub(crate) resident_bytes: u64,
@@ -126,9 +128,13 @@ pub(crate) struct Store {
     images: BTreeMap<u16, Vec<Entry>>,
     pub(crate) checkpoint: Checkpoint,
     /// For a snapshot that is being read.
-    pub(crate) photo: Option<Box<Photo>>,
-    pub(crate) emptying: Emptying,
+    pub(crate) snapshot_images: Option<Box<SnapshotImages>>,
+    pub(crate) slot_removal: SlotRemoval,
+    pub(crate) counts: KeyCounts,
     pub(crate) index: KeyIndex,
+    /// Whether a listing in the current entry had to scan for want of the index.
+    pub(crate) lacks_index: bool,
+    pub(crate) prefetches: Prefetches,
 }
 
 impl Store {
@@ -148,7 +154,7 @@ impl Store {
             keys: saved.keys,
             data_bytes: saved.data_bytes,
             answers: Answers::default(),
-            fresh: Fresh::default(),
+            recent_replies: RecentReplies::default(),
             resident_keys,
             resident_bytes,
             epoch: DIRTY_EVEN,
@@ -156,32 +162,35 @@ impl Store {
             dirty_bytes: 0,
             images: BTreeMap::new(),
             checkpoint: Checkpoint::Idle,
-            photo: None,
-            emptying: Emptying::default(),
+            snapshot_images: None,
+            slot_removal: SlotRemoval::default(),
+            counts: KeyCounts::default(),
             index: KeyIndex::default(),
+            lacks_index: false,
+            prefetches: Prefetches::default(),
         }
     }
 
     /// Makes the latest answers records like others.
     pub(crate) fn settle_answers(&mut self) {
-        for (key, meta, value) in std::mem::take(&mut self.fresh).iter() {
+        for (key, meta, value) in std::mem::take(&mut self.recent_replies).iter() {
             self.write(Located::new(key), value, |_| meta);
         }
     }
 
     /// Has to be called before a record changes.
     #[inline]
-    fn keep_for_photo(&mut self, key: Located<'_>) {
-        if let Some(photo) = &mut self.photo {
-            photo.keep_record(key, &self.slots);
+    fn keep_for_snapshot(&mut self, key: Located<'_>) {
+        if let Some(snapshot_images) = &mut self.snapshot_images {
+            snapshot_images.keep_record(key, &self.slots);
         }
     }
 
     /// What a snapshot needs that is being read, if all of this is about to go.
-    pub(crate) fn last_photo(&mut self) -> Option<Box<Photo>> {
-        let mut photo = self.photo.take()?;
-        photo.keep_all(std::mem::take(&mut self.slots));
-        Some(photo)
+    pub(crate) fn last_snapshot_images(&mut self) -> Option<Box<SnapshotImages>> {
+        let mut snapshot_images = self.snapshot_images.take()?;
+        snapshot_images.keep_all(std::mem::take(&mut self.slots));
+        Some(snapshot_images)
     }
 
     /// Marks all entries of a slot as changed, so that the next checkpoint writes them.
@@ -253,6 +262,7 @@ impl Store {
         assert_ne!(self.checkpoint, Checkpoint::Idle);
         assert!(self.images.is_empty());
         self.checkpoint = Checkpoint::Idle;
+        self.prefetches.invalidate();
     }
 
     /// Marks the entries among `changed` as changed in the present epoch: a checkpoint that
@@ -309,8 +319,8 @@ impl Store {
             Checkpoint::Idle,
             "an entry handed over may not be on disk yet"
         );
-        if let Some(photo) = &mut self.photo {
-            photo.keep(slot, &self.slots);
+        if let Some(snapshot_images) = &mut self.snapshot_images {
+            snapshot_images.keep(slot, &self.slots);
         }
         let (mut keys, mut bytes, mut records) = (0, 0, 0);
         self.slots.slot_mut(slot).retain(|entry| {
@@ -356,7 +366,7 @@ impl Store {
         value: &[u8],
         next: impl FnOnce(Option<Meta>) -> Meta,
     ) -> Meta {
-        self.keep_for_photo(key);
+        self.keep_for_snapshot(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             let meta = next(None);
@@ -397,10 +407,8 @@ impl Store {
                 self.data_bytes = self.data_bytes + value.len() as u64 - old_len as u64;
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
-                match (old.kind == Kind::Answer, meta.kind == Kind::Answer) {
-                    (true, false) => self.index.insert(key.bytes),
-                    (false, true) => self.index.remove(key.bytes),
-                    _ => {}
+                if (old.kind == Kind::Answer) != (meta.kind == Kind::Answer) {
+                    self.record_key(key, meta.kind != Kind::Answer);
                 }
                 if old.expires_ms != meta.expires_ms {
                     self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
@@ -423,10 +431,17 @@ impl Store {
         }
     }
 
+    /// Records that a user key was created or deleted.
+    #[inline]
+    fn record_key(&mut self, key: Located<'_>, exists: bool) {
+        self.counts.record(key.slot, exists);
+        self.index.record(key.bytes, exists);
+    }
+
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
-        self.emptying.forget(key.slot);
+        self.slot_removal.forget(key.slot);
         if meta.kind != Kind::Answer {
-            self.index.insert(key.bytes);
+            self.record_key(key, true);
         }
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
@@ -456,7 +471,7 @@ impl Table for Store {
     fn get(&mut self, key: Located<'_>) -> Result<Option<Record<'_>>, EngineError> {
         self.load(key)?;
         let found = self
-            .fresh
+            .recent_replies
             .find(key.bytes)
             .or_else(|| self.slots.find(key)?.value());
         Ok(found.map(|(meta, value)| Record { meta, value }))
@@ -475,6 +490,7 @@ impl Table for Store {
     }
 
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
+        self.lacks_index |= self.needs_index(query.slot()) && !self.index.is_built();
         self.page(query)
     }
 
@@ -484,38 +500,31 @@ impl Table for Store {
 
     fn answers(&self) -> (u64, u64) {
         (
-            self.answers.count + self.fresh.count(),
-            self.answers.bytes + self.fresh.bytes(),
+            self.answers.count + self.recent_replies.count(),
+            self.answers.bytes + self.recent_replies.bytes(),
         )
     }
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, EngineError> {
-        let mut count = 0;
-        for (first, last) in slots.ranges() {
-            self.for_each(first..last + 1, &mut |_| {
-                count += 1;
-                true
-            })?;
-        }
-        Ok(count)
+        Ok(slots.iter().map(|slot| self.counts.of_slot(slot)).sum())
     }
 
     /// Every answer has a deadline, so none has to be looked for on disk.
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, EngineError> {
         let settled = self.deadlines.iter().map(|(_, key)| &**key);
-        let keys = settled.chain(self.fresh.iter().map(|(key, ..)| key));
+        let keys = settled.chain(self.recent_replies.iter().map(|(key, ..)| key));
         let answers = keys.filter(|key| kv_core::once::may_be_answer(key));
         Ok(answers.map(Box::from).collect())
     }
 
     fn put(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) -> Result<(), EngineError> {
         self.load(key)?;
-        self.fresh.remove(key.bytes);
-        if Fresh::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
-            if self.fresh.is_full() {
+        self.recent_replies.remove(key.bytes);
+        if RecentReplies::takes(key.bytes, meta, value) && self.slots.find(key).is_none() {
+            if self.recent_replies.is_full() {
                 self.settle_answers();
             }
-            if self.fresh.insert(key.bytes, meta, value) {
+            if self.recent_replies.insert(key.bytes, meta, value) {
                 return Ok(());
             }
         }
@@ -533,7 +542,7 @@ impl Table for Store {
         if !self.complete {
             self.load(key)?;
         }
-        if self.fresh.find(key.bytes).is_some() {
+        if self.recent_replies.find(key.bytes).is_some() {
             self.settle_answers();
         }
         let written = self.write(key, value, |old| Meta {
@@ -545,11 +554,11 @@ impl Table for Store {
     }
 
     fn remove(&mut self, key: Located<'_>) -> Result<Option<u64>, EngineError> {
-        if self.fresh.remove(key.bytes) {
+        if self.recent_replies.remove(key.bytes) {
             return Ok(Some(0));
         }
         self.load(key)?;
-        self.keep_for_photo(key);
+        self.keep_for_snapshot(key);
         let (epoch, pending) = (self.epoch, self.pending());
         let Some(entry) = self.slots.find_mut(key) else {
             return Ok(None);
@@ -580,7 +589,9 @@ impl Table for Store {
                 self.images.entry(key.slot).or_default().push(removed);
             }
         }
-        self.index.remove(key.bytes);
+        if meta.kind != Kind::Answer {
+            self.record_key(key, false);
+        }
         self.keys -= 1;
         self.data_bytes -= (key.bytes.len() + value_len) as u64;
         self.answers.remove(meta, key.bytes.len() + value_len);
@@ -593,16 +604,16 @@ impl Table for Store {
     }
 
     fn clear(&mut self) -> Result<(), EngineError> {
-        self.photo = self.last_photo();
+        self.snapshot_images = self.last_snapshot_images();
         self.slots = Slots::default();
         self.deadlines = BTreeSet::new();
         self.complete = true;
         self.replaces_disk = true;
         (self.keys, self.data_bytes) = (0, 0);
         self.answers = Answers::default();
-        self.fresh = Fresh::default();
-        self.emptying = Emptying::default();
-        self.index.clear();
+        self.recent_replies = RecentReplies::default();
+        self.slot_removal = SlotRemoval::default();
+        (self.counts, self.index) = Default::default();
         (self.resident_keys, self.resident_bytes) = (0, 0);
         self.changed = Vec::new();
         self.dirty_bytes = 0;
@@ -619,7 +630,11 @@ impl Table for Store {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, EngineError> {
-        if self.fresh.earliest_ms().is_some_and(|it| it <= now_ms) {
+        if self
+            .recent_replies
+            .earliest_ms()
+            .is_some_and(|it| it <= now_ms)
+        {
             self.settle_answers();
         }
         for count in 0..count_max {

@@ -1,6 +1,6 @@
-//! One snapshot out of those of several groups that stood still at the same moment.
+//! Merges the snapshots that several groups took at one write barrier.
 //!
-//! It is in the form of any snapshot, in the order of slots and keys, as if one group had everything.
+//! The result is an ordinary snapshot, ordered by slot and key, as if one group held everything.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -9,9 +9,8 @@ use kv_core::layout::{split_value, take_record};
 use kv_core::{Meta, SlotSet, StateMachine, hash_slot};
 use stdx::{LogIndex, Term};
 
-use crate::engine::SnapshotSource;
 use crate::error::EngineError;
-use crate::snapshot::{Header, SnapshotReader, Writer, damaged};
+use crate::snapshot::{Header, SnapshotReader, SnapshotSource, Writer, damaged};
 
 /// The bytes that are made ready at once, about.
 const PIECE_BYTES: usize = 256 << 10;

@@ -1,45 +1,24 @@
-//! Reading: what a front door may ask while it holds a view.
+//! Read views: the queries that a frontend may run on applied state.
 
-use std::borrow::Cow;
+use core::borrow::Borrow;
 
 use bytes::Bytes;
 use kv_core::shards::{HeldPart, Underway};
 use kv_core::{
-    ClusterTime, Command, HeldLock, Kind, ListPage, ListQuery, Meta, Reply, ReplyError, SLOT_COUNT,
-    SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match, view,
+    Batch, ClusterTime, Command, HeldLock, ListPage, ListQuery, Meta, Reply, ReplyError,
+    SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match,
+    view,
 };
 use stdx::LogIndex;
 
 use crate::cursor::Position;
+use crate::deferred::{DeferredReplies, MATCHING_MAX};
 use crate::error::EngineError;
 use crate::export::{Bookmark, Exported};
 use crate::fjall_view::FjallView;
+use crate::found::{Found, ScanPage};
 use crate::memory::MemoryView;
-
-/// A record found.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Found<'a> {
-    /// Version, type, deadline.
-    pub meta: Meta,
-    /// The value: borrowed from memory, or owned if it came from disk.
-    pub value: Cow<'a, [u8]>,
-}
-
-impl Found<'_> {
-    /// Whether it is a record that users see.
-    pub(crate) fn is_users(&self) -> bool {
-        self.meta.kind != Kind::Answer
-    }
-}
-
-/// One step of an iteration with an integer cursor.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ScanPage {
-    /// Where to go on; 0 when the iteration is complete.
-    pub cursor: u64,
-    /// The keys of this step; may be none before the end.
-    pub keys: Vec<Bytes>,
-}
+use crate::preparation::Preparation;
 
 /// A view of an engine that stays the same while it is held.
 #[derive(Debug)]
@@ -68,7 +47,8 @@ impl ReadView<'_> {
         delegate!(self, source => source.is_restoring())
     }
 
-    /// The restore for which this group among several has everything, if it isn't decided yet what becomes of it.
+    /// The sharded restore whose data this group has received in full, while its outcome is
+    /// undecided.
     #[must_use]
     pub fn sealed_restore(&self) -> Option<u64> {
         self.machine().sealed_restore().map(|(id, _)| id)
@@ -92,26 +72,26 @@ impl ReadView<'_> {
         self.machine().lock(name)
     }
 
-    /// Where somebody stands who wants a lock.
+    /// An owner's position in the queue of a lock.
     #[must_use]
     pub fn turn(&self, name: &[u8], owner: &[u8]) -> Turn {
         self.machine().turn(name, owner)
     }
 
-    /// What the state machine knows beside the records.
+    /// The state machine's state other than records.
     #[must_use]
     pub fn machine(&self) -> &StateMachine {
         delegate!(self, source => source.machine())
     }
 
-    /// The count of the replicated time in ms. A key whose deadline is at or before it does not
-    /// exist; a later one does, whatever a local clock says.
+    /// The cluster time in milliseconds. A key exists until this reaches its deadline, whatever the
+    /// local clock says.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.time().now_ms()
     }
 
-    /// The records of the system.
+    /// The system records: replicated metadata.
     #[must_use]
     pub fn system(&self) -> &SystemRecords {
         self.machine().system()
@@ -136,7 +116,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         if self.is_restoring() {
             return Ok(None);
@@ -157,7 +137,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn meta(&self, key: &[u8]) -> Result<Option<Meta>, EngineError> {
         Ok(self.get(key)?.map(|found| found.meta))
     }
@@ -166,7 +146,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn exists(&self, key: &[u8]) -> Result<bool, EngineError> {
         Ok(self.get(key)?.is_some())
     }
@@ -178,7 +158,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn scan(
         &self,
         cursor: u64,
@@ -191,12 +171,13 @@ impl ReadView<'_> {
         delegate!(self, source => source.scan(cursor, count, filter))
     }
 
-    /// Records of some slots, answers to repeated requests among them, from a bookmark on, until there are so many bytes or
-    /// as much was done in vain. What doesn't change until the end comes at least once.
+    /// Records of some slots, saved replies included, from a bookmark on, up to `bytes_max` or the
+    /// equivalent in skipped records. A record that does not change during the export is returned
+    /// at least once.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn export(
         &self,
         slots: &SlotSet,
@@ -210,7 +191,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn export_keys<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -225,7 +206,7 @@ impl ReadView<'_> {
         Ok((exported, gone))
     }
 
-    /// What the state machine knows of its slots, and of what happens to them.
+    /// The slots that the group serves; `None` if it has always served all.
     #[must_use]
     pub fn slots(&self) -> Option<&SlotSet> {
         self.machine().slots()
@@ -238,30 +219,30 @@ impl ReadView<'_> {
             .is_none_or(|slots| slots.len() == usize::from(SLOT_COUNT))
     }
 
-    /// The shifts that the group is in the middle of.
+    /// The slot migrations in which the group takes part.
     #[must_use]
     pub fn shifts(&self) -> Vec<Underway> {
         self.machine().shifts()
     }
 
-    /// The parts of commands whose keys are held for so long, in milliseconds.
+    /// The prepared parts of cross-shard transactions that have held their locks for `age_ms`.
     #[must_use]
     pub fn parts_older_than(&self, age_ms: u64) -> Vec<HeldPart> {
         let until_ms = self.now_ms().saturating_sub(age_ms);
         self.machine().parts_since(until_ms)
     }
 
-    /// The versions above which new keys of some slots begin.
+    /// The version floors of some slots.
     #[must_use]
     pub fn versions_of(&self, slots: &SlotSet) -> Vec<(u16, u64)> {
         self.machine().versions_of(slots)
     }
 
-    /// The answer to a command that only looks; `None` if this one does more.
+    /// The reply to a read-only command; `None` for any other.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn answer(&self, command: &Command<'_>) -> Result<Option<Reply>, EngineError> {
         let time = self.time();
         Ok(Some(match command {
@@ -346,11 +327,12 @@ impl ReadView<'_> {
         Ok(Some(page))
     }
 
-    /// Up to `count_max` keys that pass the filter, in no particular order.
+    /// Up to `count_max` keys that pass the filter, in no particular order. This scans all keys
+    /// while writes wait; [`Self::answer_batch`] does not.
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn keys(
         &self,
         count_max: usize,
@@ -362,24 +344,55 @@ impl ReadView<'_> {
         delegate!(self, source => source.keys(count_max, filter))
     }
 
-    /// Builds a small part of the ordered key index if a listing needs it. Returns whether
-    /// [`Self::list`] is now as fast as it can be; until then, call again on a new view.
-    ///
-    /// # Errors
-    ///
-    /// When the storage can't be read.
-    pub fn prepare_listing(&self, query: &ListQuery<'_>) -> Result<bool, EngineError> {
-        match &self.0 {
-            Source::Memory(_) => Ok(true),
-            Source::Fjall(view) => view.prepare_listing(query),
+    /// The work that the listings and `KEYS` within some commands need in order to hold their view
+    /// only briefly, if any. Without it they are correct, but may scan all keys under the view.
+    pub fn prepare<'c>(
+        &self,
+        commands: impl IntoIterator<Item = impl Borrow<Command<'c>>>,
+    ) -> Option<Preparation> {
+        let Source::Fjall(source) = &self.0 else {
+            return None;
+        };
+        let mut preparation = None;
+        for command in commands {
+            let mut add = |read: &Command<'_>| source.prepare(read, &mut preparation);
+            view::for_each_listing(command.borrow(), &mut add);
         }
+        preparation
     }
 
-    /// The first records of a listing. See [`Self::prepare_listing`].
+    /// Answers a batch of read-only commands as of this view. `KEYS` is matched later, by
+    /// [`DeferredReplies::finish`], which needs no view. See also [`Self::prepare`].
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
+    pub fn answer_batch(&self, batch: &Batch) -> Result<DeferredReplies, EngineError> {
+        let mut replies = DeferredReplies::with_capacity(batch.len());
+        for (command, _) in batch.each() {
+            let mut has_pattern = false;
+            view::for_each_listing(&command, &mut |read| {
+                has_pattern |= matches!(read, Command::Keys { .. });
+            });
+            if has_pattern
+                && !self.is_restoring()
+                && let Source::Fjall(source) = &self.0
+                && let Some(keys) = source.key_snapshot()
+            {
+                replies.defer(self, &command, keys)?;
+            } else {
+                // `Tick` is the only one that has no answer in a view.
+                replies.push(self.answer(&command)?.unwrap_or(Reply::Ok));
+            }
+        }
+        Ok(replies)
+    }
+
+    /// The first records of a listing. See [`Self::prepare`].
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
     pub fn list(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {
         let time = self.time();
         if self.is_restoring() {
@@ -396,7 +409,7 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn keys_in_slot(&self, slot: u16, count_max: usize) -> Result<Vec<Bytes>, EngineError> {
         if self.is_restoring() {
             return Ok(Vec::new());
@@ -408,17 +421,14 @@ impl ReadView<'_> {
     ///
     /// # Errors
     ///
-    /// When the storage can't be read.
+    /// When storage cannot be read.
     pub fn count_in_slot(&self, slot: u16) -> Result<u64, EngineError> {
         if self.is_restoring() {
             return Ok(0);
         }
-        delegate!(self, source => source.count_in_slot(slot))
+        Ok(delegate!(self, source => source.count_in_slot(slot)))
     }
 }
-
-/// The most keys that a pattern returns from one group.
-const MATCHING_MAX: usize = 1 << 24;
 
 impl View for ReadView<'_> {
     type Error = EngineError;
@@ -430,6 +440,13 @@ impl View for ReadView<'_> {
     fn applied(&self) -> Option<u64> {
         let is_applying = matches!(&self.0, Source::Fjall(view) if view.is_applying());
         (!is_applying).then(|| self.applied().get())
+    }
+
+    fn key_set_stamp(&self) -> Option<[u64; 2]> {
+        Some(match &self.0 {
+            Source::Memory(view) => [0, view.applied().get()],
+            Source::Fjall(view) => view.key_set_stamp(),
+        })
     }
 
     fn record(&self, key: &[u8], with_value: bool) -> Result<Option<(Meta, Bytes)>, EngineError> {
@@ -457,13 +474,13 @@ impl View for ReadView<'_> {
     }
 }
 
-/// The cursor at which an iteration comes to a slot.
+/// The `SCAN` cursor at which a slot begins.
 #[must_use]
 pub fn cursor_of_slot(slot: u16) -> u64 {
     Position { slot, order: 0 }.cursor()
 }
 
-/// The slot at which a cursor stands; `None` if it is none of ours.
+/// The slot of a `SCAN` cursor; `None` if the cursor is invalid.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Option<u16> {
     Position::from_cursor(cursor).map(|position| position.slot)

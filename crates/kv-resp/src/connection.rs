@@ -14,6 +14,7 @@ mod exec;
 mod listing;
 mod lock;
 mod once;
+mod push;
 mod reads;
 mod redirect;
 pub(super) mod slots;
@@ -94,6 +95,7 @@ pub(super) struct Connection {
     stream: Stream,
     /// What the client takes up here, if there is a limit.
     held: Option<Held>,
+    pushes: Option<Arc<kv_node::node::push::PushQueue>>,
     protocol: Protocol,
     decoder: Decoder,
     input: BytesMut,
@@ -134,6 +136,7 @@ impl Connection {
             thread,
             stream,
             held,
+            pushes: None,
             protocol: Protocol::default(),
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::sh;
 
 /// An authority, and one certificate of it for this machine.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Certificates(PathBuf);
 
 /// Where a system speaks RESP over TLS.
@@ -36,7 +36,7 @@ impl Certificates {
         self.0.join("node")
     }
 
-    /// A door that has them.
+    /// A listener that has them.
     pub(crate) fn at(&self, port: u16) -> Encrypted {
         let authority = self.node().join("ca.crt");
         Encrypted { port, authority }

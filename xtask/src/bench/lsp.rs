@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use serde_json::Value;
 
-use crate::bench::process::{processor_time, resident_bytes};
+use crate::bench::process::{cpu_time, resident_bytes};
 use crate::bench::program::Program;
 use crate::bench::report::{Row, Table, median};
 use crate::bench::{self, BenchArgs};
@@ -108,6 +108,18 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     Ok(table(&samples))
 }
 
+/// The rows of the summary: small messages on loopback.
+pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
+    let tools = Tools {
+        link: PathBuf::new(),
+        peer: bench::build_peer("lsp-bench")?,
+        quick: args.quick,
+    };
+    let mut samples = Samples::new();
+    (0..args.rounds).for_each(|_| tools.loopback(&mut samples));
+    Ok(table(&samples).rows)
+}
+
 /// Whether links can be made here; says why not.
 fn can_link() -> bool {
     let can = sh::have("test", &["-w", "/dev/net/tun"]) && sh::have("ip", &["netns", "list"]);
@@ -176,9 +188,9 @@ impl Tools {
         let clients = Program::start(&mut clients)?;
         clients.wait_for("ready")?;
         sleep(Duration::from_secs(3));
-        let before = processor_time(&pids);
+        let before = cpu_time(&pids);
         sleep(Duration::from_secs(IDLE_SECONDS));
-        let used = processor_time(&pids).saturating_sub(before).as_secs_f64();
+        let used = cpu_time(&pids).saturating_sub(before).as_secs_f64();
         let held = resident_bytes(&pids).saturating_sub(empty);
         note(samples, "idle/cores".to_owned(), used / IDLE_SECONDS as f64);
         let each = held as f64 / f64::from(IDLE_CONNECTIONS);

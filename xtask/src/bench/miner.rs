@@ -1,4 +1,4 @@
-//! The miner: its kernels beside plain code, and a pool beside its workers' bare processors.
+//! The miner: its kernels beside plain code, and a pool beside its workers' bare cores.
 
 use std::process::Command;
 
@@ -60,6 +60,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         rows,
         command: format!("cargo xtask bench miner --rounds {}", args.rounds),
     })
+}
+
+/// The rows of the summary: the kernels, for which the example runs its own rounds.
+pub(crate) fn headlines() -> Result<Vec<Row>> {
+    kernel_rows(&lines("miner-kernels", "speeds", &["500"])?)
 }
 
 /// The JSON that an example prints.

@@ -15,6 +15,7 @@ use super::StateMachine;
 use crate::changes::Change;
 use crate::codec::transaction::take_transaction;
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, PART_NAME_BYTES_MAX};
 use crate::reply::{Reply, ReplyError};
@@ -448,7 +449,10 @@ impl StateMachine {
                 // It is new, or they never left.
                 _ => None,
             };
-            table.serves(after, change);
+            table.emit(Effect::SlotsServed {
+                slots: after,
+                cause: change,
+            });
         }
         Ok(reply)
     }

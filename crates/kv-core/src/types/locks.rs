@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::execution::{Execution, integer};
 use crate::limits::{LOCK_NAME_BYTES_MAX, LOCK_OWNER_BYTES_MAX, LOCK_TTL_MS_MAX, LOCK_TTL_MS_MIN};
 use crate::lock::{Claimant, Fence, LockCommand, Turn};
@@ -122,7 +123,7 @@ impl<T: Table> Execution<'_, T> {
     fn release(&mut self, name: &[u8], who: Claimant<'_>) -> Reply {
         let (was_held, passed) = Arc::make_mut(self.locks).release(self.time.now_ms(), name, who);
         if let Some(passed) = passed {
-            self.table.lock_passed(passed);
+            self.table.emit(Effect::LockGranted(&passed));
         }
         Reply::Integer(i64::from(was_held))
     }

@@ -1,47 +1,49 @@
-//! Locks at a node: who waits for one here, and hears when it is their turn.
+//! Acquiring, renewing and releasing locks.
 //!
-//! The queue itself is in the replicated state (`kv_core::lock`), so any node can wait for anybody. A
-//! place in it ends soon unless its owner is heard of: the node asks again for as long as the client
-//! waits. When an entry gives a lock to somebody who waits here, they are woken; nobody polls.
+//! The queue of a lock is replicated state (`kv_core::lock`), so a client may wait at any node. A
+//! place in the queue expires unless the node renews it, which it does while the client waits. The
+//! entry that grants the lock wakes the client through its push queue.
 
 use core::time::Duration;
+use std::sync::Arc;
 
 use kv_core::types::locks;
-use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Reply, ReplyError, Turn};
+use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
 use crate::api::database::Database;
 use crate::clock;
 use crate::error::{ExecuteError, ReadError};
+use crate::node::push::{Push, PushLimits, PushQueue};
 
-/// How long a place in a queue outlives the last sign of its owner, and how often the node gives one.
+/// The time to live of a place in a lock's queue, and the interval at which the node renews it.
 const PLACE_KEPT: Duration = Duration::from_secs(10);
 const PLACE_RENEWED: Duration = Duration::from_secs(4);
 
 /// The pause before a command on a lock whose outcome is unknown is sent again.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why nothing came of a request about a lock.
+/// Why a lock operation failed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum LockError {
-    /// It can never be done.
+    /// The request is invalid.
     #[error("{what}")]
     Invalid {
-        /// What is wrong.
+        /// The reason.
         what: Box<str>,
     },
-    /// The state machine refused: the token is worth nothing, or too many locks are held.
+    /// The state machine refused: the fencing token is stale, or too many locks are held.
     #[error(transparent)]
     Refused(#[from] ReplyError),
-    /// The command could not be executed, or nobody knows.
+    /// The command was not executed, or its outcome is unknown.
     #[error(transparent)]
     Execute(#[from] ExecuteError),
 }
 
 impl Database {
-    /// Takes a lock for an owner, waiting for it at most as long as is said; its token, or `None` if it
-    /// wasn't free in time. The same owner may ask again, at any node, and keeps what it has.
+    /// Acquires a lock, waiting at most `wait`. Returns its fencing token, or `None` on timeout.
+    /// The same owner may retry at any node, and keeps the lock or its place in the queue.
     ///
     /// # Errors
     ///
@@ -53,15 +55,34 @@ impl Database {
         ttl: Duration,
         wait: Duration,
     ) -> Result<Option<u64>, LockError> {
+        let pushes = PushQueue::new(PushLimits::CALL);
+        self.acquire_lock_with((name, owner), ttl, wait, pushes)
+            .await
+    }
+
+    /// As [`Self::acquire_lock`], woken through the client's own push queue.
+    pub(crate) async fn acquire_lock_with(
+        &self,
+        (name, owner): (&[u8], &[u8]),
+        ttl: Duration,
+        wait: Duration,
+        pushes: Arc<PushQueue>,
+    ) -> Result<Option<u64>, LockError> {
         check_name(name)?;
         check_owner(owner)?;
         let ttl_ms = check_ttl(ttl)?;
         let until = clock::now().after(wait);
-        let waiter = self.home.replica.lock_waiters.join(name, owner);
+        let grant = Passed {
+            name: name.into(),
+            owner: owner.into(),
+        };
+        // Left over from an earlier wait of the same connection.
+        drop(pushes.take());
+        let registration = self.home.replica.waiters.on_grant(grant, pushes);
         loop {
             let left = until.since(clock::now());
             if left.is_zero() && !wait.is_zero() {
-                // Whatever came in the last moment goes to the next one.
+                // A grant that arrived just now passes to the next waiter.
                 self.release_lock(name, Claimant::Owner(owner)).await?;
                 return Ok(None);
             }
@@ -75,7 +96,7 @@ impl Database {
                 Ok(Reply::Version(token)) => return Ok(Some(token)),
                 Ok(Reply::Nil) => return Ok(None),
                 Ok(_) => {}
-                // Who waits anyway waits for a leader, too.
+                // A waiting client also waits for a leader.
                 Err(LockError::Execute(
                     ExecuteError::NoLeader { .. }
                     | ExecuteError::Overloaded
@@ -86,16 +107,31 @@ impl Database {
                 }
                 Err(error) => return Err(error),
             }
-            let rung = timeout(left.min(PLACE_RENEWED), waiter.notifier.notified()).await;
-            if rung.is_ok()
-                && let Turn::Holds(token) = self.view().turn(name, owner)
-            {
+            let granted = self.granted(&registration.queue, name, owner);
+            if let Ok(Some(token)) = timeout(left.min(PLACE_RENEWED), granted).await {
                 return Ok(Some(token));
             }
         }
     }
 
-    /// Holds a lock for so long from now on.
+    /// Waits for a push. Returns the token, or `None` if the owner has to ask the leader again.
+    async fn granted(&self, pushes: &PushQueue, name: &[u8], owner: &[u8]) -> Option<u64> {
+        let taken = loop {
+            match pushes.take().ok()? {
+                taken if taken.is_empty() => pushes.ready().await,
+                taken => break taken,
+            }
+        };
+        // After a reset this replica may still lag behind the owner's last request.
+        taken.iter().find(|it| matches!(it, Push::LockGranted(_)))?;
+        let turn = self.view().turn(name, owner);
+        match turn {
+            Turn::Holds(token) => Some(token),
+            Turn::Waits(_) | Turn::Out => None,
+        }
+    }
+
+    /// Restarts a lock's time to live.
     ///
     /// # Errors
     ///
@@ -107,11 +143,11 @@ impl Database {
         self.run_on_lock(renew).await.map(drop)
     }
 
-    /// Frees a lock or gives up waiting for it; whether it was held.
+    /// Releases a lock or leaves its queue. Returns whether the lock was held.
     ///
     /// # Errors
     ///
-    /// When it could not be done, or nobody knows. The lock ends after its time all the same.
+    /// When the release failed or its outcome is unknown. The lock still expires.
     pub async fn release_lock(&self, name: &[u8], who: Claimant<'_>) -> Result<bool, LockError> {
         check_name(name)?;
         if let Claimant::Owner(owner) = who {
@@ -121,7 +157,7 @@ impl Database {
         Ok(self.run_on_lock(release).await? == Reply::Integer(1))
     }
 
-    /// Who holds a lock, and how long if it isn't renewed.
+    /// The holder of a lock, and its remaining time to live.
     ///
     /// # Errors
     ///
@@ -147,7 +183,7 @@ impl Database {
         Some((lock, Duration::from_millis(left_ms)))
     }
 
-    /// Runs a command on a lock. Each can be repeated, so an unknown outcome is settled by doing that.
+    /// Runs a lock command. All are idempotent, so an unknown outcome is retried.
     async fn run_on_lock(&self, command: LockCommand<'_>) -> Result<Reply, LockError> {
         let until = clock::now().after(self.home.node().config.execute_timeout);
         let mut batch = Batch::new();
@@ -167,7 +203,7 @@ impl Database {
     }
 }
 
-/// Refuses what can't name a lock.
+/// Validates the name of a lock.
 ///
 /// # Errors
 ///
@@ -184,7 +220,7 @@ fn invalid(what: String) -> LockError {
     LockError::Invalid { what: what.into() }
 }
 
-/// The time in milliseconds, if a lock can be held for so long at once.
+/// Validates a time to live, and returns it in milliseconds.
 ///
 /// # Errors
 ///

@@ -1,7 +1,6 @@
 //! Snapshots and restores of an embedded store. A cluster has the `Admin` service for both.
 
 use std::io::Read;
-use std::sync::Arc;
 
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use tokio::task::spawn_blocking;
@@ -18,9 +17,9 @@ impl Store {
     /// When the store is a cluster, or cannot write a checkpoint.
     pub async fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
         let handle = self.node()?;
-        handle.read_barrier().await.map_err(unavailable)?;
-        let engine = Arc::clone(&handle.shared.engine);
-        let snapshot = spawn_blocking(move || engine.snapshot()).await;
+        handle.database().read_barrier().await.map_err(unavailable)?;
+        let source = handle.admin().backup().await.map_err(unavailable)?;
+        let snapshot = spawn_blocking(move || source.snapshot()).await;
         Ok(snapshot.map_err(unavailable)?.map_err(unavailable)?)
     }
 
@@ -37,7 +36,7 @@ impl Store {
             let what = format!("this release cannot restore the backup: {error}").into();
             return Err(StoreError::Invalid { what });
         }
-        let replies = self.node()?.execute(batch).await;
+        let replies = self.node()?.database().execute(batch).await;
         Ok(replies.map_err(unavailable)?.pop().unwrap_or(Reply::Nil))
     }
 

@@ -260,7 +260,7 @@ pub(crate) fn table(args: &BenchArgs, results: &Results) -> Table {
     let mut rows: Vec<Row> = results.speeds(&SPEEDS).collect();
     rows.extend(results.restart());
     rows.extend(results.memory());
-    rows.extend(results.costs("CPU time", "us/op", |sample| Some(sample.processor_us)));
+    rows.extend(results.costs("CPU time", "us/op", |sample| Some(sample.cpu_us)));
     rows.extend(results.costs("fsyncs", "per 1000 op", |sample| {
         sample.fsyncs.map(|n| n * 1e3)
     }));
@@ -272,6 +272,28 @@ pub(crate) fn table(args: &BenchArgs, results: &Results) -> Table {
         method: method(&results.ciphers),
         rows,
         command: command(args, &ROWS),
+    }
+}
+
+/// This binary beside another one, under every load that both ran.
+pub(super) fn against_baseline(args: &BenchArgs, ours: &Results, baseline: &Results) -> Table {
+    let mut rows = Vec::new();
+    for &key in baseline.samples.keys() {
+        let pair =
+            |of: fn(&Sample) -> Option<f64>| (ours.median(key, of), baseline.median(key, of));
+        let what = format!("{}: {:?}", key.0.name(), key.1);
+        let (rates, cpu) = (pair(|it| Some(it.per_second)), pair(|it| Some(it.cpu_us)));
+        rows.push(Row::at_least(&what, rates, "baseline", 1.0).reported());
+        rows.push(Row::at_most(&what, cpu, "baseline", "us of CPU/op").reported());
+    }
+    let binary = args.baseline.clone().unwrap_or_default();
+    let command = command(args, Rows::value_variants());
+    Table {
+        name: "kv-baseline",
+        title: "Against the baseline",
+        method: "Both binaries ran in every round, in alternating order.".to_owned(),
+        rows,
+        command: format!("{command} --baseline {}", binary.display()),
     }
 }
 
