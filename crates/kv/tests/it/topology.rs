@@ -208,7 +208,7 @@ async fn assert_commands(shape: Shape, transport: Transport, seed: u64, steps_ma
     let steps_max = long_run().map_or(steps_max, |_| ALL_STEPS);
     for seed in long_run().unwrap_or(seed..seed + 1) {
         disturbed(&deployment, seed, async |it| {
-            check_commands(it, seed, steps_max).await
+            check_commands(it, seed, steps_max).await;
         })
         .await;
     }
