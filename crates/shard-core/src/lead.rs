@@ -29,7 +29,8 @@ pub trait Configurer: Sync {
     /// Reads the latest configuration, linearizably.
     fn latest(&self) -> impl Future<Output = Result<Self::Latest, Self::Error>> + Send;
 
-    /// Replaces `latest` by compare-and-set. Returns false if it is no longer the latest.
+    /// Replaces `latest` by compare-and-set. Returns false if it is no longer the latest, or if
+    /// `next` [begins a migration](Configuration::begins_migration) and the outcome is unknown.
     fn replace(
         &self,
         latest: Self::Latest,

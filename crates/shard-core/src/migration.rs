@@ -150,6 +150,16 @@ impl Configuration {
         leaving.chain(passing.map(|it| it.from)).collect()
     }
 
+    /// Whether this configuration starts a migration that `present` does not have.
+    ///
+    /// Only an acknowledged write of such a configuration lets its writer drive the migration.
+    /// Finding it stored proves nothing: a deposed leader proposes the same one as its successor,
+    /// and with two drivers a stale record can overwrite a newer one in the target.
+    #[must_use]
+    pub const fn begins_migration(&self, present: &Self) -> bool {
+        self.last_handover != present.last_handover
+    }
+
     /// Aborts migrations whose target is no longer assigned their slots, unless they are passing.
     /// Call it after changing the assignment: no leader would start another migration there, which
     /// is what cleans up an interrupted one.

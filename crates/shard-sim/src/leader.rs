@@ -122,6 +122,7 @@ impl Configurer for Node {
         let replaced = lock(&self.world).replace(self.server, &latest.0, next);
         match replaced {
             Some(is_written) => Ok(is_written),
+            None if next.begins_migration(latest.as_ref()) => Ok(false),
             // The stored configuration shows whether the write took effect.
             None => Ok(self.latest().await?.as_ref() == next),
         }

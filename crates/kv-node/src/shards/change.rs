@@ -124,7 +124,9 @@ impl ReplicaHandle {
         if let Some((name, record)) = &progress {
             change.writes.push((name, Some(record)));
         }
+        let is_exclusive = next.begins_migration(&present.configuration);
         match self.change_records(CONTROLLER, change).await {
+            Err(ShardError::Execute(ExecuteError::Unknown)) if is_exclusive => Ok(false),
             // What is there now tells.
             Err(ShardError::Execute(ExecuteError::Unknown)) => {
                 let system = self.certain_records().await?;

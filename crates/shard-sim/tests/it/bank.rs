@@ -41,3 +41,10 @@ fn twenty_groups_that_give_slots_at_once_do_not_stand_in_each_others_way() {
     let twenty = Scale::of(20).expect("nothing fails");
     assert!(twenty.rebalance.as_secs() < 9, "{twenty:?}");
 }
+
+/// A leader and its deposed predecessor proposed the same migration. The loser's reply was lost, so
+/// both drove it, and the stale replica's copy of a key overwrote an acknowledged write.
+#[test]
+fn a_migration_has_one_driver_although_two_leaders_propose_it() {
+    assert_eq!(run_bank(79, None).err(), None);
+}
