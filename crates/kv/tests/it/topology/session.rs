@@ -11,7 +11,8 @@ use super::model::{MIB, Model, OWNER_BYTES_MAX, TOKEN_BYTES_MAX, VALUE_BYTES_MAX
 use super::table::{CommandTable, Request, server_reply};
 
 pub(super) const WRITE_BYTES_MAX: usize = 16 * MIB;
-pub(super) const REQUEST_BYTES_MAX: usize = 64 * MIB;
+/// The line end after the last argument does not count.
+pub(super) const REQUEST_BYTES_MAX: usize = 64 * MIB + 2;
 pub(super) const QUEUED_MAX: usize = 65_536;
 pub(super) const WATCHED_MAX: usize = 1_024;
 const SAVED_BYTES_MAX: usize = MIB;
