@@ -5,7 +5,7 @@ use std::io::Read;
 use kv_core::{Effect, Effects, Reply, SlotSet, Touched};
 use stdx::{LogIndex, Term};
 
-use crate::compat::LockCallback;
+use crate::compat::LockCallback as LockBell;
 use crate::error::EngineError;
 use crate::history::{History, Subscriber};
 use crate::options::Budget;
@@ -120,7 +120,7 @@ pub trait Engine: Send + Sync {
 
     #[doc(hidden)]
     #[deprecated(note = "use `subscribe`")]
-    fn on_lock_passed(&self, tell: LockCallback) {
+    fn on_lock_passed(&self, tell: LockBell) {
         self.subscribe(Box::new(move |effects: &Effects| {
             for effect in effects.events() {
                 if let Effect::LockGranted(grant) = effect {
