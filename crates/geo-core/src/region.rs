@@ -195,6 +195,8 @@ struct Local {
     sent_through: u64,
     taken_through: u64,
     sent_at: Option<Instant>,
+    /// While its messages end before the feed does: the position before the first of them.
+    behind_since: Option<u64>,
     /// The generation of the segments that it was last sent.
     generation: u64,
     told: Arc<Vector>,

@@ -22,6 +22,7 @@ use crate::vector::Vector;
 
 mod account;
 mod idempotency;
+mod load;
 mod own;
 
 pub use account::{AccountError, Balance};
@@ -248,7 +249,7 @@ impl Replica {
         });
     }
 
-    /// Merges up to `count` changes, and shows `seen` each that took effect. Of a shared table, it
+    /// Merges up to `count` changes, and shows `seen` each that took effect. Of the first table, it
     /// shows only the requests for coins. True if more remain.
     pub fn merge(&mut self, mut count: usize, mut seen: impl FnMut(&Key, &Entry)) -> bool {
         while count > 0 {
@@ -310,22 +311,6 @@ impl Replica {
             }
         }
         !self.coming.is_empty()
-    }
-
-    /// Starts from the region's table, plus the writes that the region has not been told of.
-    fn load(&mut self, table: Table, seen: &mut impl FnMut(&Key, &Entry)) {
-        let own = core::mem::replace(&mut self.table, table);
-        for row in own.all() {
-            self.table.apply(row.to_change(), 0);
-        }
-        for row in self.table.all() {
-            if !planted!(self.identity, WallClockOnly) {
-                self.clock.observe(row.stamp.time);
-            }
-            if row.space == Space::Wish && !is_idempotency_record(row.space, row.name) {
-                seen(&row.to_key(), &row.to_entry());
-            }
-        }
     }
 
     fn finish(&mut self, down: Down) {

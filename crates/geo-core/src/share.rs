@@ -7,7 +7,7 @@ use crate::table::{Segments, Table};
 /// [`Replica::update`](crate::Replica::update).
 #[derive(Clone, Debug, Default)]
 pub struct Share {
-    /// In an actor's first message, instead of changes: a clone of the hub's table.
+    /// A clone of the hub's table, instead of changes, for an actor that starts or is far behind.
     pub(crate) table: Option<Box<Table>>,
     /// The hub's segments, if it has packed any since the previous message.
     pub(crate) segments: Option<Segments>,

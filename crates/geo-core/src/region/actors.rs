@@ -4,12 +4,18 @@ use std::sync::Arc;
 
 use crate::change::Change;
 use crate::message::Down;
-use crate::region::{GAP, Moment, Region};
+use crate::region::{GAP, Local, Moment, Region};
 use crate::share::Share;
+use crate::table::Table;
 use crate::vector::Vector;
 
 /// Changes in one message to an actor.
 const DOWN_CHANGES_MAX: usize = 1 << 16;
+
+/// An actor that is behind by more keys than this, and than this fraction of the table, gets the
+/// whole table. It cannot adopt segments while it lags, so it would hold a copy of each change.
+const BACKLOG_KEYS_MAX: usize = 2 * DOWN_CHANGES_MAX;
+const BACKLOG_DIVISOR: usize = 8;
 
 /// New segments alone are worth a message once the table has this many keys.
 const SHARED_KEYS_MIN: usize = 1 << 10;
@@ -20,14 +26,14 @@ impl Region {
         let known = Arc::new(self.known.clone());
         let confirmed = self.confirmed;
         for at in 0..self.actors.len() {
-            if let Some(down) = self.down_for(at, moment, &known, confirmed) {
-                let share = self.share_for(at, &down);
+            if let Some((down, is_whole)) = self.down_for(at, moment, &known, confirmed) {
+                let share = self.share_for(at, &down, is_whole);
                 self.downs.push_back((at, down, share));
             }
         }
     }
 
-    fn share_for(&mut self, at: usize, down: &Down) -> Share {
+    fn share_for(&mut self, at: usize, down: &Down, is_whole: bool) -> Share {
         let mut share = Share {
             clock_base_ms: self.clocks.correction().base_ms,
             ..Share::default()
@@ -38,7 +44,7 @@ impl Region {
         }
         let generation = self.table.generation();
         let is_new = core::mem::replace(&mut self.actors[at].generation, generation) != generation;
-        if down.number == 1 {
+        if is_whole {
             self.told_bytes.0 += self.table.all().map(|row| row.bytes() as u64).sum::<u64>();
             share.table = Some(Box::new(self.table.clone()));
         } else if is_new {
@@ -47,13 +53,14 @@ impl Region {
         share
     }
 
+    /// An actor's next message, and whether the whole table takes the place of its changes.
     fn down_for(
         &mut self,
         at: usize,
         moment: Moment,
         known: &Arc<Vector>,
         confirmed: bool,
-    ) -> Option<Down> {
+    ) -> Option<(Down, bool)> {
         let local = self.actors.get_mut(at)?;
         let is_early = local
             .sent_at
@@ -61,25 +68,19 @@ impl Region {
         if !local.has_joined || is_early || local.taken != local.number {
             return None;
         }
-        let mut changes = Vec::new();
-        let mut through = self.table.position();
-        if local.number == 0 {
-            // It gets the whole table instead.
-            local.sent_through = through;
-        }
-        for (position, row) in self.table.feed(local.sent_through) {
-            if changes.len() == DOWN_CHANGES_MAX {
-                through = position - 1;
-                break;
-            }
-            if row.stamp.origin != local.origin {
-                changes.push(row.to_change());
-            }
-        }
+        let since = local.behind_since.unwrap_or(local.sent_through);
+        let backlog_max = BACKLOG_KEYS_MAX.max(self.table.len() / BACKLOG_DIVISOR);
+        let is_whole = local.number == 0 || self.table.count_after(since) > backlog_max;
+        let (mut changes, through) = if is_whole {
+            (Vec::new(), self.table.position())
+        } else {
+            news(&self.table, local)
+        };
         let is_all = through == self.table.position();
+        local.behind_since = (!is_all).then_some(since);
         let has_news = !changes.is_empty()
             || !local.drops.is_empty()
-            || local.number == 0
+            || is_whole
             || *local.told != **known
             || local.shift.is_some()
             || local.was_confirmed != confirmed
@@ -110,7 +111,7 @@ impl Region {
         {
             local.origin = origin;
         }
-        Some(Down {
+        let down = Down {
             start: local.start,
             number: local.number,
             changes,
@@ -119,6 +120,21 @@ impl Region {
             correction_ms: self.clocks.correction_ms(),
             shift,
             confirmed,
-        })
+        };
+        Some((down, is_whole))
     }
+}
+
+/// The next changes for an actor, and the position that they reach.
+fn news(table: &Table, local: &Local) -> (Vec<Change>, u64) {
+    let mut changes = Vec::new();
+    for (position, row) in table.feed(local.sent_through) {
+        if changes.len() == DOWN_CHANGES_MAX {
+            return (changes, position - 1);
+        }
+        if row.stamp.origin != local.origin {
+            changes.push(row.to_change());
+        }
+    }
+    (changes, table.position())
 }

@@ -95,7 +95,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    pub(super) fn has_entry_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_entry_of(&self, other: &Self) -> bool {
         // Large values are shared, and need no comparison.
         let is_shared = (self.value.zip(other.value)).is_some_and(|(a, b)| core::ptr::eq(a, b));
         (self.stamp, self.seen) == (other.stamp, other.seen)

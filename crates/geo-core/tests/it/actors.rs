@@ -3,7 +3,8 @@
 use core::time::Duration;
 
 use geo_core::{
-    Change, Config, Down, Entry, Key, Life, Moment, Origin, Region, Space, Stamp, State, Time, Up,
+    Change, Config, Down, Entry, Identity, Key, Life, Moment, Origin, Region, Replica, Space,
+    Stamp, State, Time, Up,
 };
 use stdx::Instant;
 
@@ -165,4 +166,43 @@ fn much_comes_in_parts_and_the_last_one_says_what_is_known() {
     let downs = tick(&mut region, 660);
     let (_, down) = downs.iter().find(|(at, _)| *at == 1).unwrap();
     assert!(down.changes.len() > 65_540 && down.known.is_some());
+}
+
+#[test]
+fn an_actor_that_is_far_behind_gets_the_table_and_keeps_its_own_writes() {
+    let mut region = region();
+    let origin = Origin::new(Life::new(1), 2);
+    let mut replica = Replica::new(Identity::new("a", origin, 2, 0));
+    let update = |region: &mut Region, replica: &mut Replica, ms| {
+        region.on_tick(moment(ms));
+        let mut updates = core::iter::from_fn(|| region.poll_update());
+        let (_, down, share) = updates.find(|(at, ..)| *at == 1).unwrap();
+        assert!(down.changes.is_empty() && down.known.is_some());
+        replica.update(down, share);
+        let mut seen = 0;
+        while replica.merge(100, |_, _| seen += 1) {}
+        seen
+    };
+    region.on_up(1, says(2, 0, Vec::new()));
+    update(&mut region, &mut replica, 330);
+    region.on_up(1, says(2, 1, Vec::new()));
+    // The first key does not conflict; the second is newer here, and the third in the region.
+    for name in ["own", "1"] {
+        let (space, name) = (Space::Value, name.into());
+        let key = Key { space, name };
+        let change = replica.write(START_MS + 400, key, Some("v".into()), Time::ZERO);
+        replica.commit(change);
+    }
+    let mut older = delete("2".to_owned()).entry.clone();
+    (older.stamp.time, older.value) = (Time::of_millis(START_MS), Some("v".into()));
+    replica.commit(Change::new(delete("2".to_owned()).key.clone(), older));
+    let changes = (0..140_000).map(|number| delete(number.to_string()));
+    region.on_up(0, says(1, 2, changes.collect()));
+    assert_eq!(update(&mut region, &mut replica, 440), 139_999);
+    let is_live = |name: &str| replica.row(name.as_bytes()).unwrap().value.is_some();
+    assert_eq!(
+        ["own", "1", "2", "k"].map(is_live),
+        [true, true, false, false]
+    );
+    assert_eq!(replica.table().len(), region.table().len() + 1);
 }

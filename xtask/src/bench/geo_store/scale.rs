@@ -25,7 +25,7 @@ const BATCH_KEYS: u64 = 1_000;
 /// A prime, so that its multiples visit every key once, in a scattered order.
 const STRIDE: u64 = 611_953;
 /// The pause before memory is measured, for checkpoints and AOF rewrites to end.
-const REST: Duration = Duration::from_secs(5);
+const REST: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
