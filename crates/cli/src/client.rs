@@ -28,7 +28,7 @@ pub(crate) struct ClientArgs {
     )]
     pub(crate) endpoint: Vec<String>,
     /// Give up after so many seconds; until then, what is safe to try again is tried again
-    #[arg(long, default_value_t = 10.0, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     pub(crate) timeout: f64,
     /// Who asks, if the cluster has users; the password is in `KONTIKI_PASSWORD`, or asked for
     #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]

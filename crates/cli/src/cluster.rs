@@ -53,7 +53,7 @@ struct LeaseFlags {
     policy: Policy,
     /// How long a lease lasts, with `log` and `wait-out`: after a leader's death no write is
     /// acknowledged for up to so long [default: 2s]
-    #[arg(long, value_name = "SPAN")]
+    #[arg(long, value_name = "DURATION")]
     length: Option<Span>,
     /// What a lease is measured with, with `log` [default: drift]
     #[arg(long)]

@@ -33,7 +33,7 @@ pub(crate) struct GetArgs {
     stale: bool,
     /// Be content with an answer that is at most so old, such as 500ms: the node that --endpoint
     /// names first gives it alone if it can prove that
-    #[arg(long, value_name = "SPAN", conflicts_with = "stale")]
+    #[arg(long, value_name = "DURATION", conflicts_with = "stale")]
     max_staleness: Option<Span>,
     #[command(flatten)]
     client: ClientArgs,
@@ -74,7 +74,7 @@ pub(crate) struct PutArgs {
     #[arg(allow_hyphen_values = true)]
     value: String,
     /// Let the key expire after so many seconds
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     expire: Option<f64>,
     #[command(flatten)]
     client: WriterArgs,

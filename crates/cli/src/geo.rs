@@ -63,7 +63,8 @@ enum GeoCommand {
 struct At {
     /// The host:port of an actor: one of the ports after the region's --port
     #[arg(
-        long = "at",
+        long = "endpoint",
+        visible_alias = "at",
         env = "KONTIKI_GEO",
         default_value = "127.0.0.1:6001",
         value_name = "ADDR"

@@ -113,10 +113,10 @@ struct RunArgs {
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// Replace a worker that does not respond for this many seconds.
-    #[arg(long, default_value_t = 10, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = stdx::duration::whole_seconds)]
     worker_timeout: u64,
     /// With --on: fail after this many seconds without any worker.
-    #[arg(long, default_value_t = launch::QUEUE_SECONDS, value_name = "SECONDS")]
+    #[arg(long, default_value_t = launch::QUEUE_SECONDS, value_name = "SECONDS", value_parser = crate::span::seconds)]
     no_worker_timeout: u32,
     #[command(flatten)]
     hooks: Hooks,

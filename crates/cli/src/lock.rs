@@ -57,13 +57,13 @@ pub(crate) struct LockArgs {
     /// The lock; it is no key
     name: String,
     /// How long the lock outlives this process after a crash or partition
-    #[arg(long, value_name = "SPAN", default_value = "10s")]
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
     ttl: Span,
     /// How long to wait for the lock; 0s tries once
-    #[arg(long, value_name = "SPAN", default_value = "30s")]
+    #[arg(long, value_name = "DURATION", default_value = "30s")]
     wait: Span,
     /// How long a command whose lock is lost may take to end before it is killed
-    #[arg(long, value_name = "SPAN", default_value = "5s")]
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
     grace: Span,
     /// Release the lock held with this token, whichever client holds it
     #[arg(long, value_name = "TOKEN", conflicts_with = "command")]

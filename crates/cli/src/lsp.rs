@@ -91,7 +91,7 @@ struct ProtocolArgs {
     #[arg(long)]
     original: bool,
     /// Epoch length in milliseconds: the heartbeat interval
-    #[arg(long, default_value_t = 2_000, value_name = "MS")]
+    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = stdx::duration::millis)]
     epoch: u64,
     /// Silent epochs after which the peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "N")]

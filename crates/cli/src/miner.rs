@@ -56,7 +56,7 @@ enum MinerCommand {
 #[derive(Args, Clone, Debug)]
 struct LspArgs {
     /// Heartbeat interval in milliseconds
-    #[arg(long, default_value_t = 2_000, value_name = "MS")]
+    #[arg(long, default_value_t = 2_000, value_name = "MS", value_parser = stdx::duration::millis)]
     epoch_ms: u64,
     /// Missed heartbeats after which a peer is considered lost
     #[arg(long, default_value_t = 5, value_name = "COUNT")]
@@ -107,7 +107,7 @@ struct WorkerArgs {
     #[arg(value_name = "ADDR")]
     server: String,
     /// Keep trying for this many seconds when the server is lost or not yet running
-    #[arg(long, default_value_t = WORKER_RECONNECT.as_secs_f64(), value_name = "SECONDS")]
+    #[arg(long, default_value_t = WORKER_RECONNECT.as_secs_f64(), value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     reconnect: f64,
     /// Hashing threads [default: one per CPU]
     #[arg(long)]
@@ -135,7 +135,7 @@ struct ClientArgs {
     #[arg(long, value_name = "NAME")]
     job_key: Option<String>,
     /// With --job-key: keep reconnecting for this many seconds
-    #[arg(long, default_value_t = RECONNECT.as_secs_f64(), value_name = "SECONDS")]
+    #[arg(long, default_value_t = RECONNECT.as_secs_f64(), value_name = "SECONDS", value_parser = stdx::duration::seconds)]
     reconnect: f64,
     #[command(flatten)]
     lsp: LspArgs,
@@ -144,7 +144,7 @@ struct ClientArgs {
 #[derive(Args, Debug)]
 struct SpeedArgs {
     /// Milliseconds to measure each kernel
-    #[arg(long, default_value_t = 500, value_name = "MS")]
+    #[arg(long, default_value_t = 500, value_name = "MS", value_parser = stdx::duration::millis)]
     span_ms: u64,
 }
 

@@ -27,6 +27,17 @@ impl fmt::Display for Span {
     }
 }
 
+/// Parses a duration, rounded up to whole seconds, or a bare number of seconds.
+pub(crate) fn seconds(text: &str) -> Result<u32, String> {
+    u32::try_from(stdx::duration::whole_seconds(text)?).map_err(|_| "too long".to_owned())
+}
+
+/// As [`seconds`], but refuses zero.
+pub(crate) fn positive_seconds(text: &str) -> Result<u32, String> {
+    let seconds = Some(seconds(text)?).filter(|seconds| *seconds > 0);
+    seconds.ok_or_else(|| "must be at least 1s".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

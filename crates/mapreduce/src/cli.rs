@@ -102,7 +102,8 @@ struct To {
 struct At {
     /// Coordinator address; list standbys too, separated by commas
     #[arg(
-        long,
+        long = "endpoint",
+        visible_alias = "coordinator",
         env = "KONTIKI_MR_COORDINATOR",
         default_value = "127.0.0.1:7480",
         value_name = "ADDR",

@@ -9,14 +9,14 @@ mod table;
 use self::table::LAYERS;
 use crate::tidy::{Report, Tree};
 
-/// What one crate may depend on directly, from the bottom of the house to its top.
+/// What one crate may depend on directly, from the lowest layer to the highest.
 #[derive(Debug)]
 struct Layer {
     name: &'static str,
-    /// In `[dependencies]` and `[build-dependencies]`.
-    uses: &'static [&'static str],
+    /// In `[dependencies]` and `[build-dependencies]`, separated by spaces.
+    uses: &'static str,
     /// Besides those, in `[dev-dependencies]`.
-    tests_use: &'static [&'static str],
+    tests_use: &'static str,
 }
 
 /// The test fixtures, which the tests of any crate may use.
@@ -58,8 +58,9 @@ fn check_manifest(layer: &Layer, path: &str, text: &str, report: &mut Report) {
         };
         for name in found.keys() {
             let name = name.as_str();
-            let in_tests = may_test && (name == TESTKIT || layer.tests_use.contains(&name));
-            if !layer.uses.contains(&name) && !in_tests {
+            let has = |names: &str| names.split(' ').any(|it| it == name);
+            let in_tests = may_test && (name == TESTKIT || has(layer.tests_use));
+            if !has(layer.uses) && !in_tests {
                 let line = text.lines().position(|line| line.starts_with(name));
                 let text = format!(
                     "`{name}` is not allowed in [{section}] of {}: say why in xtask/src/tidy/layers/table.rs",
@@ -117,9 +118,9 @@ mod tests {
     #[test]
     fn arrows_between_our_crates_point_down() {
         for (at, layer) in LAYERS.iter().enumerate() {
-            for other in layer.uses {
-                let below = LAYERS[..at].iter().any(|lower| lower.name == *other);
-                let ours = LAYERS.iter().any(|any| any.name == *other);
+            for other in layer.uses.split(' ') {
+                let below = LAYERS[..at].iter().any(|lower| lower.name == other);
+                let ours = LAYERS.iter().any(|any| any.name == other);
                 assert!(
                     below || !ours,
                     "{} uses {other}, which is above it",

@@ -17,7 +17,8 @@ use crate::error::Hint;
 pub(super) struct PlaceArgs {
     /// The market's gRPC address
     #[arg(
-        long,
+        long = "endpoint",
+        visible_alias = "market",
         default_value = "127.0.0.1:50051",
         env = "KONTIKI_MARKET",
         value_name = "ADDR"

@@ -41,7 +41,7 @@ pub(crate) struct BlockArgs {
     #[arg(long, default_value_t = u32::MAX, value_name = "NONCE")]
     to: u32,
     /// Search with the pool at this address (host:port) instead of locally
-    #[arg(long, value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
+    #[arg(long = "endpoint", visible_alias = "server", value_name = "ADDR", conflicts_with_all = ["threads", "kernel"])]
     server: Option<String>,
     /// With --server: a name under which the job survives a lost connection and a restart of the
     /// server

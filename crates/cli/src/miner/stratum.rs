@@ -37,7 +37,7 @@ pub(super) struct StratumArgs {
     #[arg(long, value_name = "COMMAND", requires = "stratum", help_heading = HEADING)]
     template_command: Option<String>,
     /// Read the template again after this many seconds
-    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..), help_heading = HEADING)]
+    #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = crate::span::positive_seconds, help_heading = HEADING)]
     template_interval: u32,
     /// Recipient of the rewards: a Bitcoin address, or a complete output script in hex
     #[arg(long, value_name = "ADDRESS", value_parser = script, requires = "stratum", help_heading = HEADING)]

@@ -16,7 +16,7 @@ use crate::accounts::permissions::Known;
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Forbidden {
     /// The user may not run the command.
-    #[error("user {user} has no right to '{command}'")]
+    #[error("user {user} has no permission to run '{command}'")]
     Command {
         /// The user.
         user: Box<str>,
@@ -24,7 +24,7 @@ pub enum Forbidden {
         command: &'static str,
     },
     /// The user may not access a key of the command.
-    #[error("user {user} has no right to '{command}' with one of these keys")]
+    #[error("user {user} has no permission to run '{command}' with one of these keys")]
     Key {
         /// The user.
         user: Box<str>,

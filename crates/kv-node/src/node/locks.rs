@@ -8,7 +8,9 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use kv_core::types::locks;
-use kv_core::{Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn};
+use kv_core::{
+    Batch, Claimant, Command, Fence, HeldLock, LockCommand, Passed, Reply, ReplyError, Turn,
+};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 

@@ -49,6 +49,11 @@ impl Auth {
         self.caller.who().map(|known| &**known)
     }
 
+    /// As [`Self::user`], for work on another thread.
+    pub(super) fn shared_user(&self) -> Option<Arc<Known>> {
+        self.caller.who().cloned()
+    }
+
     /// A copy of the caller, to check its permissions again during a long wait.
     pub(super) fn caller(&self) -> Caller {
         self.caller.clone()
@@ -64,7 +69,7 @@ impl Auth {
         let reason = if frontend.handle.admission().permissions().are_unheard_of() {
             "CLUSTERDOWN this node has not been up to date since it started, so it can't know its users: try another one"
         } else {
-            "CLUSTERDOWN this node can't make sure that your rights are still the same: try another one"
+            "CLUSTERDOWN this node cannot confirm that your permissions are current: try another node"
         };
         CommandError::fixed(reason)
     }

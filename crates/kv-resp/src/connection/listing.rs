@@ -2,6 +2,7 @@
 
 use core::convert::Infallible;
 use core::time::Duration;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -42,6 +43,11 @@ impl Connection {
             tolerance: self.tolerance(),
         });
         let reply = match job {
+            Ok(job) if job.listing.is_keys() => {
+                let (frontend, user) = (Arc::clone(&self.frontend), self.auth.shared_user());
+                let run = async move { job.run(&frontend, user.as_deref()).await };
+                self.frontend.handle.database().run_bulk_read(run).await
+            }
             Ok(job) => job.run(&self.frontend, self.auth.user()).await,
             Err(error) => Err(error),
         };

@@ -17,7 +17,11 @@ impl Store {
     /// When the store is a cluster, or cannot write a checkpoint.
     pub async fn snapshot(&self) -> Result<Box<dyn Read + Send>, StoreError> {
         let handle = self.node()?;
-        handle.database().read_barrier().await.map_err(unavailable)?;
+        handle
+            .database()
+            .read_barrier()
+            .await
+            .map_err(unavailable)?;
         let source = handle.admin().backup().await.map_err(unavailable)?;
         let snapshot = spawn_blocking(move || source.snapshot()).await;
         Ok(snapshot.map_err(unavailable)?.map_err(unavailable)?)

@@ -61,7 +61,7 @@ pub(crate) struct WorkerArgs {
     #[arg(long)]
     name: Option<String>,
     /// Exit after this long without a coordinator
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = stdx::duration::whole_seconds)]
     patience: u64,
     /// Exit with a code that makes a scheduler start a replacement
     #[arg(long, hide = true)]
