@@ -240,8 +240,9 @@ impl Connection {
                 self.deny(*denial);
                 return None;
             }
-            Err(Rejected::Hangup) if waiting => return Some(Next::Execute),
-            Err(Rejected::Hangup) => return Some(Next::Close),
+            Err(Rejected::Hangup) => {
+                return Some(if waiting { Next::Execute } else { Next::Close });
+            }
             Err(Rejected::Error(error)) => {
                 self.done += request.consumed();
                 self.refuse(error);
