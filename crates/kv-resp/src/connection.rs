@@ -240,9 +240,8 @@ impl Connection {
                 self.deny(*denial);
                 return None;
             }
-            Err(Rejected::Hangup) => {
-                return Some(if waiting { Next::Execute } else { Next::Close });
-            }
+            Err(Rejected::Hangup) if waiting => return Some(Next::Execute),
+            Err(Rejected::Hangup) => return Some(Next::Close),
             Err(Rejected::Error(error)) => {
                 self.done += request.consumed();
                 self.refuse(error);
@@ -256,10 +255,7 @@ impl Connection {
         match command.spec.handler {
             Handler::Write(write) => {
                 let bytes = request.consumed();
-                if waiting
-                    && (self.pending.len() >= limits::BATCH_COMMANDS_MAX
-                        || self.batch.bytes().len() + bytes > limits::BATCH_BYTES_AIM)
-                {
+                if is_batch_full(&self.pending, &self.batch, bytes) {
                     return Some(Next::Execute);
                 }
                 let result = if bytes > limits::WRITE_REQUEST_BYTES_MAX {
@@ -381,4 +377,12 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
             request,
         ))),
     }
+}
+
+/// Returns true if the batch must run before it takes a write of this many bytes.
+#[inline]
+fn is_batch_full(pending: &[Pending], batch: &Batch, bytes: usize) -> bool {
+    !pending.is_empty()
+        && (pending.len() >= limits::BATCH_COMMANDS_MAX
+            || batch.bytes().len() + bytes > limits::BATCH_BYTES_AIM)
 }
