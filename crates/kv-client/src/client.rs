@@ -55,11 +55,8 @@ pub use watch::Watch;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Bytes of one request: a little more than the server accepts.
-const MESSAGE_BYTES_MAX: usize = 18 << 20;
-
-/// Bytes of one response: the 32 MiB that a transaction may read, with room for its framing.
-const RESPONSE_BYTES_MAX: usize = 34 << 20;
+/// Bytes of one message: the 32 MiB that a transaction may read, with room for its framing.
+const MESSAGE_BYTES_MAX: usize = 34 << 20;
 
 /// What the server answers to one attempt.
 type Answer<R> = Result<Response<R>, Status>;
@@ -673,7 +670,7 @@ impl Client {
 
 fn kv_client(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel)
-        .max_decoding_message_size(RESPONSE_BYTES_MAX)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
