@@ -33,7 +33,7 @@ const NOT_THE_CORE: [&str; 3] = ["**/fuzz.rs", "**/fuzz/**", "**/planted.rs"];
 pub(crate) struct MutantsArgs {
     /// The crate to change, e.g. `kv-core`.
     core: String,
-    /// Change only files that match, e.g. `glob.rs` or `crates/raft/src/log/*`; may be repeated.
+    /// Change only files that match, e.g. `glob.rs` or `crates/db/raft/src/log/*`; may be repeated.
     #[arg(long, value_name = "GLOB")]
     file: Vec<String>,
     /// Make only every Nth change, beginning with number K, counted from 0: a sample of all files.
