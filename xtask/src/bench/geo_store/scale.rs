@@ -228,13 +228,7 @@ impl Bench {
                 let rate = pair(1, Figure::Rate(command, is_durable));
                 rows.push(Row::at_least(&what, rate, "Valkey", 1.0));
                 let cpu = pair(1, Figure::Cpu(command, is_durable));
-<<<<<<< HEAD
-                rows.push(
-                    Row::at_most("CPU time per request", cpu, "Valkey", "\u{b5}s").reported(),
-                );
-=======
                 rows.push(Row::at_most("CPU time per request", cpu, "Valkey", "us").reported());
->>>>>>> geoscale
             }
         }
         rows
