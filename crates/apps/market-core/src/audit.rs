@@ -61,7 +61,7 @@ struct Moved {
 
 type OrderKey = (Party, OrderId);
 
-/// Records on their way to a [`Report`].
+/// Accumulates records into a [`Report`].
 #[derive(Debug, Default)]
 pub struct Audit {
     goods: BTreeMap<u64, Goods>,

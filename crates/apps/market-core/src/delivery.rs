@@ -63,7 +63,7 @@ pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Res
 ///
 /// # Errors
 ///
-/// When it was sent, or is somebody else's.
+/// When it was already sent, or belongs to another user.
 pub fn cancel(
     draft: &mut Draft<'_>,
     who: &Party,
@@ -113,7 +113,7 @@ pub fn cancel(
         payment::give_back(draft, &id.0, &mut order, back)?;
         coupon::return_use(draft, &id.0, &mut order, &open)?;
     } else {
-        // Nobody pays for a part of an order.
+        // An order is never paid in part.
         release(draft, &order)?;
         order.pay = Pay::Off;
         coupon::give_back(draft, &id.0, &order)?;

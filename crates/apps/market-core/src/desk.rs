@@ -23,7 +23,7 @@ use crate::limits::{ROUND_RECORDS_AIM, ROUND_REQUESTS_MAX, SNAPSHOT_ROUND_REQUES
 use crate::notice::Notice;
 use crate::{Moment, Party, Refusal, journal};
 
-/// A request on its way through a desk; see [`request`].
+/// A request being processed by a desk; see [`request`].
 pub trait Request: Send {
     /// Decides it, maybe again.
     fn decide(&mut self, draft: &mut Draft<'_>) -> Decided;
@@ -48,7 +48,7 @@ struct Typed<T, R, A> {
     answer: A,
 }
 
-/// A request that follows a rule, and whoever waits for its answer.
+/// A request made of a rule and the receiver of its answer.
 pub fn request<T, R, A>(rule: R, answer: A) -> Box<dyn Request>
 where
     T: Send + 'static,
@@ -101,7 +101,8 @@ pub struct Commit {
     pub put: Vec<(Key, Vec<u8>)>,
     /// Records to remove.
     pub delete: Vec<Key>,
-    /// Whether to read what was compared if the versions are others: somebody else is at it as well.
+    /// Whether to read the compared records on a version mismatch, because another server writes
+    /// them too.
     pub read_back: bool,
 }
 
@@ -119,7 +120,7 @@ enum Phase {
     Ready,
     /// Records are being loaded.
     Loading,
-    /// The transaction of the present batch is under way.
+    /// The current batch's transaction is in flight.
     Writing(Round, Written),
     /// It may have been executed.
     Doubt(Doubt),
@@ -143,7 +144,7 @@ pub struct Desk {
     waiting: VecDeque<Box<dyn Request>>,
     batch: Vec<Box<dyn Request>>,
     phase: Phase,
-    /// Whether the last transaction met somebody else's.
+    /// Whether the last transaction conflicted with another server's.
     contended: bool,
     bells: Vec<(Party, Vec<Notice>)>,
     /// The last hour that is noted to have entries in the ledger, and the one that the present transaction notes.
@@ -355,7 +356,7 @@ impl Desk {
         }
     }
 
-    /// Nobody knows whether the transaction was or will be executed.
+    /// The transaction's outcome is unknown.
     pub fn on_unknown(&mut self) -> Option<Action> {
         match core::mem::replace(&mut self.phase, Phase::Ready) {
             // It had nothing to write.
@@ -384,7 +385,7 @@ impl Desk {
         Some(Action::Load(vec![self.marker.clone()]))
     }
 
-    /// The database can't do it now, and has done nothing: whoever waits is told.
+    /// The database refused the transaction without executing it: fails the waiting requests.
     ///
     /// Returns false where that would be no answer: the fate of a transaction is open, so the same action
     /// must be done again until it is known.

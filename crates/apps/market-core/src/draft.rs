@@ -103,8 +103,9 @@ pub struct Loaded {
 
 /// Records in memory, as the database had them when they were last seen.
 ///
-/// What is used is among the new ones. When there are many, they become the old ones, and what was old and not used
-/// since is let go of, a few records in each round: all at once would keep everybody waiting.
+/// A two-generation cache. Used records are in the new generation. When it is full it becomes the
+/// old one, and unused records of the previous old one are dropped a few per round, because
+/// dropping all at once would stall every request.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     new: BTreeMap<Key, Held>,
@@ -409,8 +410,8 @@ impl<'a> Draft<'a> {
         self.own.writes.insert(key, Some(Record::new(record)));
     }
 
-    /// As [`Self::put`], of a record that wasn't read: another one that was counts it, so that nobody else
-    /// writes it at the same time.
+    /// As [`Self::put`], for a record that was not read. Another record that was read counts it,
+    /// which excludes concurrent writers.
     pub fn put_counted<E: Entity>(&mut self, id: &E::Id, record: E) {
         self.own
             .writes
@@ -427,7 +428,7 @@ impl<'a> Draft<'a> {
         self.own.writes.insert(E::key(id), None);
     }
 
-    /// Tells somebody something, under the next number of theirs.
+    /// Sends a notice to a party, with that party's next sequence number.
     ///
     /// # Errors
     ///

@@ -12,7 +12,7 @@ pub enum Move {
     Stays,
     /// It stands there now. An entry of the ledger has its hour noted as well.
     To(Key, Option<Key>),
-    /// Nobody needs it any more.
+    /// The record is obsolete.
     Gone,
 }
 

@@ -382,7 +382,7 @@ pub fn announce(draft: &mut Draft<'_>, seller: &Party, goods: &Goods) -> Result<
         quantity: Some(0),
         ..Change::default()
     };
-    // Nobody can have wished for it.
+    // It cannot be on any wish list yet.
     update(draft, seller, id, &none)?;
     Ok(id)
 }

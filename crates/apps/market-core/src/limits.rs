@@ -27,7 +27,7 @@ pub const TOTAL_MAX: i64 = 1_000_000_000_000_000;
 /// Lines of a cart or an order.
 pub const LINES_MAX: usize = 100;
 
-/// Carts and payments under way that may hold units of one item at the same time.
+/// The limit on carts and pending payments that hold units of one item.
 pub const HOLDS_MAX: usize = 2_000;
 
 /// Wishes for one item that are kept, and told, together.

@@ -29,7 +29,7 @@ impl Entity for Lives {
     }
 }
 
-/// Somebody is about to get an account: returns which of this name it is, from 1.
+/// Registers a new account, and returns its generation for this name, from 1.
 ///
 /// # Errors
 ///
@@ -40,8 +40,8 @@ pub fn join(draft: &mut Draft<'_>, name: &str) -> Result<u64, Halt> {
     Ok(count)
 }
 
-/// Somebody's account is about to go: what is kept for them is free, and where they live is forgotten. Their orders
-/// stay in the books.
+/// Prepares the removal of an account: releases its holds and erases its address. Its orders stay
+/// in the books.
 ///
 /// # Errors
 ///

@@ -444,7 +444,7 @@ fn settle(
             order.payments.push(paid);
             hand_over(draft, buyer, order, buyer.id())
         }
-        // Nobody takes a payment of nothing.
+        // A payment provider would refuse a zero amount.
         Method::Later { .. } if order.total().minor == 0 => {
             payment::has_coupon(draft, buyer, order)?;
             order.pay = Pay::Paid;

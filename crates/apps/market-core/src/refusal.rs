@@ -24,7 +24,7 @@ pub enum Refusal {
     /// It exists already.
     #[error("{0}")]
     Exists(Box<str>),
-    /// Somebody else may do it, or whoever asked did not prove who they are.
+    /// The caller lacks permission, or is not authenticated.
     #[error("{0}")]
     Forbidden(Box<str>),
     /// Too few are left.

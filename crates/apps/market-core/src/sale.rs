@@ -77,7 +77,7 @@ pub(crate) fn end(
     buyer: &Party,
     order: &Order,
 ) -> Result<(), Halt> {
-    // Before an order is settled nobody has to do anything for it.
+    // An unsettled order needs no action from its seller.
     if !has_desk(seller) || !order.is_settled() {
         return Ok(());
     }

@@ -85,7 +85,7 @@ impl FromStr for Cursor {
     }
 }
 
-/// What somebody looks for.
+/// A search query.
 #[derive(Clone, Debug)]
 pub struct Query {
     /// Words; nothing for all.

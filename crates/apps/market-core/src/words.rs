@@ -8,7 +8,7 @@ use crate::limits::LETTER_BYTES_MAX;
 use crate::order::{Order, OrderId};
 use crate::{Party, Refusal};
 
-/// Where somebody's last order went.
+/// The address of a buyer's last order.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Home {
     /// The address, as one writes it on a parcel.
@@ -23,7 +23,7 @@ impl Entity for Home {
     }
 }
 
-/// What a seller tells everybody who buys: how to pay, how to reach them.
+/// A seller's information for buyers: how to pay, and how to make contact.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Terms {
     /// The text.

@@ -1,6 +1,6 @@
 //! The protobuf messages and gRPC stubs of the marketplace, generated from `proto/`.
 //!
-//! A crate of its own, because the generated code changes rarely: whoever edits the market does not
+//! A separate crate, because the generated code rarely changes: editing the market does not
 //! recompile it.
 
 #![expect(

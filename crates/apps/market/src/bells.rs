@@ -33,14 +33,14 @@ struct Ring {
     news: Arc<[Notice]>,
 }
 
-/// Rings when there is news for somebody.
+/// Signals new notices for a party.
 #[derive(Debug)]
 pub(crate) struct Bell(watch::Receiver<Ring>);
 
 impl Bell {
     /// Waits for news. It is returned if it is known here; else it is to be read.
     pub(crate) async fn rung(&mut self) -> Arc<[Notice]> {
-        // An end is a ring: whoever reads finds out.
+        // A closed channel also signals; the next read detects it.
         let mut ended = self.0.changed().await.is_err();
         if self.0.borrow_and_update().news.is_empty() && !ended {
             ended = timeout(ANSWER, self.0.changed()).await.is_err();
@@ -61,18 +61,18 @@ impl Bells {
         }
     }
 
-    /// Whether the courier was not told of everybody since this was asked last.
+    /// Whether the callback sender has missed a signal since the last call.
     pub(crate) fn was_missed(&self) -> bool {
         self.missed.swap(false, Ordering::Relaxed)
     }
 
-    /// There is news for somebody, which another server wrote.
+    /// Signals a notice for a party that another server wrote.
     pub(crate) fn ring(&self, party: &Party, last: u64) {
         let news = Arc::default();
         self.say(party, Ring { last, news });
     }
 
-    /// There is this news for somebody.
+    /// Passes a new notice to a party's subscribers.
     pub(crate) fn tell(&self, party: &Party, news: Vec<Notice>) {
         let last = news.last().map_or(0, |notice| notice.number);
         let news = news.into();
@@ -101,7 +101,7 @@ impl Bells {
         });
     }
 
-    /// Wakes everybody: something may have been missed.
+    /// Wakes all subscribers, because a signal may have been missed.
     pub(crate) fn ring_all(&self) {
         self.missed.store(true, Ordering::Relaxed);
         for bell in self.waiting.lock().values() {
@@ -109,14 +109,14 @@ impl Bells {
         }
     }
 
-    /// Whether somebody waits for news at this server.
+    /// Whether a party has a subscriber at this server.
     pub(crate) fn is_heard(&self, party: &Party) -> bool {
         let waiting = self.waiting.lock();
         let bell = waiting.get(party);
         bell.is_some_and(|bell| bell.receiver_count() > 0)
     }
 
-    /// Rings whenever there is news for somebody.
+    /// Subscribes to a party's notices.
     pub(crate) fn of(&self, party: &Party) -> Bell {
         let mut waiting = self.waiting.lock();
         let bell = waiting.entry(party.clone());

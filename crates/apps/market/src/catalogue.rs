@@ -28,12 +28,12 @@ use crate::records::Records;
 /// Changes behind which all items are read again: that is quicker then.
 const FOLLOW_MAX: u64 = 50_000;
 
-/// Items that are read at a time, and that change while nobody can search.
+/// The number of items that are read at once, and indexed while searches are blocked.
 const TOGETHER: usize = 4_096;
 const LOCKED: usize = 50;
 
-/// How soon it looks again although nobody asks, so that nobody waits for much: when nothing had changed, and when
-/// something had. Who puts many things on sale does so for a while.
+/// The interval of background refreshes, which keep searches from waiting long: after no change,
+/// and after a change. Listings tend to come in bursts.
 const LOOK: Duration = Duration::from_millis(250);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
@@ -223,7 +223,7 @@ impl Catalogue {
         let mut known = 0;
         loop {
             if let Err(refusal) = self.follow().await {
-                // Whoever searches tries again.
+                // The next search retries.
                 debug!(%refusal, "the catalogue can't be read");
             }
             let edits = self.known.read().edits;

@@ -114,7 +114,7 @@ impl Classic {
         (items, reason)
     }
 
-    /// Whether somebody may hear what is meant for an address: a seller says their word.
+    /// Whether a caller may receive the notices for an address: a seller must present its secret.
     async fn may_hear(&self, party: &Party, uuid: &str) -> Result<(), Refusal> {
         let found = self.shop.records.get::<Seller>(party).await?;
         match found {

@@ -22,7 +22,7 @@ impl Console {
         Self(None)
     }
 
-    /// One that prints, until the program ends or nobody reads any more.
+    /// A console that prints until the program ends or its output is closed.
     ///
     /// # Errors
     ///
@@ -39,7 +39,7 @@ impl Console {
                 let mut output = std::io::stdout().lock();
                 let printed = output.write_all(text.as_bytes());
                 if printed.and_then(|()| output.flush()).is_err() {
-                    // Nobody reads: the market goes on all the same.
+                    // The output is closed; the market keeps running.
                     return;
                 }
                 // To be woken for each of thousands of lines a second would take longer than to print them.

@@ -22,8 +22,7 @@ use crate::records::{Records, as_loaded, unreadable};
 /// Requests that may wait; more are refused at once.
 const WAITING_MAX: usize = 20_000;
 
-/// How long the name of a server is remembered that doesn't write: longer than any transaction can be
-/// under way.
+/// The lifetime of an idle server's marker: longer than any transaction can be in flight.
 const MARKER_LIFE: Duration = Duration::from_hours(24);
 
 /// Between two attempts to learn what became of a transaction.
@@ -81,7 +80,7 @@ impl Counter {
                 woken.wake(work);
                 value
             });
-            // Whoever asked may have gone.
+            // The requester may be gone.
             drop(sender.send(outcome));
         });
         self.0.try_send(request).map_err(|error| match error {

@@ -32,15 +32,15 @@ use crate::records::{Records, unreadable};
 const CONNECT: Duration = Duration::from_secs(3);
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Pauses before somebody who didn't answer is called again.
+/// The backoff before a failed callback is retried.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Whoever was silent for so long may never come back, and is called less often.
+/// A party that has been unreachable for this long may never return, and is called less often.
 const LOST_AFTER: Duration = Duration::from_hours(24);
 const PAUSE_LOST: Duration = Duration::from_mins(5);
 
-/// Calls that are under way at the same time, to those who answered last time and to the others.
+/// The limits on callbacks in flight: to parties that answered last time, and to the others.
 const CALLS_MAX: usize = 512;
 
 /// Names that are looked up at the same time: each takes a thread, also of those that read the database, and a
@@ -53,12 +53,13 @@ const IDLE_MAX: usize = 1_000;
 /// Answers that are noted together: so many notices may come twice if the server is killed between them.
 const NOTED_TOGETHER: u64 = 16;
 
-/// Who has the courier says so this often; another server takes over after `LEASE`.
+/// The server that sends callbacks renews its lease at this interval; another takes over after
+/// `LEASE`.
 const RENEW: Duration = Duration::from_secs(3);
 const LEASE: Duration = Duration::from_secs(10);
 const LEASE_KEY: &[u8] = b"market/courier";
 
-/// What the courier needs of its server.
+/// The state of the callback sender.
 #[derive(Clone, Debug)]
 pub(crate) struct Courier {
     pub(crate) records: Records,
@@ -77,7 +78,7 @@ pub(crate) struct Courier {
 /// Who is being called, and whether more came meanwhile.
 type Busy = HashMap<Party, bool>;
 
-/// Calls that may be made now. Those who didn't answer keep nobody else waiting.
+/// Permits for callbacks. Unresponsive parties do not delay the others.
 #[derive(Debug)]
 struct Calls {
     prompt: Semaphore,
@@ -165,7 +166,7 @@ impl Courier {
         });
     }
 
-    /// Whether this server has the courier, which it keeps or takes.
+    /// Acquires or renews the callback lease, and returns whether this server holds it.
     async fn has_lease(&self, has: bool) -> bool {
         if !self.shared {
             return true;
@@ -224,7 +225,7 @@ impl Courier {
         Ok(found)
     }
 
-    /// Calls somebody until they have heard everything.
+    /// Calls a party until all its notices are delivered.
     async fn deliver(&self, party: &Party, channel: &mut Option<Channel>, calls: &Calls) {
         let mut pause = PAUSE_MIN;
         let mut turn = &calls.prompt;
@@ -267,7 +268,7 @@ impl Courier {
             if inbox.last <= heard.last {
                 return Ok(());
             }
-            // There may be much to read, in vain if nobody is there.
+            // Connect first: reading many notices is wasted if the party is unreachable.
             let ready = if let Some(ready) = channel {
                 ready.clone()
             } else {
@@ -291,7 +292,7 @@ impl Courier {
         }
     }
 
-    /// Notes how far somebody has heard.
+    /// Records how far a party's notices are delivered.
     async fn note(&self, party: &Party, heard: Heard) -> Result<(), Undelivered> {
         let key = Heard::key(party);
         let value = format!("{{\"last\":{}}}", heard.last);
@@ -304,15 +305,15 @@ impl Courier {
         Ok(())
     }
 
-    /// Whether an address can be one that this market calls. A market for this machine asks nobody where a name leads:
-    /// no other one but this is this machine for sure.
+    /// Whether this market could call an address. A loopback-only market resolves no names: only
+    /// `localhost` is certain to be this machine.
     fn may_be_here(&self, address: &str) -> bool {
         self.reach != Reach::ThisMachine
             || address.starts_with("localhost:")
             || address.parse::<SocketAddr>().is_ok()
     }
 
-    /// Where somebody listens.
+    /// Resolves a party's callback address.
     async fn find(&self, address: &str, calls: &Calls) -> Result<Vec<SocketAddr>, Undelivered> {
         if let Ok(known) = address.parse() {
             return Ok(vec![known]);
@@ -348,14 +349,15 @@ impl Courier {
     }
 }
 
-/// The addresses of a name, by whoever knows names here. Ends when they have answered, however long that takes.
+/// Resolves a name with the system's resolver, however long that takes.
 async fn look_up(address: String, lookups: Arc<Semaphore>) -> Option<Vec<SocketAddr>> {
     let _permit = lookups.acquire().await;
     let found = tokio::net::lookup_host(address).await;
     found.ok().map(Iterator::collect)
 }
 
-/// A market that serves only this machine calls nobody else; and none calls addresses that no client has.
+/// A loopback-only market calls only this machine, and no market calls an address that a client
+/// cannot have.
 fn may_call(address: SocketAddr, reach: Reach) -> bool {
     let ip = address.ip().to_canonical();
     let is_local_link = match ip {
@@ -378,7 +380,7 @@ async fn call(channel: Channel, item: pb::Item) -> Result<(), Undelivered> {
     Ok(())
 }
 
-/// Why somebody has not heard.
+/// Why a notice was not delivered.
 #[derive(Debug, thiserror::Error)]
 enum Undelivered {
     #[error(transparent)]

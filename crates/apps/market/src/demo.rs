@@ -13,9 +13,9 @@ use market_core::{Draft, Money, Party, Refusal};
 
 use crate::web::{Site, party_of};
 
-/// The password of everybody in it.
+/// The password of all demo accounts.
 pub const PASSWORD: &str = "play money";
-/// Somebody who hasn't bought anything yet.
+/// A buyer with no orders yet.
 pub const BUYER: &str = "guest";
 /// The administrator.
 pub const ADMINISTRATOR: &str = "admin";

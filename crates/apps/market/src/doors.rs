@@ -4,7 +4,7 @@ pub(crate) use listen::grpc::Connector as Encrypted;
 use listen::{Arrivals, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Tls};
 use tonic::transport::{Channel, Endpoint};
 
-/// Connections of a door, greeted.
+/// The admitted connections of a listener.
 pub(crate) fn arrivals(
     listener: Listener,
     reach: Reach,

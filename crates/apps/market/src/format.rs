@@ -47,7 +47,7 @@ pub(crate) async fn open(store: &Store) -> Result<(), ServeError> {
     }
 }
 
-/// Puts all records where they belong. Each moves once, whoever else is at it and wherever it ended before.
+/// Migrates all records. Each moves once, even with concurrent or interrupted migrations.
 async fn move_all(store: &Store) -> Result<bool, ServeError> {
     let mut after = None;
     loop {

@@ -11,7 +11,7 @@ use market_core::notice::{Inbox, Notice};
 use market_core::{Entity, Key, Loaded, Party, Refusal, decode};
 use tokio::task::JoinSet;
 
-/// Reads that are under way at the same time for one caller.
+/// The limit on one caller's reads in flight.
 const READS: usize = 32;
 
 /// Records that are asked for in one call to a cluster.
@@ -28,7 +28,7 @@ pub(crate) struct Records {
 /// Bundles of notices that are read one by one; of more, a list is quicker.
 const BUNDLES_MAX: usize = 4;
 
-/// What the database's trouble means to whoever asked for something that changes nothing.
+/// Converts a store error into the refusal of a read-only request.
 pub(crate) fn unreadable(error: &StoreError) -> Refusal {
     Refusal::Unavailable(error.to_string().into())
 }
@@ -159,7 +159,7 @@ impl Records {
         Ok(self.under(prefixes))
     }
 
-    /// Somebody's notices behind a number, the next ones.
+    /// A party's next notices after a sequence number.
     ///
     /// Mostly there are few. They are found by their keys: a bundle's first number leads to the bundle before it.
     pub(crate) async fn notices(&self, party: &Party, after: u64) -> Result<Vec<Notice>, Refusal> {

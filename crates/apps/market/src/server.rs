@@ -37,16 +37,16 @@ use crate::settings;
 use crate::shop::{FANS_MAX, Shop};
 use crate::web::{self, Provider, Site, Visitors};
 
-/// People who may wait for the courier to look at them.
+/// The limit on parties queued for the callback sender.
 const NEWS_MAX: usize = 100_000;
 
-/// Calls under way on one connection.
+/// The limit on concurrent calls of one connection.
 const STREAMS_MAX: u32 = 1_024;
 
 /// Idle connections are asked whether they are still there.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// How long requests that are under way may take when the server is to stop.
+/// The grace period for requests in flight at shutdown.
 const GOODBYE: Duration = Duration::from_secs(5);
 
 /// Before a watch that failed is begun again.
@@ -273,7 +273,7 @@ impl Server {
         self.web.as_ref().map(Listener::local_addr)
     }
 
-    /// Serves until `shutdown`; then requests under way are finished, and the store is closed.
+    /// Serves until `shutdown`, then finishes the requests in flight and closes the store.
     ///
     /// # Errors
     ///
@@ -302,7 +302,7 @@ impl Server {
             if let Some(cluster) = &self.shop.records.cluster {
                 helpers.spawn(follow(cluster.clone(), self.shop.bells.clone()));
             }
-            // Whoever comes already waits until there is something to see.
+            // Early visitors wait until the demo's data exists.
             if self.is_demo
                 && let Err(error) = demo::fill(&self.site).await
             {
@@ -338,7 +338,7 @@ impl Server {
                 },
             };
             helpers.shutdown().await;
-            // The clerk ends when nobody can ask it any more.
+            // The request task ends when its last handle is dropped.
             drop((shop, self.site, self.shop));
             if !clerk.is_finished() && tokio::time::timeout(GOODBYE, &mut clerk).await.is_err() {
                 debug!("some requests were still in flight");

@@ -66,14 +66,14 @@ impl Shop {
         }
     }
 
-    /// Somebody says what they have heard already: they needn't be called for that.
+    /// Acknowledges a party's notices up to a number, so that they need no callback.
     pub(crate) async fn has_heard(&self, party: &Party, last: u64) -> Result<(), Refusal> {
         let known = self.records.get::<Heard>(party).await?.unwrap_or_default();
         if last > known.last {
             let party = party.clone();
             let rule = move |draft: &mut Draft<'_>| {
                 let known = draft.get::<Heard>(&party)?.map_or(0, |known| known.last);
-                // Nobody has heard what wasn't said yet.
+                // A notice that does not exist yet cannot be acknowledged.
                 let said = draft.get::<Inbox>(&party)?.map_or(0, |inbox| inbox.last);
                 let last = last.min(said);
                 if last > known {
@@ -86,7 +86,7 @@ impl Shop {
         Ok(())
     }
 
-    /// Waits for somebody's news behind a number; nothing if there was none for a while.
+    /// Waits for a party's notices after a number; empty after a timeout.
     pub(crate) async fn news(
         &self,
         party: &Party,

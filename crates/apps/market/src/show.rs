@@ -16,7 +16,8 @@ pub enum View {
     Buyer,
 }
 
-/// A text of somebody else's, safe to print: a terminal obeys some characters, and some turn what follows.
+/// Makes untrusted text safe to print: terminals interpret control characters, and bidirectional
+/// marks reorder what follows.
 #[must_use]
 pub fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());

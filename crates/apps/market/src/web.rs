@@ -48,7 +48,7 @@ use crate::shop::Shop;
 /// Bytes of a form: a description of the greatest length, each byte escaped.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-/// Pages show what this shop has, and nothing of anybody else's.
+/// Pages load nothing from other origins.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
@@ -205,7 +205,7 @@ async fn guard(request: Request, next: Next) -> Response {
     response
 }
 
-/// Serves the shop until `shutdown`; then requests under way are finished.
+/// Serves the shop until `shutdown`, then finishes the requests in flight.
 pub(crate) async fn serve(
     arrivals: Arrivals,
     site: Arc<Site>,

@@ -15,7 +15,7 @@ mod protobuf;
 
 pub use mutate::Mutator;
 
-/// One door for bytes from outside.
+/// One decoder of untrusted bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// Its name, also that of the binary in `fuzz/`.

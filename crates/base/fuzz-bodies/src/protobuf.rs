@@ -1,4 +1,4 @@
-//! Requests at the protobuf door.
+//! Requests to the gRPC frontend.
 
 use std::fmt::Debug;
 

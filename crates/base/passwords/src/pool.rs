@@ -259,8 +259,8 @@ impl Passwords {
     }
 
     fn work(&self) {
-        // On Linux this is about the thread alone: whoever is in is served first. Where it isn't allowed, it does
-        // without.
+        // On Linux this lowers the priority of this thread only, so authenticated clients are
+        // served first. Failure is harmless.
         if let Err(error) = rustix::process::setpriority_process(None, 10) {
             tracing::debug!("passwords are checked at the usual priority: {error}");
         }
@@ -272,12 +272,12 @@ impl Passwords {
                     self.proofs.add(&digest, &hashed);
                     drop(answer.send(hashed));
                 }
-                // Whoever asked has left.
+                // The client has disconnected.
                 Job::Check(check) if check.answer.is_closed() => {}
                 Job::Check(check) => {
                     let Check { digest, hashes, .. } = &check;
                     let found = self.search(digest, hashes, &mut memory);
-                    // Whoever asked may have left.
+                    // The client may have disconnected.
                     let _left = check.answer.send(found);
                 }
             }
@@ -286,7 +286,7 @@ impl Passwords {
 
     /// Hashes a password, which takes long, unless it is known.
     fn search(&self, digest: &Digest, hashes: &[Arc<str>], memory: &mut Memory) -> Option<usize> {
-        // Somebody else may have sent the same while this one waited.
+        // Another client may have sent the same password while this one waited.
         if let Some(known) = self.proofs.find(digest, hashes) {
             return Some(known);
         }

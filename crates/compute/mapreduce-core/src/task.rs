@@ -62,7 +62,7 @@ pub(crate) struct Task {
     pub(crate) winner: Option<Winner>,
     /// The one before it, whose output was lost.
     pub(crate) lost: Option<Winner>,
-    /// Records about this task that are on their way to the journal.
+    /// This task's records that are being written to the journal.
     pub(crate) in_journal: u32,
     /// Workers on which it failed.
     pub(crate) failed_on: BTreeSet<WorkerId>,

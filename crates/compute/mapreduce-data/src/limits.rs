@@ -32,7 +32,7 @@ pub const FAN_IN_MAX: usize = 256;
 pub const PART_BYTES: u64 = 8 << 20;
 /// The most parts of one upload; the stores take 10,000.
 pub const PARTS_MAX: u64 = 9_000;
-/// Parts of one upload that are on their way at once: so many are in memory.
+/// The limit on one upload's parts in flight, all of which are in memory.
 pub const PARTS_AT_ONCE: usize = 4;
 /// S3 copies objects up to this by itself.
 pub const COPY_BYTES_MAX: u64 = 5 << 30;

@@ -41,7 +41,7 @@ pub(crate) enum Message {
         source: AttemptId,
         words: Option<Vec<Word>>,
     },
-    // Anybody and the store. What is answered has a number, which the answer repeats.
+    // Between any process and the store. A request has a number, which its reply repeats.
     Lead {
         ask: u64,
         question: Ask,

@@ -43,7 +43,7 @@ pub struct Scenario {
     pub(crate) slowness: Vec<u32>,
     /// Executions in a thousand that fail for no reason.
     pub(crate) fail_per_mille: u64,
-    /// Extents in a thousand that are altered on their way.
+    /// The extents that are corrupted in transit, per thousand.
     pub(crate) alter_per_mille: u64,
     /// Connections that break are noticed at once, in a thousand.
     pub(crate) notice_per_mille: u64,

@@ -30,7 +30,7 @@ pub const REPORT_AGAIN: Duration = Duration::from_secs(1);
 pub const CHUNK_BYTES: usize = 256 << 10;
 /// What a frame of HTTP/2 carries: a whole chunk, where the usual 16 KiB would take sixteen.
 pub const FRAME_BYTES: u32 = 512 << 10;
-/// Chunks that may be on their way to one reader.
+/// The limit on chunks in flight to one reader.
 pub const CHUNKS_MAX: usize = 4;
 /// An extent up to this is fetched into memory, a larger one into a file.
 pub const FETCH_MEMORY_MAX: u64 = 16 << 20;

@@ -47,7 +47,7 @@ pub(crate) struct Cut<C = Vec<Changed>> {
 }
 
 impl Cut<ChangedList> {
-    /// Begins a checkpoint between two entries; none is under way.
+    /// Begins a checkpoint between two entries; none may be in progress.
     pub(crate) fn new(live: &mut State) -> Self {
         live.store.settle_answers();
         Self {
@@ -127,7 +127,7 @@ impl FjallEngine {
         }
         let _between_entries = self.apply_lock.lock();
         let mut live = self.state.write();
-        // Whoever streams a snapshot from it goes first.
+        // A snapshot that streams from it must finish first.
         let Some(disk) = Arc::get_mut(&mut live.store.disk) else {
             return Ok(());
         };

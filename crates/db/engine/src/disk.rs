@@ -115,12 +115,12 @@ pub(crate) struct Disk {
     lsm: Option<(Database, Keyspace)>,
     /// Bytes that checkpoints may still write before they find the disk full; for tests.
     budget: Arc<AtomicU64>,
-    /// Delete the directory when nobody uses it any more.
+    /// Delete the directory when its last user is gone.
     retired: AtomicBool,
     reads: AtomicU64,
     /// Something that was read isn't what was written.
     damaged: Arc<AtomicBool>,
-    /// Somebody looks after tables that are merged.
+    /// A thread is supervising table merges.
     is_merging: Arc<AtomicBool>,
 }
 
@@ -198,8 +198,8 @@ impl Disk {
     /// Makes this generation the one that counts, and the other one go away when its
     /// last user does.
     ///
-    /// [`EngineError::DiskFull`] means that nothing happened. After any other error nobody
-    /// knows which one counts, so neither goes away.
+    /// [`EngineError::DiskFull`] means that nothing happened. After any other error it is unknown
+    /// which generation is current, so both are kept.
     pub(crate) fn promote(&self, dir: &Path, other: &Self) -> Result<(), EngineError> {
         stage_current(dir, self.generation)?;
         self.retired.store(false, Ordering::Relaxed);

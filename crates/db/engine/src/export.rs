@@ -77,7 +77,7 @@ impl Exported {
     }
 }
 
-/// One piece under way.
+/// One piece being exported.
 struct Export<'s> {
     store: &'s Store,
     exported: Exported,
@@ -98,7 +98,7 @@ impl Store {
             .records
             .reserve(bytes_max.min(RESERVED_MAX) / 8 * 9);
         if *from == Bookmark::default() {
-            // Later ones are changes since the beginning, which whoever exports has to follow anyhow.
+            // Later ones are changes since the start, which the exporter follows anyway.
             let recent_replies = self.recent_replies.iter();
             for (key, meta, value) in
                 recent_replies.filter(|(key, ..)| slots.contains(hash_slot(key)))
@@ -176,7 +176,8 @@ impl Export<'_> {
         position: Position,
         from: &[u8],
     ) -> Result<Option<Bookmark>, EngineError> {
-        // It wasn't before: all has been cleared, or replaced by a snapshot, and whoever exports learns that.
+        // It was not complete before: a clear or a snapshot has replaced everything, which the
+        // exporter detects.
         if self.store.complete {
             return Ok(position.next_slot().map(Bookmark::from));
         }

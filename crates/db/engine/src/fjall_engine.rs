@@ -342,7 +342,8 @@ impl FjallEngine {
         DiskSnapshot::open(disk)
     }
 
-    /// A snapshot of what is in memory, if that is everything, not too much, and nobody reads one.
+    /// A snapshot of memory, if memory holds all the data, it is small enough, and no other one is
+    /// being read.
     fn memory_snapshot(&self) -> Option<MemorySnapshot> {
         let photo_bytes_max = self.options.photo_bytes_max.get();
         // No entry is half applied while this lock is held.
@@ -352,12 +353,12 @@ impl FjallEngine {
         let is_fit = store.snapshot_images.is_none()
             && store.complete
             && store.resident_bytes <= photo_bytes_max
-            // Whoever changes much of a slot copies it, and others wait.
+            // A writer that changes much of a slot copies it, which delays others.
             && store.slots.iter().all(Slot::is_small);
         is_fit.then(|| MemorySnapshot::begin(&self.state, &mut state))
     }
 
-    /// Waits for the checkpoint that is under way, but not for one that itself waits for an entry.
+    /// Waits for the checkpoint in progress, but not for one that is itself waiting for an entry.
     fn next_checkpoint(&self) -> Option<MutexGuard<'_, CheckpointState>> {
         while !self.barriers.is_open() {
             if let Some(checkpoint) = self.checkpoint.try_lock_for(LOCK_PERIOD) {
@@ -444,8 +445,8 @@ impl Engine for FjallEngine {
             && let Some(checkpoint) = self.next_checkpoint()
         {
             match self.checkpoint_with(checkpoint) {
-                // The log will soon find the disk full as well, which bounds what is to be kept
-                // in memory. Another attempt is for whoever calls `checkpoint` in the background.
+                // The log will soon find the disk full too, which bounds the data kept in memory.
+                // The background caller of `checkpoint` retries.
                 Err(error) if error.is_disk_full() => {}
                 other => {
                     other?;
@@ -554,7 +555,7 @@ impl Engine for FjallEngine {
     }
 
     fn is_saturated(&self) -> bool {
-        // The last quarter is for entries that are on their way.
+        // The last quarter is reserved for entries in flight.
         self.state.read().store.dirty_bytes > self.options.dirty_bytes_max.get() / 4 * 3
             // No checkpoint would come in either case: one needs room, the other an entry.
             && !self.disk_full.load(Ordering::Acquire)

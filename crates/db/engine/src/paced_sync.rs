@@ -31,7 +31,7 @@ pub(crate) struct PacedSync {
     tables: HashMap<PathBuf, Table>,
     /// Written since the last piece.
     waiting: usize,
-    /// Whether somebody looks after merging.
+    /// Whether a thread is supervising merges.
     is_merging: Arc<AtomicBool>,
 }
 

@@ -15,8 +15,7 @@ use crate::entry::Entry;
 /// A part is split when it has more entries than this.
 const PART_ENTRIES_MAX: usize = 4_096;
 
-/// Keys that are warmed together: about as many cache misses as a CPU has under
-/// way.
+/// Keys that are prefetched together: about as many cache misses as a CPU has in flight.
 pub(crate) const WARM_COUNT: usize = 32;
 
 /// A key with its slot and hash.

@@ -67,7 +67,7 @@ impl SnapshotImages {
         self.copies.insert(slot, copies);
     }
 
-    /// Keeps all slots, which nobody else needs any more.
+    /// Takes over all slots, which have no other user any more.
     pub(crate) fn keep_all(&mut self, slots: Slots) {
         // What was there at the second time is none of its business.
         self.left.get_or_insert(slots);

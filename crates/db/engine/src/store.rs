@@ -1,14 +1,14 @@
 //! The records of one group: memory first, disk behind.
 //!
-//! What memory has for a key counts: a record, or a tombstone. What it doesn't have is
-//! as the last checkpoint left it on disk, and while `complete` holds (nothing was ever
-//! dropped from memory) that means: it doesn't exist, and nobody asks the disk.
+//! Memory is authoritative for a key that it has, as a record or a tombstone. Any other key is as
+//! the last checkpoint left it on disk. While `complete` holds (nothing was ever evicted), such a
+//! key does not exist, and the disk is not read.
 //!
-//! **Epochs.** A checkpoint writes the records as they are at its *cut*, while entries
-//! go on being applied. At the cut the epoch's parity changes. An entry carries the
-//! parity of the epoch that changed it; one of the old parity is *pending*: whoever
-//! changes it first puts the old image aside in `images`, where the checkpoint finds
-//! it. When the checkpoint ends, no entry of the old parity is left.
+//! **Epochs.** A checkpoint writes the records as they are at its *cut*, while entries continue to
+//! be applied. At the cut the epoch's parity changes. An entry carries the parity of the epoch that
+//! changed it; one of the old parity is *pending*: the first write to it saves the old image in
+//! `images`, where the checkpoint finds it. When the checkpoint ends, no entry of the old parity is
+//! left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,8 +105,8 @@ pub(crate) struct Store {
     pub(crate) deadlines: BTreeSet<(u64, Box<[u8]>)>,
     /// Whether a key that isn't in memory doesn't exist.
     pub(crate) complete: bool,
-    /// Whether what is on disk counts for nothing: everything was cleared since, or is to be written
-    /// anew. All entries are dirty then, and the store is complete.
+    /// Whether the disk's contents are obsolete: everything was cleared since, or must be
+    /// rewritten. All entries are then dirty, and the store is complete.
     pub(crate) replaces_disk: bool,
     /// Records that exist, in memory or not, answers among them.
     pub(crate) keys: u64,

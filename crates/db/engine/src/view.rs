@@ -249,7 +249,7 @@ impl ReadView<'_> {
             Command::Scan { .. } if self.sealed_restore().is_some() => {
                 Reply::Error(ReplyError::Elsewhere)
             }
-            // They look at all slots, and nobody would show those that are being handed over.
+            // They cover all slots, and no group would show those that are migrating.
             Command::List(_) | Command::Count if self.machine().is_handing_over() => {
                 Reply::Error(ReplyError::Elsewhere)
             }

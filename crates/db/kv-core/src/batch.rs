@@ -40,7 +40,7 @@ pub const WITH_CALENDAR: u8 = 128;
 /// The first byte of an entry: which rules its commands follow. See [`Rules`].
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Rules {
-    /// A key that is deleted and made anew begins at version 1 again.
+    /// A key that is deleted and recreated restarts at version 1.
     First = 1,
     /// No version comes twice, and there are transactions.
     Versions = 2,

@@ -64,7 +64,7 @@ pub enum Change<'a> {
 #[derive(Debug, Default)]
 pub struct Recording {
     changes: BytesMut,
-    /// What was written of slots that somebody copies.
+    /// The writes to slots that a migration is copying.
     touched: Option<Box<Touched>>,
     /// Lock grants.
     passed: Vec<Passed>,
@@ -218,7 +218,7 @@ impl Recording {
         }
     }
 
-    /// Whoever has the key's slot told what became of it.
+    /// The group that owns the key's slot has reported its outcome.
     #[inline]
     fn settle(&mut self, key: &[u8]) {
         if !self.late.is_empty() {

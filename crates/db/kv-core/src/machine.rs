@@ -36,7 +36,7 @@ use crate::time::ClusterTime;
 use crate::versions::Versions;
 use crate::wire::{DecodeError, put_number, take_i64, take_number, take_u8};
 
-/// Records dropped between two looks at whether somebody else wants the table.
+/// The records dropped between two checks for threads that wait for the table.
 pub const EXPIRE_CHUNK: usize = 256;
 
 /// Why an entry could not be applied.
@@ -91,10 +91,9 @@ impl StateMachine {
     }
 
     /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are
-    /// versions u8, versions; from version 2 on the records of the system, from 3 on the locks, in
-    /// version 4 the restore that is under way, in version 5 what the group knows of its slots, in
-    /// version 6 that and what all groups do together at the moment, in version 7 also the slot
-    /// locks.
+    /// versions u8, versions; from version 2 on the system records, from 3 on the locks, in version
+    /// 4 the restore in progress, in version 5 the group's slot state, in version 6 that and the
+    /// state of cluster-wide operations, in version 7 also the slot locks.
     pub fn encode(&self, buf: &mut BytesMut) {
         let has_locks = self.is_restoring() || self.shards.is_some() || !self.locks.is_unused();
         let has_system = has_locks || !self.system.is_untouched();
@@ -226,7 +225,7 @@ impl StateMachine {
         self.locks.get(name)
     }
 
-    /// Where somebody stands who wants a lock.
+    /// An owner's position for a lock.
     #[must_use]
     pub fn turn(&self, name: &[u8], owner: &[u8]) -> Turn {
         self.locks.turn(self.time.now_ms(), name, owner)
@@ -286,8 +285,8 @@ impl StateMachine {
         })
     }
 
-    /// Applies a whole entry; the replies are appended to `replies` if anybody wants
-    /// them. An empty payload changes nothing.
+    /// Applies a whole entry, and appends its replies to `replies` if that is given. An empty
+    /// payload changes nothing.
     ///
     /// # Errors
     ///

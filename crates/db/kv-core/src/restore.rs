@@ -33,8 +33,7 @@ pub const RESTORED: &[u8] = b"1";
 /// A step of a restore.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Restore<'a> {
-    /// Which restore: a number that nobody else draws. Another one takes the place of one that is
-    /// under way.
+    /// The restore's random id. A new restore replaces one in progress.
     pub id: u64,
     /// What to do.
     pub step: RestoreStep<'a>,
@@ -48,22 +47,22 @@ pub enum RestoreStep<'a> {
         /// What [`crate::StateMachine::encode`] wrote when the backup was made.
         state: &'a [u8],
     },
-    /// Brings records. Reply: `Ok`, or `Nil` if this restore is not under way (any more);
-    /// `Elsewhere` if the group doesn't have the slot of each.
+    /// Adds records. Reply: `Ok`, or `Nil` if this restore is not in progress; `Elsewhere` if the
+    /// group does not own the slot of each.
     Records {
         /// Records for [`crate::layout::take_record`].
         records: &'a [u8],
     },
-    /// Shows everything to everybody. Reply: `Ok`, `Nil` as above, or `Integer`, the number of
-    /// records that came, if it is not this one.
+    /// Makes the restored data visible. Reply: `Ok`, `Nil` as above, or `Integer`, the number of
+    /// records received, if it differs from this one.
     End {
         /// The number of records in the backup.
         count: u64,
     },
     /// Gives up and leaves the cluster empty. Reply: `Ok`, or `Nil` as above.
     Abandon,
-    /// Begins in one of several groups. Reply: as `Begin`; or `Nil` while slots or commands in
-    /// several groups are on their way, or another restore is sealed.
+    /// Begins in one of several groups. Reply: as `Begin`; or `Nil` while a migration or
+    /// cross-shard transaction is in flight, or another restore is sealed.
     Join {
         /// As in `Begin`.
         state: &'a [u8],

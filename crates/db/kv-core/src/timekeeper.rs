@@ -76,7 +76,7 @@ pub struct Timekeeper {
     node: NodeId,
     /// The count less this node's monotonic clock.
     ahead_ms: i64,
-    /// Whether that comes from somebody who led: else time passed that nobody counted.
+    /// Whether that comes from a leader; otherwise uncounted time has passed.
     in_step: bool,
     leads: bool,
     /// What the last leader's count was ahead.
@@ -182,8 +182,8 @@ impl Timekeeper {
         self.in_step
     }
 
-    /// This node leads: from now on its count is the cluster's. If nobody counted for a while, as
-    /// much has passed as a majority's clocks agree on.
+    /// This node leads: from now on its count is the cluster's. If no leader counted for a while,
+    /// the elapsed time is what a majority's clocks agree on.
     pub fn lead(
         &mut self,
         now: Instant,
@@ -245,7 +245,7 @@ impl Timekeeper {
             .collect()
     }
 
-    /// What everybody's time of day is now, as far as it is known.
+    /// The current wall clock of each node, as far as it is known.
     fn dates(&self, now: Instant, date_ms: u64) -> impl Iterator<Item = (NodeId, i64)> {
         let here = millis(now);
         let fresh = move |peer: &Peer| now.since(peer.heard) <= REPORT_AGE_MAX;

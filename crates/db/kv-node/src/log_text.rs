@@ -203,7 +203,7 @@ impl LogText {
     }
 }
 
-/// A step of slots on their way to another group.
+/// A step of a slot migration.
 pub(crate) fn describe_shift(shift: &Shift<'_>) -> String {
     let step = match &shift.step {
         ShiftStep::Found => return "a group without slots begins".to_owned(),

@@ -138,7 +138,7 @@ impl<R> Reply<R> {
     /// Sends the reply.
     #[inline]
     pub fn send(self, answer: R) {
-        // Whoever asked may have left, which is no failure of who answers.
+        // The requester may be gone, which is not an error.
         let _left = self.0.send(answer).is_err();
     }
 

@@ -229,7 +229,7 @@ impl<M> Drop for Receiver<M> {
         state.is_ended = true;
         let messages = core::mem::take(&mut state.messages);
         drop(state);
-        // Whoever waits for an answer to one of them learns that there is none.
+        // Dropping them tells their requesters that no reply will come.
         drop(messages);
     }
 }

@@ -120,14 +120,14 @@ type Names = Mutex<BTreeMap<Box<str>, Arc<dyn Target>>>;
 /// A type-erased actor.
 trait Target: Send + Sync {
     fn deliver(&self, body: Bytes) -> Delivered;
-    /// Returns when the mailbox has room again, or nobody reads it any more.
+    /// Returns when the mailbox has room again, or has no receiver.
     fn room(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 }
 
 enum Delivered {
     Yes,
     Full,
-    /// Nobody there, or not understood: it is said once, and the letter is gone.
+    /// No such actor, or an undecodable message: it is logged once and dropped.
     Lost(String),
 }
 

@@ -13,8 +13,8 @@ use crate::actor_ref::ActorRef;
 use crate::card::{Card, Report, Traffic};
 use crate::cell::{Cell, Setup, Spawn};
 
-/// After so many messages at once more are on their way: others have a turn, and then it looks again before it sleeps.
-/// Waking costs whoever writes as much as a hundred messages.
+/// After a batch of this size, more messages are likely to follow: the actor yields and checks
+/// again before it sleeps. A wake-up costs the sender as much as a hundred messages.
 const BUSY: usize = 8;
 
 /// Runs actors on the tokio runtime that it is used on. When the last clone is dropped, all of them end.

@@ -108,8 +108,8 @@ pub struct Data {
     pub full: bool,
     /// The sender's version vector entries that changed since the session's previous packet.
     pub knows: Vector,
-    /// Whoever has this knows as much as the speaker, except what the lives named here write: that comes
-    /// from themselves.
+    /// The receiver then knows as much as the sender, except for the writes of the lives named
+    /// here, which they send themselves.
     pub gives: Option<Vec<Life>>,
     /// Changes from the feed.
     pub changes: Vec<Change>,

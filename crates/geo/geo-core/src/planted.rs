@@ -9,7 +9,7 @@
 pub enum PlantedBug {
     /// A write is stamped by the wall's clock alone, whatever its writer has seen.
     WallClockOnly,
-    /// Deletions are forgotten before everybody has them.
+    /// Tombstones are collected before every region has them.
     EarlyCollection,
     /// Packets are confirmed before they are on the disk.
     EarlyReceipt,

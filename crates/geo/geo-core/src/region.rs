@@ -201,8 +201,8 @@ struct Local {
     generation: u64,
     told: Arc<Vector>,
     was_confirmed: bool,
-    /// With this message it had everything, and nobody knew more about this region than itself. From then on it can tell
-    /// old copies from something newer.
+    /// With this message it had everything, and no peer knew more about this region than itself.
+    /// From then on it can tell old copies from newer data.
     judges_from: Option<u64>,
     drops: Vec<(Key, Stamp)>,
     /// A correction that it has yet to apply.

@@ -111,8 +111,8 @@ impl State {
     }
 }
 
-/// Whether a change is known, and yet its key is not there: then it was deleted since, and everybody had the
-/// deletion, so that it could be forgotten. Such news is too old to be taken.
+/// Whether a change is known although its key is absent: the key was deleted since, and every
+/// region had the tombstone, so it was collected. Such an update is obsolete.
 pub(crate) fn is_forgotten(table: &Table, known: &Vector, change: &Change) -> bool {
     known.covers(change.entry.stamp) && table.row(change.key.space, &change.key.name).is_none()
 }

@@ -216,7 +216,7 @@ impl Clients {
         self.all.iter().map(|it| it.session.clone()).collect()
     }
 
-    /// Whether nobody waits for an answer any more.
+    /// Whether no client is waiting for a reply.
     pub(crate) fn are_done(&self) -> bool {
         self.all.iter().all(|client| client.waiting.is_none())
     }
@@ -382,7 +382,7 @@ impl Clients {
         }
     }
 
-    /// Whether a key may be empty in the end: there was a deletion that nobody has replaced.
+    /// Whether a key may end up absent: there was a deletion that no write replaced.
     pub(crate) fn may_be_empty(&self, key: u64) -> bool {
         let replaced = self.replaced.get(&key);
         let is_final = |id: &Id| replaced.is_none_or(|replaced| !replaced.contains(id));

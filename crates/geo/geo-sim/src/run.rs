@@ -42,7 +42,7 @@ pub(crate) struct Run<'a> {
 pub struct Summary {
     /// Operations that were answered.
     pub answered: u64,
-    /// Those whose outcome nobody knows.
+    /// Those with an unknown outcome.
     pub unanswered: u64,
     /// How long it took until all agreed, once the faults were over, in milliseconds.
     pub agreed_ms: u64,
@@ -213,7 +213,7 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Everybody runs, hears everybody, and knows what time it is.
+/// All nodes run, are connected, and have correct clocks.
 fn end_trouble(world: &mut World<Node, Task>) {
     world.network_mut().heal();
     let usual = world.network().options();

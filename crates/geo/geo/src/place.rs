@@ -102,7 +102,7 @@ impl Place {
         Ok(Ok(place))
     }
 
-    /// From now on nobody knows more about this region than its directory.
+    /// From now on no peer knows more about this region than its directory.
     pub(crate) fn prove(&self) -> Result<(), JournalError> {
         let path = self.dir.join(PROOF_NAME);
         let made = File::create(&path).and_then(|file| file.sync_all());

@@ -582,7 +582,7 @@ impl Net for Wires {
             routes.insert(address.into(), route);
         }
         let route = &routes[address];
-        // What nobody takes would only be old when it arrives: as good as lost, and sent again.
+        // A packet that is not being read would arrive stale, so it is dropped and resent later.
         if route.waiting() < PACKETS_MAX
             && let Err(error) = route.tell(&HubMessage::Packet(packet))
         {

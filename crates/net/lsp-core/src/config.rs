@@ -47,8 +47,8 @@ pub enum Protocol {
     /// Version 2 only. A client takes no version 1 answer, a server answers no version 1
     /// Connect. A man in the middle cannot make the ends talk in the clear.
     V2,
-    /// Version 2 with those who know it, version 1 with the others. Whoever can forge an
-    /// answer of the server can force version 1.
+    /// Version 2 with peers that support it, version 1 with the others. An attacker who can forge
+    /// the server's reply can force version 1.
     Auto,
 }
 
@@ -66,8 +66,7 @@ pub enum Validation {
 /// The secrets of version 2.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Keys {
-    /// A server's identity. Without one, each endpoint draws its own, and nobody can know
-    /// it again.
+    /// A server's identity. Without one, each endpoint generates its own, which clients cannot pin.
     pub secret: Option<SecretKey>,
     /// The server that a client talks to, and no other. Without it, any server is
     /// believed: that stops eavesdroppers, but not a man in the middle.

@@ -31,9 +31,9 @@ pub struct SharedKey([u8; KEY_BYTES]);
 
 /// Where an endpoint's randomness starts: 32 bytes that are secret.
 ///
-/// In production they come from the operating system, fresh for each endpoint; two endpoints
-/// with the same seed have the same keys, and whoever knows it can read what they say. In a
-/// simulation they come from the run's seed.
+/// In production they come from the operating system, fresh for each endpoint; two endpoints with
+/// the same seed have the same keys, and knowing it reveals their traffic. In a simulation they
+/// come from the run's seed.
 #[derive(Clone)]
 pub struct Seed([u8; KEY_BYTES]);
 

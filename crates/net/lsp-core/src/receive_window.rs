@@ -34,7 +34,7 @@ pub(crate) struct ReceiveWindow {
     ///
     /// Invariant: before `next`.
     withheld: Option<SeqNum>,
-    /// Whether payloads are dropped on arrival: nobody will read them.
+    /// Whether payloads are dropped on arrival, because they will not be read.
     discards: bool,
 }
 

@@ -68,7 +68,7 @@ impl Client {
                 Some(Err(stopped)) if stopped.is_panic() => {
                     std::panic::resume_unwind(stopped.into_panic())
                 }
-                // Nobody cancels them but a runtime that shuts down.
+                // Only a runtime that shuts down cancels them.
                 Some(Err(_)) | None => {}
             }
             if let Some(next) = waiting.next() {

@@ -66,7 +66,7 @@ impl Driver {
         }
         state.wake_writers();
         drop(state);
-        // The socket is closed before anybody hears that it is.
+        // The socket is closed before the close is reported.
         let Self { shared, socket } = self;
         drop(socket);
         shared.news.notify_waiters();
@@ -126,8 +126,7 @@ impl Driver {
         Ok(Next::Turn)
     }
 
-    /// Goes over to the socket that waits. What is on its way to the old one is lost, and
-    /// sent again.
+    /// Switches to the pending socket. Datagrams in flight to the old one are lost and resent.
     fn go_over(&mut self) {
         let mut state = self.shared.lock();
         let Some(socket) = state.rebound.take() else {

@@ -33,10 +33,10 @@
 //! * **`close`** stops reading and writing, waits until the peer has acknowledged what was
 //!   written, and fails if a peer was lost before that. When it returns, the socket is
 //!   closed and nothing is left running.
-//! * **Dropping** a [`Client`] or a [`Server`] does the same as `close`, in the background:
-//!   the task goes on until what was written is acknowledged or the peer is lost, at most
-//!   about `epoch_limit` epochs of silence later. Nobody hears how that ended; who cares
-//!   calls `close`. A runtime that shuts down ends it at once.
+//! * **Dropping** a [`Client`] or a [`Server`] does the same as `close`, in the background: the
+//!   task continues until the written data is acknowledged or the peer is lost, at most about
+//!   `epoch_limit` epochs of silence later. The outcome is not reported; call `close` to get it. A
+//!   runtime that shuts down ends the task at once.
 //! * Every call may be dropped while it waits. `read` and `write` then have done nothing;
 //!   `close` goes on in the background.
 //!

@@ -101,7 +101,8 @@ impl Shared {
         let mut state = self.lock();
         if !state.closing {
             state.closing = true;
-            // Lost ones that nobody read out end here, and were no failure to deliver.
+            // Lost connections that were never read end here, and do not count as failed
+            // deliveries.
             let now = self.clock.now();
             state.endpoint.shut_down(now);
             state.forget_all_gone();
@@ -196,7 +197,7 @@ pub(crate) struct Peer {
     closing: bool,
     /// Why it ended, if it did.
     reason: Option<EndReason>,
-    /// Whom to wake when there is room to write, if anybody waits.
+    /// The writer to wake when there is room, if one is waiting.
     room: Option<Arc<Notify>>,
 }
 
@@ -297,7 +298,7 @@ impl State {
         peer.reason = reason;
         peer.wake_writers();
         if peer.closing || self.closing {
-            // Nobody reads it any more: it ends here.
+            // It has no reader any more, so it ends here.
             self.undelivered += usize::from(self.closing);
             // Lost is the one phase in which closing can't fail.
             let _gone = self.endpoint.close(now, handle);
@@ -472,8 +473,8 @@ impl Peer {
 const UNTOLD_BYTES_MAX: usize = 64 << 10;
 const UNTOLD_MESSAGE_BYTES: usize = 512;
 
-/// Ends of connections that a server closed itself and that no read has reported: one more
-/// drops the oldest, whom whoever closed it knows anyway.
+/// The limit on unreported ends of connections that a server closed itself. One more drops the
+/// oldest, which the caller of `close` knows about anyway.
 const NOTICES_MAX: usize = 16_384;
 
 /// The system's randomness, as an initial number of a connection: not zero.

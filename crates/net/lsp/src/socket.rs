@@ -301,7 +301,7 @@ fn is_transient(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::WouldBlock
             | io::ErrorKind::Interrupted
-            // An earlier datagram found nobody: ICMP says so, and anybody can forge that.
+            // ICMP reports that an earlier datagram was undeliverable, which any host can forge.
             | io::ErrorKind::ConnectionRefused
             | io::ErrorKind::ConnectionReset
             | io::ErrorKind::HostUnreachable

@@ -16,7 +16,7 @@ use tracing::{error, info};
 /// Where jobs are in the store.
 const PREFIX: &str = "miner/job/";
 
-/// Records that are on their way to the store at the same time at most.
+/// The limit on records in flight to the store.
 const WRITES_MAX: usize = 64;
 
 /// How long to wait before writing what could not be written.
@@ -28,7 +28,7 @@ const LAST_TRIES: usize = 3;
 /// What to write under a key; nothing to delete it.
 type Batch = BTreeMap<String, Option<Vec<u8>>>;
 
-/// Records on their way to the store.
+/// Writes records to the store.
 #[derive(Debug)]
 pub(crate) struct Saver {
     store: Option<Store>,

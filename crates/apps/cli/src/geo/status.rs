@@ -168,7 +168,7 @@ fn write_table(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     Ok(())
 }
 
-/// What somebody should look at.
+/// Prints the conditions that need an operator's attention.
 fn write_notices(out: &mut impl io::Write, status: &Status) -> io::Result<()> {
     for warning in &status.warnings {
         writeln!(out, "warning: {warning}")?;

@@ -13,7 +13,7 @@ use crate::serve::Signals;
 
 /// Send every message back to where it came from, until interrupted.
 ///
-/// Ctrl-C delivers the echoes that are on their way, and ends.
+/// Ctrl-C delivers the echoes in flight, then exits.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct EchoArgs {
     #[command(flatten)]

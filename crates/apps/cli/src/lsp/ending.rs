@@ -24,7 +24,7 @@ pub(super) enum Delivery {
     Whole,
     /// The other end was lost before that; at most so many messages with it, if known.
     Lost { messages: usize },
-    /// Nobody waited for it.
+    /// The close was not awaited.
     Unawaited { messages: usize },
 }
 

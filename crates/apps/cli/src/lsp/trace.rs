@@ -137,7 +137,7 @@ impl Server {
         }
     }
 
-    /// Whether nobody listens at any of the addresses, now that one refused.
+    /// Whether every address has refused, now that this one has.
     fn is_closed(&self, at: usize) -> bool {
         let refused = self.refused.fetch_or(1 << at, Ordering::Relaxed) | 1 << at;
         match self.answers.get() {
@@ -227,7 +227,7 @@ async fn back(
                     let _refused = to.send_to(datagram, client).await;
                 }
             }
-            // Nobody listens at the server's port: worth a line, not an end.
+            // Nothing listens on the server's port: worth a message, but not fatal.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 if server.is_closed(at) {
                     lock(&timeline).say(number, "the server's port is closed")?;

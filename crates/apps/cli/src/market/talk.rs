@@ -37,7 +37,7 @@ pub(super) async fn hear(end: &EndArgs, address: &str, view: View) -> Result<Exi
 pub(super) struct Talk {
     lines: mpsc::Receiver<String>,
     signals: Signals,
-    /// Whether somebody types, who needs to be told that it is their turn.
+    /// Whether input comes from a terminal, which needs a prompt.
     is_typed: bool,
 }
 

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::error::Hint;
 
-/// Where the shop is unless somebody says otherwise.
+/// The shop's default listen address.
 pub(super) const LISTEN: &str = "127.0.0.1:8480";
 
 /// The shop on the web.

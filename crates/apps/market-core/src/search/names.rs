@@ -1,7 +1,7 @@
 //! All item names in one string, for substring search. One linear scan is faster than following a
 //! pointer per name.
 
-/// Names that are gone, above which the text is written anew when they are more than the others.
+/// The number of removed names above which the text is rebuilt, once they outnumber the others.
 const GONE_MIN: usize = 100;
 
 /// A text as it is compared: case and blanks make no difference.
@@ -14,7 +14,7 @@ pub(super) fn folded(text: &str) -> String {
 #[derive(Debug, Default)]
 pub(super) struct Names {
     text: String,
-    /// Where each begins, and whose it is; nobody's if it is gone.
+    /// Each name's offset and item; `None` if it was removed.
     begins: Vec<(usize, Option<u64>)>,
     gone: usize,
 }

@@ -225,7 +225,7 @@ pub(super) async fn me(State(site): State<Arc<Site>>, member: Member) -> Page {
     Ok(frame.page("Your account", &account(&member.person.name, &email)))
 }
 
-/// Removes somebody's account and all that nobody else needs.
+/// Removes an account, and all of its data that no other party needs.
 pub(super) async fn leave(
     State(site): State<Arc<Site>>,
     ConnectInfo(peer): ConnectInfo<Peer>,
@@ -247,7 +247,7 @@ pub(super) async fn leave(
 }
 
 impl Site {
-    /// Takes off what somebody sells, and forgets what they wished for and where they live.
+    /// Withdraws a party's items, and erases its wish list and address.
     pub(super) async fn clear(&self, party: &Party) -> Result<(), Refusal> {
         self.shop.catalogue.follow().await?;
         member::check_may_leave(&self.shop.catalogue.settings(), party)?;

@@ -69,7 +69,7 @@ pub(super) async fn show(
     site.desk_page(&member, &asked, None).await
 }
 
-/// Somebody wants to sell.
+/// Makes a member a seller.
 pub(super) async fn open(State(site): State<Arc<Site>>, Seller(member): Seller) -> Page {
     site.shop.catalogue.settings().check_seller(&member.party)?;
     site.make_seller(&member.person.name).await?;

@@ -118,7 +118,7 @@ impl Frame {
         };
         let headers = [
             (header::CONTENT_TYPE, "text/html; charset=utf-8"),
-            // What stands here is somebody's, and old by the next click.
+            // Pages are personal, and outdated by the next click.
             (header::CACHE_CONTROL, "no-store"),
         ];
         (headers, page.into_string()).into_response()

@@ -367,7 +367,7 @@ pub(super) async fn seller(
     Ok(frame.page(seller.name(), &main))
 }
 
-/// An amount that can't run over, for sums that nobody checked yet.
+/// A saturating product, for sums that are not validated yet.
 pub(super) fn times(price: i64, quantity: i64, currency: Currency) -> Money {
     Money::new(price.saturating_mul(quantity), currency)
 }

@@ -85,7 +85,7 @@ impl Shop {
     }
 }
 
-/// The newest notices. Whoever sees them has heard them.
+/// The newest notices. Viewing them marks them as delivered.
 pub(super) async fn list(
     State(site): State<Arc<Site>>,
     member: Member,

@@ -167,7 +167,7 @@ impl Member {
 }
 
 impl Site {
-    /// Somebody's orders, the newest first, from one of them on; and the next one, if there is more.
+    /// A page of a party's orders, newest first, and the start of the next page if there is one.
     async fn orders(
         &self,
         party: &Party,

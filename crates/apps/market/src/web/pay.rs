@@ -33,7 +33,7 @@ const AGE_MAX: u64 = 5 * 60 * 1_000;
 /// Refunds in one reply to a provider; the rest follow once these are done.
 const REFUNDS_MAX: usize = 1_000;
 
-/// Somebody who takes money for the shop.
+/// A payment provider.
 #[derive(Clone)]
 pub struct Provider {
     /// Its name in records and addresses: small letters and digits.
@@ -79,7 +79,7 @@ impl Provider {
         bytes.is_some_and(|bytes| self.mac(text).verify_slice(&bytes).is_ok())
     }
 
-    /// The address where somebody pays for an order.
+    /// The URL at which a buyer pays for an order.
     fn link(&self, buyer: &Party, order: &Order, back: &str) -> String {
         let total = order.total();
         let query = format!(

@@ -53,7 +53,7 @@ pub(super) struct Visitor {
     pub(super) person: Option<Person>,
 }
 
-/// Somebody who is signed in.
+/// A signed-in user.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) party: Party,
@@ -63,7 +63,7 @@ pub(super) struct Member {
 /// What the role of an account begins with whose name others had before; then comes which one it is.
 const LIFE: &str = "life-";
 
-/// Who somebody is in the market's records.
+/// The party that an account has in the market's records.
 pub(crate) fn party_of(person: &Person) -> Party {
     let mut roles = person.roles.iter();
     let life = roles.find_map(|role| role.strip_prefix(LIFE)?.parse().ok());
@@ -161,7 +161,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Visitor {
     }
 }
 
-/// Whoever isn't signed in is asked to, and comes back to a page that only shows something.
+/// An anonymous visitor is sent to sign in, and returns to a read-only page.
 impl<S: Send + Sync> FromRequestParts<S> for Member {
     type Rejection = Response;
 
@@ -214,14 +214,14 @@ impl Site {
         Ok(())
     }
 
-    /// Makes sure that somebody may sell.
+    /// Checks that a member may sell.
     pub(super) async fn check_seller(&self, member: &Member) -> Result<(), Refusal> {
         let is_seller = |person: &Person| person.has_role(SELLER);
         let settings = self.shop.catalogue.settings();
         if is_seller(&member.person) || settings.owner.as_ref() == Some(&member.party) {
             return Ok(());
         }
-        // What was known a moment ago may be old: it is for half a second after somebody opened a shop.
+        // The cached account may be stale for half a second after it became a seller.
         let found = self.visitors.people.find(&member.person.name).await;
         if found.is_ok_and(|found| found.as_ref().is_some_and(is_seller)) {
             return Ok(());
@@ -355,7 +355,7 @@ pub(super) async fn admit(
     };
     request.extensions_mut().insert(visitor);
     let mut response = next.run(request).await;
-    // Whoever signs in or out gets other cookies.
+    // Signing in or out sets its own cookies.
     if !response.headers().contains_key(header::SET_COOKIE)
         && let Some(session) = renewed
     {

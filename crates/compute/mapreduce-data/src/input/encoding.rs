@@ -251,7 +251,7 @@ struct Converted {
     decoder: Decoder,
     bytes: Vec<u8>,
     text: Vec<u8>,
-    /// The first byte of `text` that nobody has.
+    /// The first unread byte of `text`.
     at: usize,
     state: State,
 }

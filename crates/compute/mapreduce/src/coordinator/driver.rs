@@ -97,7 +97,7 @@ impl From<Error> for End {
 pub(crate) struct Driver {
     persisted: Persisted,
     registry: Arc<Registry>,
-    /// For histories on their way to an object store.
+    /// Holds histories before they are uploaded to an object store.
     scratch: PathBuf,
     owner: u64,
     inputs: mpsc::Sender<Input>,

@@ -30,7 +30,7 @@ pub(crate) struct Service {
     leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
     /// How long to wait for that: an own store opens soon, another coordinator may lead for long.
     leader_timeout: Duration,
-    /// Where histories are written on their way to an object store.
+    /// The directory for histories before they are uploaded to an object store.
     scratch: PathBuf,
     connections: AtomicU64,
 }

@@ -244,8 +244,8 @@ fn reduce(work: &Work, mut extents: Extents) -> Result<(Report, Option<Output>),
     };
     let output = run_reduce(&task, &mut extents, &work.progress, &work.cancel)?;
     storage.deliver(&name, &output.file, &work.progress, &work.cancel)?;
-    // If the job was over before this file was there, nobody else will remove it. Nobody knows of
-    // it either, until it is reported.
+    // If the job ended before this file existed, no other process will remove it. The file is also
+    // unknown to them until it is reported.
     if publish::claimant(&*storage)?.as_ref() != Some(&work.job_id) {
         storage.remove(&[&name])?;
         let location = work.details.output.clone();

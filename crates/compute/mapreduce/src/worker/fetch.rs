@@ -149,7 +149,7 @@ impl Fetcher {
             if empty {
                 continue;
             }
-            // Taken here and given back after the hand-over: the bound on what is in memory.
+            // Acquired here and released once the data is passed on, which bounds memory.
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
                 return;
             };

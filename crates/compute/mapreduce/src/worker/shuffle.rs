@@ -51,7 +51,7 @@ impl Shuffle for Service {
                 Err(error) => Err(Status::internal(format!("cannot read the output: {error}"))),
             };
             if let Err(status) = sent {
-                // Nobody listens any longer when the reader is gone.
+                // The receiver is gone if the reader has stopped.
                 let _gone = sender.blocking_send(Err(status));
             }
         });

@@ -22,7 +22,7 @@ const MARK_SLOT: u16 = 0;
 /// For how long, in milliseconds: its last step may be repeated until then.
 const MARK_KEPT_MS: u64 = 600_000;
 
-/// A restore that is under way.
+/// A restore in progress.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Restoring {
     id: u64,
@@ -101,21 +101,21 @@ impl Restoring {
 }
 
 impl StateMachine {
-    /// Whether a backup is being restored: nobody is to see what is in the table.
+    /// Whether a backup is being restored, so that the table must not be read.
     #[must_use]
     pub const fn is_restoring(&self) -> bool {
         self.restoring.is_some()
     }
 
-    /// When the restore that is under way is given up, by the count of the time.
+    /// The cluster time at which the restore in progress is abandoned.
     #[must_use]
     pub fn restores_until(&self) -> Option<u64> {
         let restoring = self.restoring.as_ref().filter(|it| !it.is_sealed);
         restoring.map(|restoring| restoring.until_ms)
     }
 
-    /// The restore whose records for this group have all come, and how many they are. What becomes
-    /// of it is decided elsewhere; until then nobody is to be told that there are no keys.
+    /// The restore whose records for this group have all arrived, and their number. Its outcome is
+    /// decided elsewhere; until then reads must not report that there are no keys.
     #[must_use]
     pub fn sealed_restore(&self) -> Option<(u64, u64)> {
         let restoring = self.restoring.as_ref().filter(|it| it.is_sealed);
@@ -139,7 +139,7 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Runs a step of a restore, or another command while one is under way.
+    /// Runs a step of a restore, or another command during one.
     #[cold]
     pub(super) fn execute_restoring<T: Table>(
         &mut self,
@@ -299,7 +299,7 @@ impl StateMachine {
         }
         let before = self.versions.take().unwrap_or_default();
         self.versions = Some(before.restored(versions, above, peak));
-        // As an answer to a request of this name, which nobody sends.
+        // Stored as the saved reply of an idempotency key that no client sends.
         let mut answer = BytesMut::new();
         put_number(&mut answer, 0);
         Reply::Ok.encode(&mut answer);

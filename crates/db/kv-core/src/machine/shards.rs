@@ -333,7 +333,7 @@ impl StateMachine {
         self.shards.as_ref()?.refusal(command)
     }
 
-    /// Whether some slots are served by nobody until a shift or a restore goes on.
+    /// Whether some slots are unavailable until a migration or a restore proceeds.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         let shards = self.shards.iter();
@@ -415,8 +415,8 @@ impl StateMachine {
         }
     }
 
-    /// Clears the slots that are served, if records of others are here. What is on its way is not
-    /// this group's.
+    /// Clears the served slots when records of other slots are present. Records of an incoming
+    /// migration are kept.
     fn clear_here<T: Table>(&mut self, table: &mut T) -> Result<Option<Reply>, T::Error> {
         let Some(shards) = &self.shards else {
             return Ok(None);

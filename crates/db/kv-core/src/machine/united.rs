@@ -13,10 +13,9 @@ use crate::versions::Versions;
 impl StateMachine {
     /// For each of these groups, the home group first, the slots whose records count there.
     ///
-    /// Of a slot that was being handed over two groups have records, and more may have if they are
-    /// as they were at different moments. What counts is the latest hand-over: whoever serves the
-    /// slot since then, or else whoever gave it, who has everything until it drops it, which it
-    /// does only when the other one has.
+    /// Two groups have records of a migrating slot, and more may if their states are from different
+    /// times. The latest migration decides: the group that has served the slot since, or else its
+    /// source, which keeps every record until the target has them all.
     #[must_use]
     pub fn divide(groups: &[&Self]) -> Vec<SlotSet> {
         let mut best = vec![(0, 0); usize::from(SLOT_COUNT)];

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::accounts::permissions::Known;
 
-/// Why somebody may not do something. Keys aren't named.
+/// Why a user may not run a command. Keys are not named.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Forbidden {
     /// The user may not run the command.

@@ -2,8 +2,8 @@
 //! are identical in all entries up through the given index (Ongaro and Ousterhout 2014,
 //! figure 3 and section 5.3).
 //!
-//! Checked as the paper proves it, by induction: whoever writes (index, term) writes the
-//! same payload after the same (index - 1, term).
+//! Checked by induction, as the paper proves it: any node that writes (index, term) writes the same
+//! payload after the same (index - 1, term).
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! What a leader counts is true, and it counts enough: `matchIndex` is an index "known to
-//! be replicated" (Ongaro and Ousterhout 2014, figure 2), durably; the commit index moves
-//! only over a majority of each half of the members, and only to an entry of the leader's
-//! own term (section 5.4.2, figure 8). The count is made anew here, the naive way.
+//! A leader's counts are true and sufficient: `matchIndex` is an index "known to be replicated"
+//! (Ongaro and Ousterhout 2014, figure 2), durably; the commit index moves only over a majority of
+//! each half of the members, and only to an entry of the leader's own term (section 5.4.2, figure
+//! 8). The count is recomputed here, the naive way.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -23,7 +23,7 @@ use super::{
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A node that doesn't answer for so long is connected to anew.
+/// A node that does not answer within this time is dialled again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
@@ -33,7 +33,7 @@ const FRAMES_AHEAD: usize = 2;
 /// What is counted for a letter besides its body.
 const LETTER_BYTES: usize = 64;
 
-/// One message under way.
+/// One message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter {
     pub(crate) to: Arc<str>,

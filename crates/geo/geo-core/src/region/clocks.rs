@@ -51,7 +51,7 @@ impl Correction {
 #[derive(Debug)]
 pub(super) struct Clocks {
     correction_ms: i64,
-    /// Somebody else's clock was compared with ours.
+    /// A peer's clock was compared with ours.
     is_compared: bool,
     /// The wall's clock less the one that never jumps, and when it was last set.
     base_ms: i64,

@@ -186,10 +186,11 @@ impl Region {
         self.shifts.push(shift);
     }
 
-    /// Knows what was moved to new writers. Most of these write nothing more, so that no later write would say how far
-    /// they are known; and nobody could ever forget what they have deleted.
+    /// Marks what was moved to new writers as known. Most of them write nothing more, so no later
+    /// write would advance their entry, and their tombstones could never be collected.
     ///
-    /// All of it is here once every actor has told what was on its way to the disk meanwhile.
+    /// All of it is here once every actor has reported the writes that were in flight to disk
+    /// meanwhile.
     pub(super) fn settle(&mut self) {
         let Some(latest) = self.moved.iter().map(|(_, time)| time).max() else {
             return;

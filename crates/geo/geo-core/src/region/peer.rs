@@ -165,7 +165,7 @@ pub(super) struct Incoming {
     pub(super) missing: Option<BTreeSet<Key>>,
 }
 
-/// A packet on its way to the disk.
+/// A packet being written to disk.
 #[derive(Debug)]
 pub(super) struct Arrival {
     pub(super) from: Box<str>,
@@ -275,7 +275,7 @@ impl Peer {
 
     /// Notes what a packet says about its sender.
     pub(super) fn observe(&mut self, now: Instant, packet: &Packet) {
-        // What it has missed needn't wait as long as it did while nobody was there.
+        // A peer that is back need not wait out the backoff of its absence.
         if !self.is_heard(now) {
             self.out.losses = 0;
         }

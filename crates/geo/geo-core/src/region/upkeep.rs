@@ -56,7 +56,7 @@ impl Region {
         self.hidden
             .retain(|_, hidden| !peers.values().all(|peer| peer.known.dominates(hidden)));
         if self.landings.is_empty() && self.membership.rejected_at.is_none() {
-            // Somebody may have forgotten this region while it was away.
+            // A peer may have forgotten this region during its absence.
             self.enrol(moment);
         }
     }
@@ -80,13 +80,13 @@ impl Region {
         }
     }
 
-    /// Forgets deletions that everybody has, durably.
+    /// Collects the tombstones that every region has durably.
     ///
     /// Whatever a region sent before it said that it has the deletion has been taken in by then, as its packets come in
     /// order. So nothing older can come any more, and the key can't return.
     fn collect(&mut self) {
-        // What is on its way to the disk has arrived, and doesn't count yet. And a region that was never met may have
-        // something older.
+        // Data in flight to disk has arrived but does not count yet. And a region that was never
+        // met may have something older.
         if !self.landings.is_empty() || !self.seeds.iter().all(|seed| self.is_tracked(seed)) {
             return;
         }

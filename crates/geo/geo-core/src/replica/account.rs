@@ -236,7 +236,7 @@ impl Replica {
             return None;
         }
         self.accounts.answered.insert(name.clone(), stamp);
-        // Everybody gives in proportion to what they have.
+        // Each region contributes in proportion to its share.
         let share = (u128::from(missing) * u128::from(mine)).div_ceil(all);
         let share = u64::try_from(share).unwrap_or(u64::MAX).min(mine);
         let given = part.given.entry(region.into()).or_default();

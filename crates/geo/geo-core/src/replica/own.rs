@@ -22,7 +22,7 @@ pub(super) struct Overruled(BTreeMap<Key, Truth>);
 #[derive(Clone, Debug)]
 struct Truth {
     value: Option<Bytes>,
-    /// It is on its way to the disk, with a new stamp.
+    /// It is being written to disk, with a new stamp.
     is_written: bool,
 }
 
@@ -49,7 +49,7 @@ impl Overruled {
         }
     }
 
-    /// What was on its way to the disk has not arrived.
+    /// The writes in flight to disk have failed.
     pub(super) fn write_again(&mut self) {
         for truth in self.0.values_mut() {
             truth.is_written = false;
@@ -71,14 +71,14 @@ impl Overruled {
 }
 
 impl Identity {
-    /// Whether nobody else writes a key.
+    /// Whether this region is a key's only writer.
     pub(super) fn owns(&self, key: &Key) -> bool {
         let is_mine = key.space == Space::Count || self.has_accounts;
         is_mine && is_own(key, &self.region, &[self.writer])
     }
 }
 
-/// Whether nobody but a region writes a key, or these writers of parts of counters.
+/// Whether a key is written only by one region, or by these writers of counter parts.
 pub(crate) fn is_own(key: &Key, region: &str, writers: &[u64]) -> bool {
     match key.space {
         Space::Count => {
@@ -98,8 +98,8 @@ pub(crate) fn is_own(key: &Key, region: &str, writers: &[u64]) -> bool {
 }
 
 impl Replica {
-    /// Stamps own parts anew in whose place old copies are, with what they hold once everything is written that is on its
-    /// way to the disk.
+    /// Restamps this region's parts that old copies have replaced, with their values after all
+    /// writes in flight to disk.
     pub fn take_back(&mut self, wall_ms: u64) -> Vec<Change> {
         let mut lost = Vec::new();
         for (key, truth) in &mut self.overruled.0 {
@@ -214,7 +214,7 @@ mod tests {
                 replica.commit(change);
             }
             take(&mut replica, 2, copies);
-            // With what is on its way to the disk.
+            // Includes the writes in flight to disk.
             replica.add(50, b"visits", 2).unwrap();
             let back = replica.take_back(60);
             let part = back[0].entry.value.as_deref();

@@ -56,7 +56,7 @@ pub enum HubMessage {
     Written(u64, Result<(), Arc<str>>),
     /// Some time has passed.
     Tick,
-    /// How is everybody?
+    /// Requests the region's status.
     Status(Reply<(Status, u64)>),
     /// What was decided?
     Notes(Reply<Vec<Note>>),
@@ -93,7 +93,7 @@ pub struct Hub {
     journal: Option<Arc<dyn Journal>>,
     /// Records that wait for the disk to have room.
     unwritten: VecDeque<(u64, Bytes)>,
-    /// Records on their way to the disk, and those of them that it refused.
+    /// The records being written to disk, and those that it refused.
     writing: VecDeque<(u64, Bytes)>,
     refused: VecDeque<(u64, Bytes)>,
     /// After a refusal nothing is written until some time has passed.

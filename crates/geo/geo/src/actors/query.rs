@@ -57,7 +57,7 @@ pub enum QueryMessage {
     Down(Down),
     /// A record is on the disk, or can't be written.
     Written(u64, Result<(), Arc<str>>),
-    /// Somebody wants to know every change.
+    /// Subscribes to the changes of a prefix.
     Watch(Bytes, mpsc::Sender<Event>),
     /// Has it got everything?
     IsReady(Reply<()>),
@@ -92,7 +92,7 @@ pub struct Query {
     /// Batches whose writes gather for the next record.
     gathered: Vec<Pending>,
     gathered_bytes: usize,
-    /// Records on their way to the disk.
+    /// The records being written to disk.
     writing: VecDeque<(u64, Vec<Pending>)>,
     tickets: u64,
     /// The disk has refused something, and what came after it has yet to fail, too.
@@ -131,7 +131,7 @@ enum Step {
 }
 
 impl Query {
-    /// Actor number `at` of its region. `start` grows with each time that it is made anew.
+    /// Actor number `at` of its region. `start` grows with each restart.
     #[must_use]
     pub fn new(
         at: usize,
@@ -355,7 +355,7 @@ impl Query {
         }
         let key = change.key.clone();
         let is_news = matches!(self.replica.commit(change), Applied::Won(_));
-        // What the key holds now, whoever wrote that.
+        // The key's current value, whichever write produced it.
         let row = self.replica.table().row(key.space, &key.name);
         let value = row.and_then(|row| row.to_value());
         tell_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
@@ -399,7 +399,7 @@ impl Query {
     }
 
     fn on_written(&mut self, ticket: u64, outcome: &Result<(), Arc<str>>) {
-        // A record of before a panic has nobody waiting for it any more.
+        // A record from before a panic has no waiter any more.
         let Some((_, batches)) = self.writing.pop_front_if(|(first, _)| *first == ticket) else {
             return;
         };
@@ -434,7 +434,7 @@ impl Query {
         let waiting = writing.chain(&self.gathered);
         let waiting = waiting.flat_map(|pending| &pending.steps);
         let clear = (self.replica).clear_before(waiting.flat_map(Step::changes));
-        // Writes that failed are news, too: nobody has to wait for them any more.
+        // Failed writes are reported too, so that the hub stops waiting for them.
         let is_at_rest = self.writing.is_empty() && self.gathered.is_empty();
         let is_clear = is_at_rest && clear != self.told_clear;
         let has_news = !unsent.is_empty() || taken != self.told_taken || is_clear;
@@ -594,7 +594,7 @@ impl core::fmt::Debug for Query {
 }
 
 impl Pending {
-    /// A write of the actor itself, with nobody who waits for it.
+    /// A write by the actor itself, with no waiting client.
     fn own(change: Change) -> Self {
         Self {
             steps: vec![Step::Write(change, None, Answer::Done)],

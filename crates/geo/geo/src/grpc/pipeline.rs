@@ -10,7 +10,7 @@ use crate::proto as pb;
 use crate::proto::operation::Operation as Wanted;
 use crate::users::Caller;
 
-/// Batches of one client that are under way. It is asked for no more until it reads answers.
+/// The limit on one client's batches in flight. No more are read until it reads replies.
 const BATCHES_MAX: usize = 64;
 
 type Response = Result<pb::PipelineResponse, Status>;

@@ -129,7 +129,7 @@ impl StateFile {
         added
     }
 
-    /// The state is complete. False if nobody writes any more.
+    /// Marks the state as complete. Returns false if the writer has stopped.
     pub(super) fn end(&self) -> bool {
         self.pieces.try_send(Piece::End).is_ok()
     }
@@ -152,7 +152,7 @@ struct Staged {
 }
 
 impl Writer {
-    /// Until nobody can send anything more.
+    /// Runs until all senders are dropped.
     fn run(mut self, pieces: &Receiver<Piece>) {
         while let Ok(piece) = pieces.recv() {
             let is_record = matches!(piece, Piece::Record(_));

@@ -117,8 +117,8 @@ impl Connection {
     /// all that was written is acknowledged, or the peer is lost. One that isn't open yet
     /// ends at once.
     ///
-    /// Until it ends, what the peer sends is still acknowledged, though nobody reads it:
-    /// two ends that close at once would wait for each other otherwise.
+    /// Until it ends, the peer's data is still acknowledged, though not read: two ends that close
+    /// at once would otherwise wait for each other.
     ///
     /// # Errors
     ///

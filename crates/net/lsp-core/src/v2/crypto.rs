@@ -1,10 +1,9 @@
 //! The cipher of the data phase: ChaCha20-Poly1305 (RFC 8439), one key a direction.
 //!
-//! The nonce is the packet number, which is written out in full and never repeats; the
-//! header is authenticated. A key is replaced after a number of packets by what the Noise
-//! specification calls rekeying, so that somebody who gets hold of today's key can't read
-//! what was recorded before. Bit 0 of a packet's first byte is the parity of the key's
-//! generation.
+//! The nonce is the packet number, which is written out in full and never repeats; the header is
+//! authenticated. A key is replaced after a number of packets by what the Noise specification calls
+//! rekeying, so that a compromised key does not reveal earlier traffic. Bit 0 of a packet's first
+//! byte is the parity of the key's generation.
 //!
 //! The sender changes first; the receiver follows when a packet opens under the next key.
 //! The sender changes again only when a packet of the current generation was acknowledged,

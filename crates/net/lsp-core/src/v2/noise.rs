@@ -1,11 +1,10 @@
 //! The handshake: `Noise_NX` or, with a shared key, `Noise_NXpsk2`.
 //!
-//! The client's ephemeral key travels in the Connect's offer, in the clear as NX has it;
-//! the server answers with its own, its static key under encryption, and what it promises.
-//! After these two messages both ends have two keys, one a direction, that nobody who only
-//! listens can know, and the client knows whom it talks to if it pinned the server's key.
-//! Whatever both sides saw so far is mixed in (the prologue and the messages), so that
-//! nobody can have changed an offer in transit and go unnoticed.
+//! The client's ephemeral key travels in the Connect's offer, in the clear as in NX; the server
+//! answers with its own, its encrypted static key, and its parameters. After these two messages
+//! both ends have one key per direction that an eavesdropper cannot know, and the client has
+//! authenticated the server if it pinned its key. The whole transcript (the prologue and the
+//! messages) is mixed in, so that an offer cannot be changed in transit unnoticed.
 //!
 //! Snow runs the pattern; the data phase has a cipher of its own ([`crypto`](super::crypto)),
 //! because it authenticates headers and changes keys.

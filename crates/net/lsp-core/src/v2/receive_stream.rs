@@ -47,7 +47,7 @@ pub(crate) struct ReceiveStream {
     message_bytes_max: u64,
     /// How much to allocate next.
     chunk: usize,
-    /// Nobody will read it.
+    /// The data will not be read.
     discards: bool,
 }
 
@@ -151,7 +151,7 @@ impl ReceiveStream {
         Some(taken.freeze())
     }
 
-    /// Drops what came and what will come: nobody reads it any more.
+    /// Drops received and future data, which will not be read.
     pub(crate) fn discard(&mut self) {
         self.discards = true;
         self.base = self

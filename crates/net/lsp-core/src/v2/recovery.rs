@@ -19,9 +19,9 @@ use crate::v2::frame::Ack;
 
 /// How far ahead of its pace the sender may be: timers of operating systems are that coarse.
 const BURST: Duration = Duration::from_millis(1);
-/// How much of what it missed it may make up for, at least what passes in [`BURST`]: ten
-/// datagrams, as many as anybody may begin with (RFC 9002, section 7.7). A busy machine wakes
-/// a sender later than timers alone explain, and what isn't made up for is lost for good.
+/// The most that a late sender may catch up on, at least what passes in [`BURST`]: ten datagrams,
+/// the initial window (RFC 9002, section 7.7). A busy machine wakes a sender later than timers
+/// alone explain, and capacity that is not made up is lost for good.
 const ARREARS_BYTES: u64 = 15_000;
 /// How late answers may be without the model taking it for a queue: what both ends' timers
 /// and batches add.

@@ -321,8 +321,8 @@ impl Pool {
         }
     }
 
-    /// When a worker becomes suspect, unless it is already: its first range that somebody
-    /// waits for takes too long then, and those behind it can't start before.
+    /// The time at which a worker becomes suspect, unless it is already: its first awaited range is
+    /// overdue then, and the later ones cannot start before it.
     pub(crate) fn suspect_at(&self, worker: &Worker) -> Option<Instant> {
         let started = self.started(worker)?;
         let mut ranges = worker.queue.iter().map(|id| &self.ranges[id]);
@@ -392,8 +392,8 @@ impl Pool {
         }
     }
 
-    /// Gives suspects without work a copy of what another comes to last: nobody waits for
-    /// them, and one that answers is trusted again.
+    /// Gives idle suspects a copy of the range that another worker will reach last. They are not
+    /// waited for, and one that answers is trusted again.
     fn try_suspects(&mut self, now: Instant, order: &[JobId]) {
         let idle = self
             .workers

@@ -51,8 +51,8 @@ pub(crate) struct Worker {
     window: (Instant, u128),
     /// Whether a check of one of its larger results has passed. Until then all are checked.
     pub(crate) is_proven: bool,
-    /// Whether it took much longer than expected, and has sent no result since: nobody should
-    /// wait for it.
+    /// Whether it took much longer than expected and has sent no result since, so it should not be
+    /// waited for.
     pub(crate) is_suspect: bool,
 }
 

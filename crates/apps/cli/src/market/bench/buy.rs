@@ -11,7 +11,7 @@ use super::goods::{Stall, item};
 use super::pace::{self, Pace, Report, Worker};
 use crate::market::place::PlaceArgs;
 
-/// Purchases under way at the same time: as quickly as it can, and at a rate.
+/// Purchases in flight: in the closed-loop run, and at a fixed rate.
 const CLOSED: usize = 512;
 const OPEN: usize = 4_000;
 /// Connections to the market.

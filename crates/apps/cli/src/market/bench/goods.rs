@@ -70,7 +70,7 @@ const SYLLABLES: &[&str] = &[
 pub(super) const MAKERS: u64 = 2_000;
 const WORDS: u64 = 20_000;
 
-/// More than anybody buys.
+/// More stock than any run buys.
 const ENOUGH: i64 = 1_000_000_000;
 
 /// A word that no dictionary has, always the same for a number.
@@ -130,7 +130,7 @@ impl Stall {
     pub(super) async fn open(place: &PlaceArgs) -> Result<Self> {
         let mut stall = Self {
             client: place.market()?,
-            // Nobody listens there: the market has to put up with that, too.
+            // Nothing listens there, which the market must also tolerate.
             address: "127.0.0.1:9".to_owned(),
             uuid: "kontiki-market-bench".to_owned(),
         };

@@ -27,7 +27,7 @@ impl Pace {
     }
 }
 
-/// Somebody who does one thing after the other.
+/// A closed-loop client.
 pub(super) trait Worker: Send + 'static {
     /// Does the thing with this number; whether it was done.
     fn act(&mut self, number: u64) -> impl Future<Output = bool> + Send;

@@ -6,7 +6,7 @@ use super::browser::Browser;
 use super::goods::{MAKERS, THINGS, word};
 use super::pace::{self, Dice, Pace, Report, Worker};
 
-/// Searches under way at the same time: as quickly as it can, and at a rate.
+/// Searches in flight: in the closed-loop run, and at a fixed rate.
 const CLOSED: usize = 4;
 const OPEN: usize = 64;
 
@@ -16,7 +16,7 @@ struct Seeker {
     more: Option<String>,
 }
 
-/// The page that somebody asks for: all, the newest, words, beginnings, typing errors, price ranges.
+/// The nth query: all items, the newest, words, prefixes, typos and price ranges.
 fn asked(number: u64) -> String {
     let mut dice = Dice(number);
     let thing = dice.pick(THINGS);

@@ -14,11 +14,11 @@ use super::browser::{Browser, Page};
 use super::goods::item;
 use super::pace::{Dice, Report, Times};
 
-/// What somebody does next, as the original calls it.
+/// A shopper's next task, named as in the original.
 #[derive(Clone, Copy, Debug)]
 enum Task {
     Index,
-    /// This shop has one currency: somebody looks at everything in another order.
+    /// This shop has one currency, so the shopper lists all items in another order.
     SetCurrency,
     BrowseProduct,
     AddToCart,

@@ -22,7 +22,7 @@ async fn listen(
     item_id: u64,
     number: u64,
 ) -> Result<Streaming<pb::Notification>> {
-    // Nobody can be called there: this top level domain has no hosts.
+    // Unreachable: this top-level domain has no hosts.
     let address = format!("listener-{number}.invalid:1");
     let wish = pb::AddToWishListRequest {
         item_id,

@@ -34,7 +34,7 @@ const WAYS: [(&str, &str); 5] = [
     ("never", "Pay nothing, and say nothing"),
 ];
 
-/// The provider. Its secret is known to everybody, as its money is worth nothing.
+/// The demo provider. Its secret is public, because it moves no money.
 #[must_use]
 pub fn provider() -> Provider {
     Provider {

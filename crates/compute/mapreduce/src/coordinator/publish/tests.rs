@@ -119,7 +119,7 @@ fn publishing_that_was_interrupted_is_finished_by_the_next() {
         let manifest = serde_json::to_vec(&manifest_of("j1", &receipt("a"))).unwrap();
         lab.storage.create(MANIFEST, &manifest).unwrap();
         assert_eq!(lab.text("mr-out-0"), None);
-        // From here on nobody can publish anything else.
+        // From here on, no other output can be published.
         lab.write("b");
         let error = lab.publish("j1", "b").unwrap_err();
         assert!(error.to_string().contains("another result"), "{error}");

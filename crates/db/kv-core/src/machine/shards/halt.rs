@@ -37,7 +37,7 @@ impl Shards {
         self.halt.as_ref().filter(|halt| halt.until_ms > now_ms)
     }
 
-    /// Ends a halt, whoever has begun it.
+    /// Ends a write barrier, whichever node set it.
     pub(in crate::machine) fn end_halt(&mut self) {
         self.halt = None;
     }

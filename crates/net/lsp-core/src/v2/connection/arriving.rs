@@ -1,7 +1,7 @@
 //! What the network brings.
 //!
-//! A datagram is outer form, then cipher, then frames. Whatever fails before the cipher was
-//! passed may be anybody's and changes nothing but a counter. What fails after it is the
+//! A datagram is parsed in three steps: outer form, cipher, frames. A failure before the cipher has
+//! been verified may come from any sender, and changes only a counter. A failure after it is the
 //! peer's fault, and ends the connection.
 
 use std::net::SocketAddr;

@@ -1,10 +1,10 @@
 //! A peer that is suddenly elsewhere.
 //!
-//! A client's address changes when it changes networks, or when a router on its path forgets
-//! it. The server sees a packet that passes the cipher from another address. It may be the
-//! client, or somebody who copied the packet and was faster. So the server goes on sending
-//! to the old address, and sends a challenge to the new one; when the answer comes from
-//! there, it moves. Until then the new address gets at most three times what came from it.
+//! A client's address changes when it changes networks, or when a NAT on its path forgets it. The
+//! server then sees an authentic packet from another address. It may come from the client, or from
+//! an attacker who copied it and was faster. So the server keeps sending to the old address and
+//! sends a challenge to the new one; when the response comes from there, it migrates. Until then
+//! the new address gets at most three times what came from it.
 
 use core::time::Duration;
 use std::net::SocketAddr;
