@@ -113,8 +113,8 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     let handle = node.handle();
     let parent = parent_gone(serve.as_child);
     let watching = async {
-        handle.wait_ready().await;
-        let status = handle.status();
+        handle.monitor().wait_ready().await;
+        let status = handle.monitor().status();
         let leader = status.leader.map_or(0, NodeId::get);
         println!("{READY}: node {leader} leads cluster {}", status.cluster_id);
         if !serve.as_child {
@@ -191,9 +191,9 @@ fn allow_many_files() {
 /// Ends the node. `together`: the parent ends the whole cluster.
 async fn stop(handle: kv::node::Handle, frontends: Frontends, together: bool) {
     if together {
-        handle.shutdown_together().await;
+        handle.admin().shutdown_together().await;
     } else {
-        handle.shutdown().await;
+        handle.admin().shutdown().await;
     }
     frontends.close().await;
 }

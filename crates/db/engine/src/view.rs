@@ -1,6 +1,7 @@
 //! Read views: the queries that a frontend may run on applied state.
 
 use core::borrow::Borrow;
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::shards::{HeldPart, Underway};

@@ -7,9 +7,10 @@ use super::values;
 /// Lines are short here, so that too long ones come up.
 const LINE_BYTES_MAX: usize = 64;
 
-/// Fuzzes the line parser with input split into chunks whose size is the first byte. Checks that
-/// the lines do not depend on the chunk size, that a request renders as its line, and that an
-/// Update changes what it names.
+/// Fuzzes the line parser with input split into chunks whose size is the first byte.
+///
+/// Checks that the lines do not depend on the chunk size, that a request renders as its line, and
+/// that an Update changes what it names.
 ///
 /// # Panics
 ///

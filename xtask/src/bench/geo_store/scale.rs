@@ -187,11 +187,7 @@ impl Bench {
             };
             let sample = (self.tools).redis_benchmark(&server.pids(), self.port, &load, None)?;
             self.note(system, Figure::Rate(command, is_durable), sample.per_second);
-            self.note(
-                system,
-                Figure::Cpu(command, is_durable),
-                sample.processor_us,
-            );
+            self.note(system, Figure::Cpu(command, is_durable), sample.cpu_us);
         }
         if is_durable {
             self.note_memory(system, Figure::MemoryAfterLoad, &server);

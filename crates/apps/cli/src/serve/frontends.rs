@@ -100,7 +100,7 @@ impl Frontends {
             match timeout_at(until, &mut frontend).await {
                 Ok(Ok(Ok(()))) => {}
                 Ok(Ok(Err(error))) => {
-                    tracing::warn!(error = format!("{error:#}"), "a frontend failed")
+                    tracing::warn!(error = format!("{error:#}"), "a frontend failed");
                 }
                 Ok(Err(error)) => tracing::error!(%error, "a frontend panicked"),
                 Err(_) => {

@@ -260,23 +260,6 @@ impl Database {
         self.home.run_bulk_read(read).await
     }
 
-    /// Answers a read-only command from [`Self::view`]. `None` if that does not have all keys,
-    /// because the cluster is sharded or is about to be.
-    ///
-    /// # Errors
-    ///
-    /// When the storage cannot be read.
-    pub async fn answer_applied(&self, read: &Command<'_>) -> Result<Option<Reply>, EngineError> {
-        if let Command::List(query) = read {
-            self.prepare_listing(query).await?;
-        }
-        let view = self.view();
-        if !view.has_all_slots() {
-            return Ok(None);
-        }
-        view.answer(read)
-    }
-
     /// Runs a batch in one group, without routing.
     ///
     /// # Errors

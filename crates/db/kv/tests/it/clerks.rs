@@ -284,7 +284,7 @@ const MIB: usize = 1 << 20;
 /// What the server keeps in memory for keys, and for requests that may come again. The log in memory and the history
 /// for watches have bounds of their own.
 fn memory(handle: &Handle) -> u64 {
-    handle.status().data.memory_bytes
+    handle.monitor().status().data.memory_bytes
 }
 
 /// Runs one write under the name of a client.
@@ -302,7 +302,9 @@ async fn write_as(handle: &Handle, client: u64, sequence: u64, commands: &[Comma
         };
         batch.push_once(name, &one);
     }
-    let replies = within("writes", handle.execute(batch)).await.unwrap();
+    let replies = within("writes", handle.database().execute(batch))
+        .await
+        .unwrap();
     assert!(!replies.iter().any(|reply| matches!(reply, Reply::Error(_))));
 }
 

@@ -56,13 +56,17 @@ async fn put_until(handle: &Handle, key: &str, deadline: Deadline) {
         expiry: Expiry::Set(deadline),
         ..Put::new(key.as_bytes(), b"")
     }));
-    let replies = within("a write", handle.execute(batch)).await.unwrap();
+    let replies = within("a write", handle.database().execute(batch))
+        .await
+        .unwrap();
     assert_eq!(replies, [Reply::Ok]);
 }
 
 async fn exists(handle: &Handle, key: &str) -> bool {
-    within("a read", handle.read_barrier()).await.unwrap();
-    handle.view().exists(key.as_bytes()).unwrap()
+    within("a read", handle.database().read_barrier())
+        .await
+        .unwrap();
+    handle.database().view().exists(key.as_bytes()).unwrap()
 }
 
 /// Waits until a key is gone.
@@ -83,9 +87,9 @@ async fn assert_normal(handle: &Handle) {
     let span_ms = 600_000;
     put_until(handle, "dated", Deadline::At(date_ms() + span_ms)).await;
     assert!(exists(handle, "dated").await, "it is gone at once");
-    let view = handle.view();
+    let view = handle.database().view();
     let deadline = view.meta(b"dated").unwrap().unwrap().expires_ms;
-    let left_ms = i64::try_from(deadline - handle.now_ms()).unwrap();
+    let left_ms = i64::try_from(deadline - handle.database().now_ms()).unwrap();
     // The calendar may be a little off, and this machine busy.
     assert!(left_ms.abs_diff(span_ms) < 5_000, "{left_ms} ms are left");
 }
@@ -117,7 +121,7 @@ async fn a_leader_with_a_wrong_clock_moves_no_time_and_is_named() {
         let leader = clocks.cluster.leader().await;
         if leader != n(id) {
             let transfer = clocks.cluster.handle(leader);
-            within("a transfer", transfer.transfer(Some(n(id))))
+            within("a transfer", transfer.admin().transfer(Some(n(id))))
                 .await
                 .unwrap();
         }
@@ -159,7 +163,7 @@ async fn a_cluster_whose_time_ran_ahead_is_normal_again_when_the_clocks_are_righ
     let handle = clocks.cluster.handle(n(1));
     within("the calendar is right", async {
         loop {
-            let time = handle.view().time();
+            let time = handle.database().view().time();
             let shown = i64::try_from(time.date_of(time.now_ms())).unwrap();
             if shown.abs_diff(date_ms()) < 1_000 {
                 return;

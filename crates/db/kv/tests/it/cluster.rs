@@ -147,7 +147,7 @@ impl TestCluster {
 
     pub(crate) async fn shut_down(&mut self, id: NodeId) {
         let node = self.nodes.remove(&id).unwrap();
-        within("a shutdown", node.handle().shutdown()).await;
+        within("a shutdown", node.handle().admin().shutdown()).await;
     }
 
     pub(crate) fn handle(&self, id: NodeId) -> Handle {
@@ -182,7 +182,7 @@ impl TestCluster {
                 last = self
                     .nodes
                     .values()
-                    .map(|node| node.handle().status())
+                    .map(|node| node.handle().monitor().status())
                     .collect();
                 if wanted(&last) {
                     return;
@@ -216,7 +216,7 @@ impl TestCluster {
 }
 
 pub(crate) fn contents(handle: &Handle) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let view = handle.view();
+    let view = handle.database().view();
     let (mut found, mut more) = (Vec::new(), true);
     while more {
         let after = found.last().map(|(key, _): &(Vec<u8>, _)| &key[..]);
@@ -238,7 +238,7 @@ pub(crate) fn put(key: &str, value: &str) -> Batch {
 
 /// Writes one key; it must succeed.
 pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
-    let replies = within("a write", handle.execute(put(key, value)))
+    let replies = within("a write", handle.database().execute(put(key, value)))
         .await
         .unwrap();
     assert_eq!(replies, [Reply::Ok]);
@@ -246,8 +246,10 @@ pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
 
 /// Reads one key, linearizably.
 pub(crate) async fn read(handle: &Handle, key: &str) -> Option<String> {
-    within("a read", handle.read_barrier()).await.unwrap();
-    let view = handle.view();
+    within("a read", handle.database().read_barrier())
+        .await
+        .unwrap();
+    let view = handle.database().view();
     let found = view.get(key.as_bytes()).unwrap();
     found.map(|found| String::from_utf8(found.value.into_owned()).unwrap())
 }

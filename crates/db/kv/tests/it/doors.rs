@@ -41,7 +41,7 @@ impl Doors {
             node.grpc_incoming().unwrap(),
             node.listen_address().unwrap(),
         );
-        within("readiness", handle.wait_ready()).await;
+        within("readiness", handle.monitor().wait_ready()).await;
         let options = Options {
             listen: "127.0.0.1:0".to_owned(),
             threads: NonZeroUsize::new(2).unwrap(),

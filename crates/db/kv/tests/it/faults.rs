@@ -30,7 +30,7 @@ impl Ledger {
     async fn write(&mut self, handle: &Handle, value: &str) -> Result<(), ExecuteError> {
         let key = format!("key-{:06}", self.next);
         self.next += 1;
-        let result = within("an answer", handle.execute(put(&key, value))).await;
+        let result = within("an answer", handle.database().execute(put(&key, value))).await;
         let fate = result.map(|replies| assert_eq!(replies, [Reply::Ok]));
         self.fates.insert(key, fate);
         fate
@@ -64,8 +64,10 @@ impl Ledger {
 
     /// What was acknowledged is there, and what was refused is not.
     async fn check(&self, handle: &Handle) {
-        within("a barrier", handle.read_barrier()).await.unwrap();
-        let view = handle.view();
+        within("a barrier", handle.database().read_barrier())
+            .await
+            .unwrap();
+        let view = handle.database().view();
         for (key, fate) in &self.fates {
             let found = view.get(key.as_bytes()).unwrap().is_some();
             match fate {
@@ -132,13 +134,13 @@ async fn a_full_log_refuses_writes_serves_reads_and_goes_on_when_there_is_space(
     let value = "v".repeat(64 << 10);
     ledger.fill(&handle, &value).await;
     assert!(ledger.acknowledged() > 3, "the segment took some more");
-    assert!(handle.status().disk.full);
+    assert!(handle.monitor().status().disk.full);
     let first = read(&handle, "key-000000").await;
     assert_eq!(first.as_deref(), Some("first"));
 
     cluster.disks[&n(1)].set_capacity(None);
     ledger.write_until_acknowledged(&handle).await;
-    assert!(!handle.status().disk.full);
+    assert!(!handle.monitor().status().disk.full);
     ledger.check(&handle).await;
     drop(handle);
     restart_after_power_loss(&mut cluster, n(1)).await;
@@ -192,7 +194,11 @@ async fn a_leader_with_a_full_disk_gives_leadership_away() {
     fill_up(&cluster.disks[&leader]);
     let value = "v".repeat(64 << 10);
     let fill = async {
-        while other.leader().is_some_and(|(known, _)| known == leader) {
+        while other
+            .monitor()
+            .leader()
+            .is_some_and(|(known, _)| known == leader)
+        {
             if let Err(error) = ledger.write(&other, &value).await {
                 assert!(is_retryable(error), "{error}");
             }
@@ -236,7 +242,11 @@ async fn a_failed_fsync_stops_the_node_and_the_others_go_on() {
         reason.contains("check the disk, then restart the node"),
         "{reason}"
     );
-    let refused = cluster.handle(leader).execute(put("late", "x")).await;
+    let refused = cluster
+        .handle(leader)
+        .database()
+        .execute(put("late", "x"))
+        .await;
     assert_eq!(refused, Err(ExecuteError::ShuttingDown));
     for _ in 0..10 {
         ledger.write_until_acknowledged(&other).await;
@@ -277,7 +287,11 @@ async fn a_leader_whose_disk_hangs_is_replaced_and_nothing_is_lost() {
     ledger.write_until_acknowledged(&other).await;
     cluster.disks[&leader].stall(true);
     let replaced = async {
-        while other.leader().is_none_or(|(known, _)| known == leader) {
+        while other
+            .monitor()
+            .leader()
+            .is_none_or(|(known, _)| known == leader)
+        {
             if let Err(error) = ledger.write(&other, "value").await {
                 assert!(is_retryable(error), "{error}");
             }
@@ -307,7 +321,11 @@ async fn a_leader_whose_disk_dies_while_nobody_writes_is_replaced() {
     cluster.disks[&leader].stall(true);
     let other = cluster.handle(n(leader.get() % 3 + 1));
     within("another leader", async {
-        while other.leader().is_none_or(|(known, _)| known == leader) {
+        while other
+            .monitor()
+            .leader()
+            .is_none_or(|(known, _)| known == leader)
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -329,7 +347,11 @@ async fn a_leader_whose_disk_is_much_slower_than_the_others_gives_leadership_awa
     ledger.write_until_acknowledged(&other).await;
     cluster.disks[&leader].delay_syncs(Duration::from_millis(120));
     let replaced = async {
-        while other.leader().is_none_or(|(known, _)| known == leader) {
+        while other
+            .monitor()
+            .leader()
+            .is_none_or(|(known, _)| known == leader)
+        {
             ledger.write_until_acknowledged(&other).await;
         }
     };
@@ -382,7 +404,7 @@ async fn a_real_disk_below_its_reserve_refuses_writes_and_serves_reads() {
     ledger.write(&handle, "first").await.unwrap();
     disk.fill(24 << 20);
     ledger.fill(&handle, &"v".repeat(32 << 10)).await;
-    assert!(handle.status().disk.full);
+    assert!(handle.monitor().status().disk.full);
     let first = read(&handle, "key-000000").await;
     assert_eq!(first.as_deref(), Some("first"));
     disk.free();
@@ -414,7 +436,7 @@ async fn a_checkpoint_without_room_is_made_up_for_when_there_is_space() {
     disk.fill(0);
     let value = "v".repeat(32 << 10);
     ledger.fill(&handle, &value).await;
-    assert!(handle.status().disk.full);
+    assert!(handle.monitor().status().disk.full);
     assert!(cluster.nodes[&n(1)].failed().borrow().is_none());
     let first = read(&handle, "key-000000").await;
     assert_eq!(first.as_deref(), Some("first"));

@@ -22,7 +22,7 @@ async fn leader_alone(entry_delay: fn(&mut Config)) -> (TestCluster, NodeId, Log
             all.iter().all(|it| it.applied == last)
         })
         .await;
-    let last = cluster.handle(leader).status().last_index;
+    let last = cluster.handle(leader).monitor().status().last_index;
     for id in (1..=3).map(n).filter(|id| *id != leader) {
         cluster.kill(id);
     }
@@ -46,7 +46,7 @@ async fn commands_that_come_while_an_entry_is_under_way_go_together() {
     let handle = cluster.handle(leader);
     let write = |key: &'static str| {
         let handle = handle.clone();
-        tokio::spawn(async move { handle.execute(put(key, "value")).await })
+        tokio::spawn(async move { handle.database().execute(put(key, "value")).await })
     };
     let mut writes = vec![write("first")];
     cluster
@@ -65,7 +65,7 @@ async fn commands_that_come_while_an_entry_is_under_way_go_together() {
         assert_eq!(replies, Ok(vec![Reply::Ok]));
     }
     // The engine's own word: a status may be a little old.
-    let after = handle.view().applied();
+    let after = handle.database().view().applied();
     assert_eq!(after, before.next().next(), "the last three share an entry");
 }
 
@@ -82,7 +82,7 @@ async fn commands_do_not_wait_longer_than_they_may() {
     for key in ["first", "second", "third"] {
         let handle = handle.clone();
         writes.push(tokio::spawn(async move {
-            handle.execute(put(key, "value")).await
+            handle.database().execute(put(key, "value")).await
         }));
         last = last.next();
         // Nothing is committed, and yet the next one is on its way.

@@ -30,9 +30,12 @@ async fn under(policy: LeasePolicy, tune: fn(&mut kv::config::Config)) -> (TestC
         cluster.start(n(id)).await;
     }
     let leader = cluster.leader().await;
-    within("the change", cluster.handle(leader).set_lease(policy))
-        .await
-        .unwrap();
+    within(
+        "the change",
+        cluster.handle(leader).admin().set_lease(policy),
+    )
+    .await
+    .unwrap();
     cluster
         .until("the policy everywhere", |it| {
             it.iter().all(|status| status.lease_policy == policy)
@@ -62,6 +65,7 @@ type Value = Option<Vec<u8>>;
 fn read_now(handle: &Handle, key: &str) -> Option<Value> {
     let scope = Scope::Keys(&[key.as_bytes()]);
     handle
+        .database()
         .read_now(scope, |view| {
             let found = view.get(key.as_bytes())?;
             Ok(found.map(|found| found.value.into_owned()))
@@ -79,14 +83,14 @@ async fn with_the_lease_in_the_log_a_new_leader_serves_reads_before_it_acknowled
     let handle = cluster.handle(next);
     let writer = tokio::spawn({
         let handle = handle.clone();
-        async move { handle.execute(put("other", "new")).await }
+        async move { handle.database().execute(put("other", "new")).await }
     });
     cluster
         .until("reads", |_| read_now(&handle, "key").is_some())
         .await;
     assert_eq!(read_now(&handle, "key"), Some(Some(b"value".to_vec())));
     assert_eq!(read_now(&handle, "absent"), Some(None));
-    assert!(!handle.status().has_lease && !writer.is_finished());
+    assert!(!handle.monitor().status().has_lease && !writer.is_finished());
     let outcome = within("the write", writer).await.unwrap();
     assert_eq!(outcome, Ok(vec![Reply::Ok]));
     // The newest entry of the old leader was at most a third of a lease old.
@@ -108,7 +112,7 @@ async fn writes_wait_while_a_new_leader_waits_an_old_lease_out() {
     // At the leader itself, and forwarded.
     let writes = cluster.nodes.values().map(|node| {
         let handle = node.handle();
-        tokio::spawn(async move { handle.execute(put("key", "value")).await })
+        tokio::spawn(async move { handle.database().execute(put("key", "value")).await })
     });
     for outcome in writes.collect::<Vec<_>>() {
         let outcome = within("a write", outcome).await.unwrap();
@@ -147,9 +151,11 @@ async fn the_policy_changes_under_load_and_no_read_is_stale() {
         log(300),
     ] {
         let handle = cluster.handle(leader);
-        within("a change", handle.set_lease(policy)).await.unwrap();
+        within("a change", handle.admin().set_lease(policy))
+            .await
+            .unwrap();
         let wants_lease = policy != LeasePolicy::Off;
-        let applied = handle.status().applied.get();
+        let applied = handle.monitor().status().applied.get();
         cluster
             .until("service under the policy", |it| {
                 let leads = it.iter().find(|it| it.node_id == leader).unwrap();

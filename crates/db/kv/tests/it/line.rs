@@ -65,7 +65,7 @@ impl Client {
 fn wait_for(handle: &Handle, patience: Duration, wanted: impl Fn(&LineStatus) -> bool) {
     let began = Instant::now();
     loop {
-        let line = handle.status().line;
+        let line = handle.monitor().status().line;
         if wanted(&line) {
             return;
         }
@@ -260,7 +260,7 @@ async fn a_client_that_never_reads_keeps_500_answers_and_slows_nobody() {
         .collect();
     assert!((500..2_000).contains(&answers.len()), "{}", answers.len());
     let missing = 2_000 - answers.len() as u64;
-    let line = doors.handle().status().line;
+    let line = doors.handle().monitor().status().line;
     assert_eq!(line.answers_dropped, missing);
     // It reads again, so it is answered again. `take_while` has taken the line about the gap.
     assert_eq!(lazy.ask("Get:lazy"), ["lazy:done"]);

@@ -131,20 +131,30 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     let follower = n(leader.get() % 3 + 1);
     let (leading, following) = (cluster.handle(leader), cluster.handle(follower));
     let (ttl, wait) = (Duration::from_secs(60), Duration::from_secs(30));
-    let first = leading.acquire_lock(b"l", b"a", ttl, wait).await.unwrap();
+    let first = leading
+        .database()
+        .acquire_lock(b"l", b"a", ttl, wait)
+        .await
+        .unwrap();
     let first = first.unwrap();
     let waiter = following.clone();
     let waiting = tokio::spawn(async move {
-        let taken = waiter.acquire_lock(b"l", b"b", ttl, wait).await;
+        let taken = waiter.database().acquire_lock(b"l", b"b", ttl, wait).await;
         (taken.unwrap().unwrap(), Instant::now())
     });
     let is_queued = |lock: &kv_core::HeldLock| lock.waiting == 1;
-    while !leading.view().lock(b"l").as_ref().is_some_and(is_queued) {
+    while !leading
+        .database()
+        .view()
+        .lock(b"l")
+        .as_ref()
+        .is_some_and(is_queued)
+    {
         sleep(Duration::from_millis(5)).await;
     }
     let freed = Instant::now();
     let who = kv_core::Claimant::Token(first);
-    assert!(following.release_lock(b"l", who).await.unwrap());
+    assert!(following.database().release_lock(b"l", who).await.unwrap());
     let (second, taken) = within("the next one's turn", waiting).await.unwrap();
     assert!(second > first);
     // Woken, and not when it would have looked again.
@@ -156,10 +166,19 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     cluster.kill(leader);
     let name = b"l";
     let fence = |token| Fence { name, token };
-    within("a renewal", following.renew_lock(fence(second), ttl))
-        .await
-        .unwrap();
-    assert!(following.renew_lock(fence(first), ttl).await.is_err());
+    within(
+        "a renewal",
+        following.database().renew_lock(fence(second), ttl),
+    )
+    .await
+    .unwrap();
+    assert!(
+        following
+            .database()
+            .renew_lock(fence(first), ttl)
+            .await
+            .is_err()
+    );
     drop(following);
     cluster.start(leader).await;
     cluster.leader().await;
@@ -172,6 +191,7 @@ async fn a_waiter_at_any_node_has_the_lock_as_soon_as_it_is_free() {
     cluster.leader().await;
     let (lock, left) = cluster
         .handle(n(1))
+        .database()
         .look_at_lock(name)
         .await
         .unwrap()
@@ -263,6 +283,7 @@ async fn what_cannot_be_is_refused_and_the_limit_is_named() {
     let waiting = tokio::spawn(async move { gone.acquire(wanted("b", 60_000, 3_600_000)).await });
     while doors
         .handle()
+        .database()
         .view()
         .lock(b"l")
         .is_none_or(|lock| lock.waiting == 0)
@@ -300,6 +321,7 @@ async fn redis_clients_have_locks_and_fences() {
     other.send(b"KONTIKI.LOCK l other 60000 30000\r\n");
     while doors
         .handle()
+        .database()
         .view()
         .lock(b"l")
         .is_none_or(|lock| lock.waiting == 0)

@@ -27,7 +27,7 @@ pub(crate) async fn started(config: Config) -> Node {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_grows_into_three_by_joining() {
     let mut cluster = TestCluster::started(1).await;
-    within("readiness", cluster.handle(n(1)).wait_ready()).await;
+    within("readiness", cluster.handle(n(1)).monitor().wait_ready()).await;
     for number in 0..20 {
         write(&cluster.handle(n(1)), &format!("key-{number}"), "value").await;
     }
@@ -63,10 +63,10 @@ async fn a_member_is_added_promoted_and_removed_by_hand() {
     let handle = cluster.handle(leader);
     write(&handle, "key", "value").await;
     let address = free_address();
-    within("adding", handle.add_member(n(4), &address))
+    within("adding", handle.admin().add_member(n(4), &address))
         .await
         .unwrap();
-    let again = within("adding", handle.add_member(n(4), &address))
+    let again = within("adding", handle.admin().add_member(n(4), &address))
         .await
         .unwrap_err();
     assert!(matches!(&again, AdminError::Refused { .. }), "{again}");
@@ -95,9 +95,12 @@ async fn a_member_is_added_promoted_and_removed_by_hand() {
     cluster.assert_agreement().await;
     assert_eq!(contents(&cluster.handle(n(4))).len(), 1);
     let leader = cluster.leader().await;
-    within("removing", cluster.handle(leader).remove_member(n(4)))
-        .await
-        .unwrap();
+    within(
+        "removing",
+        cluster.handle(leader).admin().remove_member(n(4)),
+    )
+    .await
+    .unwrap();
     cluster.nodes.remove(&n(4));
     cluster
         .until("three members", |statuses| {
@@ -119,20 +122,28 @@ async fn only_the_leader_changes_members_and_others_say_who_it_is() {
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    let error = cluster.handle(follower).promote(n(3)).await.unwrap_err();
+    let error = cluster
+        .handle(follower)
+        .admin()
+        .promote(n(3))
+        .await
+        .unwrap_err();
     let text = error.to_string();
     let address = cluster.address(leader);
     assert_eq!(
         text,
         format!("this node is not the leader; {leader} at {address} is")
     );
-    let error = within("an error", cluster.handle(leader).promote(n(3)))
+    let error = within("an error", cluster.handle(leader).admin().promote(n(3)))
         .await
         .unwrap_err();
     assert_eq!(error.to_string(), "n3 is not a learner");
-    let error = within("an error", cluster.handle(leader).transfer(Some(n(9))))
-        .await
-        .unwrap_err();
+    let error = within(
+        "an error",
+        cluster.handle(leader).admin().transfer(Some(n(9))),
+    )
+    .await
+    .unwrap_err();
     assert_eq!(error.to_string(), "n9 is not another voter");
 }
 
@@ -140,9 +151,12 @@ async fn only_the_leader_changes_members_and_others_say_who_it_is() {
 async fn a_leader_can_remove_itself() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    within("removing", cluster.handle(leader).remove_member(leader))
-        .await
-        .unwrap();
+    within(
+        "removing",
+        cluster.handle(leader).admin().remove_member(leader),
+    )
+    .await
+    .unwrap();
     cluster
         .until("stepping down", |statuses| {
             statuses
@@ -153,7 +167,7 @@ async fn a_leader_can_remove_itself() {
     cluster.kill(leader);
     let next = cluster.leader().await;
     write(&cluster.handle(next), "key", "value").await;
-    assert_eq!(cluster.handle(next).status().members.len(), 2);
+    assert_eq!(cluster.handle(next).monitor().status().members.len(), 2);
 }
 
 /// Trap 21: a disk that was replaced under the old id has forgotten its votes and its writes.
@@ -176,7 +190,8 @@ async fn a_voter_that_lost_its_data_counts_again_only_after_it_was_removed() {
     cluster.start(lagging).await;
     cluster.start(wiped).await;
     let elected = cluster.handle(lagging);
-    let elected = tokio::time::timeout(Duration::from_secs(2), elected.wait_ready()).await;
+    let elected =
+        tokio::time::timeout(Duration::from_secs(2), elected.monitor().wait_ready()).await;
     assert!(elected.is_err(), "it leads with a node that forgot");
 
     cluster.start(leader).await;
@@ -195,7 +210,7 @@ async fn a_voter_that_lost_its_data_counts_again_only_after_it_was_removed() {
     let refused = cluster.try_start_with(config.clone()).await.unwrap_err();
     assert!(refused.to_string().contains("member remove"), "{refused}");
     let now = cluster.leader().await;
-    within("removing", cluster.handle(now).remove_member(wiped))
+    within("removing", cluster.handle(now).admin().remove_member(wiped))
         .await
         .unwrap();
     let node = cluster.try_start_with(config).await.unwrap();

@@ -38,7 +38,7 @@ async fn a_repeated_write_counts_once_across_leaders_and_restarts() {
     let send = async |cluster: &TestCluster, name: &[u8]| {
         let leader = cluster.leader().await;
         let handle = cluster.handle(leader);
-        let sent = within("a write", handle.execute(named_increment(name)));
+        let sent = within("a write", handle.database().execute(named_increment(name)));
         (leader, sent.await.unwrap())
     };
     let (leader, first) = send(&cluster, b"first").await;
@@ -187,12 +187,15 @@ async fn an_answer_ends_after_its_time() {
     let mut named = Batch::new();
     named.push_once(name, &one);
     assert_eq!(
-        handle.execute(named.clone()).await.unwrap(),
+        handle.database().execute(named.clone()).await.unwrap(),
         [Reply::Integer(1)]
     );
     // It is time that must pass here.
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(handle.execute(named).await.unwrap(), [Reply::Integer(2)]);
+    assert_eq!(
+        handle.database().execute(named).await.unwrap(),
+        [Reply::Integer(2)]
+    );
 }
 
 /// The frames of HTTP/2 in `bytes` from `at` on: where each begins, its kind and its flags.

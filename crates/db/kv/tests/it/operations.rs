@@ -27,7 +27,7 @@ fn client(cluster: &TestCluster) -> Client {
 async fn until_health(cluster: &TestCluster, counts: (usize, usize)) -> Health {
     let (handle, mut health) = (cluster.handle(n(1)), Health::default());
     let is_reported = |_: &[_]| {
-        health = handle.health();
+        health = handle.monitor().health();
         (
             health.groups_under_replicated(),
             health.groups_unavailable(),
@@ -119,7 +119,7 @@ async fn grpc_deletes_are_accepted_on_a_full_disk() {
         ..pb::TxnRequest::default()
     };
     done(client.txn(transaction).await);
-    assert_eq!(cluster.handle(n(1)).view().len(), 0);
+    assert_eq!(cluster.handle(n(1)).database().view().len(), 0);
     let refused = client.put("a", "value", Expiry::Never).await.committed();
     assert_eq!(&*refused.unwrap_err().reason, "DISK_FULL");
 }
@@ -150,7 +150,9 @@ async fn disk_space_returns_after_deletes_without_further_writes() {
     for key in &keys {
         let mut batch = Batch::new();
         batch.put(key.as_bytes(), &value);
-        within("a write", handle.execute(batch)).await.unwrap();
+        within("a write", handle.database().execute(batch))
+            .await
+            .unwrap();
     }
     let is_on_disk = |nodes: &[kv::node::NodeStatus]| nodes[0].disk.engine_bytes > 28 << 20;
     cluster.until("checkpoints", is_on_disk).await;
@@ -163,7 +165,13 @@ async fn disk_space_returns_after_deletes_without_further_writes() {
         |_: &[_]| directory_bytes(&tables) + directory_bytes(&directory.join("wal")) < 16 << 20;
     cluster.until("free space", is_freed).await;
     assert_eq!(
-        handle.view().get(b"key-0").unwrap().unwrap().value,
+        handle
+            .database()
+            .view()
+            .get(b"key-0")
+            .unwrap()
+            .unwrap()
+            .value,
         &value[..]
     );
 }

@@ -96,7 +96,9 @@ async fn a_node_sends_clients_where_their_keys_went() {
     }
     // A slot on its way is served wherever a client asks. This one never arrives: its new group has no node that runs.
     cluster.shut_down(n(3)).await;
-    let leaving = handle.change_shards(|it| it.join(group(4), vec![n(3)])?.assign(&slot, group(4)));
+    let leaving = handle
+        .admin()
+        .change_shards(|it| it.join(group(4), vec![n(3)])?.assign(&slot, group(4)));
     within("the change", leaving).await.unwrap();
     within("node 1 to serve it", async {
         while clients.set(1, key).await.is_err() {

@@ -33,7 +33,12 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     content[2_000] ^= 1;
     fs::write(&log, content).unwrap();
     // A write that is forwarded to a leader which has just died ends as unknown.
-    let is_led = |_: &_| handle.leader_of(group(2)).is_some_and(|it| it != n(2));
+    let is_led = |_: &_| {
+        handle
+            .monitor()
+            .leader_of(group(2))
+            .is_some_and(|it| it != n(2))
+    };
     cluster.until("a live leader of group 2", is_led).await;
     set(&handle, "key-0", "second").await;
 
@@ -41,7 +46,7 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     let lost = cluster.data_dir(n(2)).join("groups/2/LOST");
     within("the return of the node", async {
         loop {
-            let groups = handle.shards(None).await.map(|it| it.groups);
+            let groups = handle.admin().shards(None).await.map(|it| it.groups);
             let is_there = groups.is_ok_and(|groups| {
                 let group = &groups[&group(2)];
                 group.nodes.contains(&n(2)) && group.before.is_empty()
@@ -55,7 +60,7 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
     .await;
     // It has a vote again in all groups, and all data.
     within("the node's vote", async {
-        while !handle.status().members.iter().all(|it| it.voter) {
+        while !handle.monitor().status().members.iter().all(|it| it.voter) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     })
@@ -69,5 +74,5 @@ async fn a_node_with_a_damaged_log_comes_back_to_all_of_its_groups() {
         assert_eq!(found.as_deref(), Some("first"));
     }
     set(&handle, "key-0", "third").await;
-    assert_eq!(handle.shards(None).await.unwrap().groups.len(), 2);
+    assert_eq!(handle.admin().shards(None).await.unwrap().groups.len(), 2);
 }

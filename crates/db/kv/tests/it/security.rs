@@ -82,7 +82,7 @@ fn scan_all(client: &mut Client) -> Vec<String> {
 async fn listings_show_only_names_that_match_the_users_patterns() {
     let cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    within("readiness", handle.wait_ready()).await;
+    within("readiness", handle.monitor().wait_ready()).await;
     let server = open_resp(handle.clone());
     let mut client = Client::connect(server.local_addr());
     // More hidden keys in one slot than `RANDOMKEY` samples.
@@ -102,7 +102,7 @@ async fn listings_show_only_names_that_match_the_users_patterns() {
     assert_eq!(client.line("KEYS *"), "+QUEUED");
     assert_eq!(client.line("EXEC"), "*1 *1 $7 {a}mine");
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
-    assert!(handle.is_sharded());
+    assert!(handle.database().is_sharded());
     check(&mut client);
     within("the end of the listener", server.shutdown()).await;
 }
@@ -167,6 +167,7 @@ async fn a_node_without_quorum_serves_no_administrator() {
 async fn wait_for_waiters(handle: &Handle, count: usize) {
     within("the length of the lock's queue", async {
         while handle
+            .database()
             .look_at_lock(b"job")
             .await
             .unwrap()
@@ -190,7 +191,9 @@ async fn a_revoked_user_leaves_the_queue_of_a_lock() {
         ("ACL SETUSER ann resetkeys", Code::PermissionDenied),
     ] {
         expect_ok(&mut admin, &["ACL SETUSER ann on >a ~job +@all"]);
-        let held = handle.acquire_lock(b"job", b"first", HOUR, Duration::ZERO);
+        let held = handle
+            .database()
+            .acquire_lock(b"job", b"first", HOUR, Duration::ZERO);
         let token = held.await.unwrap().unwrap();
         let mut over_resp = doors.connect();
         expect_ok(&mut over_resp, &["AUTH ann a"]);
@@ -207,9 +210,18 @@ async fn a_revoked_user_leaves_the_queue_of_a_lock() {
         assert_eq!(refused.code, expected, "{refused}");
         let refused = spawn_blocking(move || show(&over_resp.receive())).await;
         assert!(refused.unwrap().starts_with("-NO"));
-        let released = handle.release_lock(b"job", Claimant::Token(token));
+        let released = handle
+            .database()
+            .release_lock(b"job", Claimant::Token(token));
         assert!(released.await.unwrap());
-        assert!(handle.look_at_lock(b"job").await.unwrap().is_none());
+        assert!(
+            handle
+                .database()
+                .look_at_lock(b"job")
+                .await
+                .unwrap()
+                .is_none()
+        );
     }
     doors.close().await;
 }
@@ -304,7 +316,7 @@ async fn ipv6_addresses_have_no_brackets_in_cluster_replies() {
         expected: Vec::new(),
         writes: vec![(b"doors/resp/2", Some(b"[::1]:6379"))],
     })));
-    handle.execute(batch).await.unwrap();
+    handle.database().execute(batch).await.unwrap();
     let mut client = Client::connect(server.local_addr());
     let reply = within("a redirection", async {
         loop {

@@ -259,7 +259,7 @@ async fn a_restore_into_several_groups_that_is_given_up_leaves_nothing() {
     // The groups come together again, and what one of them has is a backup like any other.
     change(&handle, |it| it.leave(group(2))).await;
     within("the end of the groups", async {
-        while handle.is_sharded() {
+        while handle.database().is_sharded() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })

@@ -15,12 +15,12 @@ use crate::shards::{change, get, group, place, run, set};
 pub(crate) async fn controlled_by(cluster: &TestCluster, node: NodeId, voters: &[NodeId]) {
     let handle = cluster.handle(node);
     let what = format!("group 0 on {voters:?}");
-    (cluster.until(&what, |_| handle.controller_nodes() == voters)).await;
+    (cluster.until(&what, |_| handle.monitor().controller_nodes() == voters)).await;
 }
 
 /// The names of the records about groups that the home group has.
 fn at_home(handle: &Handle) -> Vec<String> {
-    let system = handle.view().system().clone();
+    let system = handle.database().view().system().clone();
     let names = system.list(b"shards").map(|(name, _)| name.to_vec());
     names.map(|it| String::from_utf8(it).unwrap()).collect()
 }
@@ -30,8 +30,10 @@ async fn group_0_begins_with_the_first_change_and_is_led_where_the_cluster_is() 
     let cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
     let (handle, all) = (cluster.handle(leader), [1, 2, 3].map(n));
-    assert_eq!(handle.shards(None).await.unwrap().number, 1);
-    let refused = handle.change_shards(|it| it.join(CONTROLLER, all.to_vec()));
+    assert_eq!(handle.admin().shards(None).await.unwrap().number, 1);
+    let refused = handle
+        .admin()
+        .change_shards(|it| it.join(CONTROLLER, all.to_vec()));
     let refused = refused.await.unwrap_err().to_string();
     assert!(refused.contains("0 is the controller"), "{refused}");
     assert!(!cluster.data_dir(leader).join("groups").exists());
@@ -45,13 +47,16 @@ async fn group_0_begins_with_the_first_change_and_is_led_where_the_cluster_is() 
     for node in all {
         controlled_by(&cluster, node, &all).await;
         let handle = cluster.handle(node);
-        assert_eq!(handle.shards(None).await.unwrap().number, 3);
-        assert_eq!(handle.shards(Some(1)).await.unwrap().groups.len(), 1);
+        assert_eq!(handle.admin().shards(None).await.unwrap().number, 3);
+        assert_eq!(
+            handle.admin().shards(Some(1)).await.unwrap().groups.len(),
+            1
+        );
         assert_eq!(at_home(&handle), ["shards/controller"]);
     }
     let leader = cluster.leader().await;
-    let next = cluster.handle(leader).transfer(None).await.unwrap();
-    let is_there = |_: &_| handle.leader_of(CONTROLLER) == Some(next);
+    let next = cluster.handle(leader).admin().transfer(None).await.unwrap();
+    let is_there = |_: &_| handle.monitor().leader_of(CONTROLLER) == Some(next);
     cluster.until("one leader of both", is_there).await;
 }
 
@@ -73,17 +78,17 @@ async fn group_0_outlives_the_nodes_that_it_began_with() {
     controlled_by(&cluster, n(2), &[n(1), n(2)]).await;
     place(&second, group(2), &[n(2)]).await;
 
-    let sent_on = within("a refusal", first.remove_member(n(1))).await;
+    let sent_on = within("a refusal", first.admin().remove_member(n(1))).await;
     let is_right =
         matches!(sent_on, Err(AdminError::NotLeader { leader, .. }) if leader == Some(n(2)));
     assert!(is_right, "{sent_on:?}");
     // A new leader refuses membership changes until it has committed an entry of its term.
-    let removal = async || match second.remove_member(n(1)).await {
+    let removal = async || match second.admin().remove_member(n(1)).await {
         Err(AdminError::Refused { .. }) => false,
         result => result.map(|_| true).unwrap(),
     };
     testkit::clock::eventually(testkit::DEADLINE, "the removal", removal).await;
-    assert_eq!(second.controller_nodes(), [n(2)]);
+    assert_eq!(second.monitor().controller_nodes(), [n(2)]);
     cluster.kill(n(1));
 
     change(&second, |it| it.leave(group(1))).await;
@@ -107,6 +112,6 @@ async fn a_node_that_is_behind_deletes_the_keys_of_all_groups() {
     let late = cluster.handle(n(3));
     assert_eq!(run(&late, &Command::Clear).await, Reply::Ok);
     assert_eq!(run(&handle, &Command::Count).await, Reply::Integer(0));
-    let known = tokio::time::timeout(Duration::from_secs(10), late.shards(None));
+    let known = tokio::time::timeout(Duration::from_secs(10), late.admin().shards(None));
     assert_eq!(known.await.unwrap().unwrap().number, 2);
 }

@@ -82,7 +82,7 @@ async fn keys_that_a_dead_node_held_can_be_read_though_nobody_writes() {
     }
     cluster
         .until("the keys are free", |_| {
-            handle.view().parts_older_than(0).is_empty()
+            handle.database().view().parts_older_than(0).is_empty()
         })
         .await;
     assert_eq!(get(&handle, key).await.as_deref(), Some("8"));
@@ -105,8 +105,8 @@ async fn keys_that_wait_for_a_dead_group_hold_up_neither_other_keys_nor_slots() 
         let part = Command::Part(Box::new(Part { id, step }));
         assert_eq!(run(&handle, &part).await, Reply::Integer(1));
     }
-    handle.read_barrier().await.unwrap();
-    let held = || handle.view().parts_older_than(0);
+    handle.database().read_barrier().await.unwrap();
+    let held = || handle.database().view().parts_older_than(0);
     let is_free = |_: &[_]| held().iter().all(|part| part.decider == far);
     cluster.until("the other key is free", is_free).await;
     let first = [0].into_iter().collect();

@@ -27,8 +27,11 @@ async fn ask(connection: &mut MultiplexedConnection, words: &str) -> String {
 async fn told(handle: &Handle, is_it: impl Fn(&kv::shards::Departure) -> bool) {
     within("what is told of the move", async {
         loop {
-            if let Ok(configuration) = handle.shards(None).await
-                && let Some(departure) = handle.departures(&configuration).get(&GroupId::new(1))
+            if let Ok(configuration) = handle.admin().shards(None).await
+                && let Some(departure) = handle
+                    .monitor()
+                    .departures(&configuration)
+                    .get(&GroupId::new(1))
                 && is_it(departure)
             {
                 return;
@@ -59,7 +62,9 @@ async fn every_node_tells_how_far_slots_are_and_what_went() {
     cluster.leader().await;
     let begun = within(
         "a change",
-        handle.change_shards(|it| it.assign(&slots, group(2))),
+        handle
+            .admin()
+            .change_shards(|it| it.assign(&slots, group(2))),
     )
     .await;
     let number = begun.unwrap().number;

@@ -46,7 +46,7 @@ async fn readable(handle: &Handle, keys: &[String], span: Duration) -> usize {
             let mut batch = Batch::new();
             let key = key.as_bytes();
             batch.push(&Command::Get { key });
-            let read = timeout(span, handle.execute(batch)).await;
+            let read = timeout(span, handle.database().execute(batch)).await;
             matches!(read, Ok(Ok(replies)) if replies == [Reply::Value(Some(key.to_vec().into()))])
         });
     }
@@ -57,7 +57,7 @@ async fn readable(handle: &Handle, keys: &[String], span: Duration) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn test_init_query_5a() {
     let cluster = TestCluster::started(1).await;
-    let first = cluster.handle(n(1)).shards(None).await.unwrap();
+    let first = cluster.handle(n(1)).admin().shards(None).await.unwrap();
     assert_eq!(first.number, 1);
     assert_eq!(first.held_by(group(1)).len(), 16_384);
 }
@@ -68,7 +68,7 @@ async fn test_static_shards_5a() {
     let mut cluster = two_groups_apart().await;
     let handle = cluster.handle(n(1));
     let keys = fill(&handle, 40).await;
-    let configuration = handle.shards(None).await.unwrap();
+    let configuration = handle.admin().shards(None).await.unwrap();
     let (alive, dead): (Vec<_>, Vec<_>) = keys
         .into_iter()
         .partition(|key| configuration.holder(hash_slot(key.as_bytes())) == group(2));
@@ -126,7 +126,9 @@ async fn a_node_that_just_started_finds_keys_that_moved() {
             let key = key.as_bytes();
             all.push(&Command::Get { key });
         }
-        let found = within("reads", handle.execute(all)).await.unwrap();
+        let found = within("reads", handle.database().execute(all))
+            .await
+            .unwrap();
         let value = |key: &String| Reply::Value(Some(key.clone().into_bytes().into()));
         assert_eq!(found, keys.iter().map(value).collect::<Vec<_>>());
         set(&handle, &keys[0], &keys[0]).await;
@@ -141,7 +143,7 @@ async fn test_delete_basic_5a() {
     for number in 0..60 {
         set(&handle, &format!("key-{number}"), &"v".repeat(10_000)).await;
     }
-    let size = || handle.status().data.memory_bytes;
+    let size = || handle.monitor().status().data.memory_bytes;
     let before = size();
     change(&handle, |it| it.join(group(2), vec![n(1)])).await;
     within("the end of what moved", async {
@@ -159,12 +161,14 @@ async fn test_many_join_leave_reliable_5a() {
     let handle = cluster.handle(n(1));
     let keys = fill(&handle, 60).await;
     for id in 2..=8 {
-        let joined = handle.change_shards(|it| it.join(group(id), vec![n(1)]));
+        let joined = handle
+            .admin()
+            .change_shards(|it| it.join(group(id), vec![n(1)]));
         within("a group", joined).await.unwrap();
         sleep(Duration::from_millis(200)).await;
     }
     for id in 2..=8 {
-        let left = handle.change_shards(|it| it.leave(group(id)));
+        let left = handle.admin().change_shards(|it| it.leave(group(id)));
         within("its end", left).await.unwrap();
         sleep(Duration::from_millis(200)).await;
     }
@@ -219,7 +223,7 @@ async fn test_join_leave_5b() {
     let handle = cluster.handle(n(1));
     let keys = fill(&handle, 60).await;
     cluster.kill(n(3));
-    let left = handle.change_shards(|it| it.leave(group(3)));
+    let left = handle.admin().change_shards(|it| it.leave(group(3)));
     within("the change", left).await.unwrap();
     let waited = timeout(Duration::from_secs(1), settled(&handle)).await;
     assert!(waited.is_err(), "its slots are where nobody reads them");
@@ -240,9 +244,11 @@ async fn test_concurrent_reliable_5c() {
         administrators.spawn(async move {
             let (began, mut numbers) = (Instant::now(), Vec::new());
             while began.elapsed() < Duration::from_secs(2) {
-                let join = handle.change_shards(|it| it.join(group(id), vec![n(1)]));
+                let join = handle
+                    .admin()
+                    .change_shards(|it| it.join(group(id), vec![n(1)]));
                 numbers.push(within("a join", join).await.unwrap().number);
-                let leave = handle.change_shards(|it| it.leave(group(id)));
+                let leave = handle.admin().change_shards(|it| it.leave(group(id)));
                 numbers.push(within("a leave", leave).await.unwrap().number);
             }
             numbers
@@ -348,6 +354,7 @@ async fn a_group_changes_its_nodes_while_it_serves() {
     assert_eq!(readable(&handle, &keys, DEADLINE).await, 60);
     assert_eq!(get(&handle, "counted").await, Some(written.to_string()));
     let refused = handle
+        .admin()
         .change_shards(|it| it.place(group(2), vec![n(4)]))
         .await;
     assert_eq!(
@@ -376,23 +383,23 @@ async fn a_node_cut_off_from_the_controllers_leader_only_disturbs_nobody_else() 
     for id in [2, 3, 4] {
         change(&handle, |it| it.join(group(id), [1, 2, 3].map(n).to_vec())).await;
     }
-    let planned = handle.shards(None).await.unwrap().leaders();
+    let planned = handle.admin().shards(None).await.unwrap().leaders();
     let mut others = planned.iter().filter(|(id, _)| **id != group(1));
     let (&led, &cut) = others.find(|(_, node)| **node != leader).unwrap();
     let led_by = async |is_meant: &dyn Fn(NodeId) -> bool| {
-        while !handle.leader_of(led).is_some_and(is_meant) {
+        while !handle.monitor().leader_of(led).is_some_and(is_meant) {
             sleep(Duration::from_millis(10)).await;
         }
     };
     within("the planned leader", led_by(&|node| node == cut)).await;
-    let term = handle.status().term;
+    let term = handle.monitor().status().term;
 
     switch.cut(Some([leader, cut]));
     within("another leader", led_by(&|node| node != cut)).await;
     let keys = fill(&handle, 40).await;
     change(&handle, |it| it.assign(&it.held_by(led), group(1))).await;
     assert_eq!(readable(&handle, &keys, DEADLINE).await, 40);
-    assert_eq!(handle.status().term, term);
+    assert_eq!(handle.monitor().status().term, term);
 
     switch.cut(None);
     within("its group again", led_by(&|node| node == cut)).await;

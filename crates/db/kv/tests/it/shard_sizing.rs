@@ -29,7 +29,7 @@ async fn until(
     within(what, async {
         loop {
             // A leader may just be changing.
-            if let Ok(configuration) = handle.shards(None).await
+            if let Ok(configuration) = handle.admin().shards(None).await
                 && configuration.is_at_rest()
                 && is_so(&configuration)
             {
@@ -58,7 +58,7 @@ async fn ask_on(handle: Handle, stop: Arc<AtomicBool>) {
     }
     while !stop.load(Ordering::Relaxed) {
         // Whoever asks while a node dies may have to ask again.
-        drop(handle.execute(batch.clone()).await);
+        drop(handle.database().execute(batch.clone()).await);
     }
 }
 
@@ -75,7 +75,9 @@ async fn groups_come_with_the_load_and_go_with_it() {
         set(&handle, &key(number), &number.to_string()).await;
     }
     let sizing = Sizing::new(1, 3, Some(Sizing::REQUESTS_MIN), None).unwrap();
-    let sized = handle.change_shards(|it| Ok(it.size_by_load(sizing)));
+    let sized = handle
+        .admin()
+        .change_shards(|it| Ok(it.size_by_load(sizing)));
     let first = within("the change", sized).await.unwrap();
     assert_eq!((first.groups.len(), first.sizing), (1, Some(sizing)));
     let stop = Arc::<AtomicBool>::default();

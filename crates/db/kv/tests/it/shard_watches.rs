@@ -43,7 +43,7 @@ fn count(handle: Handle, client: usize, stop: Arc<AtomicBool>) -> JoinSet<BTreeM
             let mut batch = Batch::new();
             batch.push(&once);
             let reply = loop {
-                match within("a write", handle.execute(batch.clone())).await {
+                match within("a write", handle.database().execute(batch.clone())).await {
                     Ok(replies) if replies == [Reply::Error(ReplyError::Undecided)] => {}
                     Ok(mut replies) => break replies.pop().unwrap(),
                     Err(error) => assert_eq!(error, ExecuteError::Unknown),

@@ -24,7 +24,7 @@ pub(crate) const fn group(id: u64) -> GroupId {
 pub(crate) async fn run(handle: &Handle, command: &Command<'_>) -> Reply {
     let mut batch = Batch::new();
     batch.push(command);
-    let replies = within("a command", handle.execute(batch)).await;
+    let replies = within("a command", handle.database().execute(batch)).await;
     replies.unwrap().pop().unwrap()
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn get(handle: &Handle, key: &str) -> Option<String> {
 }
 
 pub(crate) async fn set(handle: &Handle, key: &str, value: &str) {
-    let replies = within("a write", handle.execute(put(key, value))).await;
+    let replies = within("a write", handle.database().execute(put(key, value))).await;
     assert_eq!(replies.unwrap(), [Reply::Ok]);
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn change(
     handle: &Handle,
     change: impl Fn(&Configuration) -> Result<Configuration, kv::shards::ChangeError>,
 ) -> Configuration {
-    within("a change of groups", handle.change_shards(change))
+    within("a change of groups", handle.admin().change_shards(change))
         .await
         .unwrap();
     settled(handle).await
@@ -54,11 +54,18 @@ pub(crate) async fn change(
 
 /// Gives a group to other nodes, and waits until they have it.
 pub(crate) async fn place(handle: &Handle, group: GroupId, nodes: &[NodeId]) {
-    let placed = handle.change_shards(|it| it.place(group, nodes.to_vec()));
+    let placed = handle
+        .admin()
+        .change_shards(|it| it.place(group, nodes.to_vec()));
     within("the change", placed).await.unwrap();
     within("the group's way", async {
         let is_there = |it: &Configuration| it.groups[&group].before.is_empty();
-        while !handle.shards(None).await.is_ok_and(|it| is_there(&it)) {
+        while !handle
+            .admin()
+            .shards(None)
+            .await
+            .is_ok_and(|it| is_there(&it))
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -69,7 +76,7 @@ pub(crate) async fn settled(handle: &Handle) -> Configuration {
     within("the move of slots", async {
         loop {
             // A leader may just be changing.
-            if let Ok(configuration) = handle.shards(None).await
+            if let Ok(configuration) = handle.admin().shards(None).await
                 && configuration.is_settled()
             {
                 return configuration;
@@ -97,7 +104,7 @@ async fn keys_go_where_their_slots_go_and_survive_a_restart() {
     let two = change(&handle, |it| it.join(group(2), nodes())).await;
     assert_eq!((two.number, two.held_by(group(2)).len()), (2, 8_192));
     within("the end of what the other group took", async {
-        while handle.view().len() >= 200 {
+        while handle.database().view().len() >= 200 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
@@ -114,8 +121,8 @@ async fn keys_go_where_their_slots_go_and_survive_a_restart() {
     let one = change(&handle, |it| it.leave(group(2))).await;
     assert_eq!(one.held_by(group(1)).len(), 16_384);
     assert_eq!(count(&handle).await, Reply::Integer(300));
-    assert_eq!(handle.view().len(), 300);
-    assert_eq!(handle.shards(Some(2)).await.unwrap().number, 2);
+    assert_eq!(handle.database().view().len(), 300);
+    assert_eq!(handle.admin().shards(Some(2)).await.unwrap().number, 2);
 }
 
 /// `TestManyConcurrentClerkReliable5A`, and `TestProgressJoin5A`: clients that know nothing of groups don't notice that
@@ -299,8 +306,15 @@ async fn a_key_lives_no_longer_for_having_moved() {
         it.assign(&[slot].into_iter().collect(), group(1))
     })
     .await;
-    let expires_ms = handle.view().get(b"key").unwrap().unwrap().meta.expires_ms;
-    let left = expires_ms - handle.now_ms();
+    let expires_ms = handle
+        .database()
+        .view()
+        .get(b"key")
+        .unwrap()
+        .unwrap()
+        .meta
+        .expires_ms;
+    let left = expires_ms - handle.database().now_ms();
     assert!((50_000..59_500).contains(&left), "{left} ms are left");
 }
 

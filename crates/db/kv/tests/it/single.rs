@@ -14,7 +14,7 @@ use crate::cluster::{TestCluster, contents, n, put, read, within, write};
 async fn a_single_node_serves_by_itself_and_keeps_everything_over_a_crash() {
     let mut cluster = TestCluster::started(1).await;
     let handle = cluster.handle(n(1));
-    within("readiness", handle.wait_ready()).await;
+    within("readiness", handle.monitor().wait_ready()).await;
     for number in 0..100 {
         write(
             &handle,
@@ -24,7 +24,10 @@ async fn a_single_node_serves_by_itself_and_keeps_everything_over_a_crash() {
         .await;
     }
     assert_eq!(read(&handle, "key-7").await.as_deref(), Some("value-7"));
-    let guard = handle.try_read().expect("a leader alone has a lease");
+    let guard = handle
+        .database()
+        .try_read()
+        .expect("a leader alone has a lease");
     assert!(guard.view().exists(b"key-99").unwrap());
     assert!(guard.confirm());
     let before = contents(&handle);
@@ -33,7 +36,7 @@ async fn a_single_node_serves_by_itself_and_keeps_everything_over_a_crash() {
         cluster.kill(n(1));
         cluster.start(n(1)).await;
         let handle = cluster.handle(n(1));
-        within("readiness", handle.wait_ready()).await;
+        within("readiness", handle.monitor().wait_ready()).await;
         assert_eq!(read(&handle, "key-42").await.as_deref(), Some("value-42"));
         assert_eq!(contents(&handle), before);
     }
@@ -46,16 +49,16 @@ async fn an_orderly_shutdown_leaves_nothing_to_replay() {
     for number in 0..10 {
         write(&handle, &format!("key-{number}"), "value").await;
     }
-    let applied = handle.status().applied;
-    within("the shutdown", handle.shutdown()).await;
+    let applied = handle.monitor().status().applied;
+    within("the shutdown", handle.admin().shutdown()).await;
     assert_eq!(
-        handle.execute(put("late", "x")).await,
+        handle.database().execute(put("late", "x")).await,
         Err(ExecuteError::ShuttingDown)
     );
     drop(handle);
     cluster.kill(n(1));
     cluster.start(n(1)).await;
-    assert!(cluster.handle(n(1)).status().applied >= applied);
+    assert!(cluster.handle(n(1)).monitor().status().applied >= applied);
 }
 
 #[tokio::test]
@@ -66,7 +69,9 @@ async fn commands_of_one_batch_run_in_order_and_answer_one_by_one() {
     batch.put(b"n", b"41");
     batch.push(&Command::Increment { key: b"n", by: 1 });
     batch.push(&Command::Get { key: b"n" });
-    let replies = within("a batch", handle.execute(batch)).await.unwrap();
+    let replies = within("a batch", handle.database().execute(batch))
+        .await
+        .unwrap();
     let value = Some(bytes::Bytes::from_static(b"42"));
     assert_eq!(
         replies,
@@ -82,7 +87,12 @@ async fn a_batch_over_the_limit_is_refused() {
     for key in [b"a", b"b", b"c"] {
         batch.put(key, &value);
     }
-    let refused = cluster.handle(n(1)).execute(batch).await.unwrap_err();
+    let refused = cluster
+        .handle(n(1))
+        .database()
+        .execute(batch)
+        .await
+        .unwrap_err();
     assert!(
         matches!(
             refused,
@@ -105,8 +115,10 @@ async fn keys_expire_without_anybody_asking() {
         expiry,
         ..Put::new(b"short", b"lived")
     }));
-    within("a write", handle.execute(batch)).await.unwrap();
-    assert_eq!(handle.status().data.keys, 1);
+    within("a write", handle.database().execute(batch))
+        .await
+        .unwrap();
+    assert_eq!(handle.monitor().status().data.keys, 1);
     cluster
         .until("the expiry", |statuses| statuses[0].data.keys == 0)
         .await;
@@ -136,7 +148,7 @@ async fn the_log_is_cut_behind_a_persisted_state() {
     cluster.kill(n(1));
     cluster.start(n(1)).await;
     let handle = cluster.handle(n(1));
-    within("readiness", handle.wait_ready()).await;
+    within("readiness", handle.monitor().wait_ready()).await;
     assert_eq!(contents(&handle), before);
 }
 
@@ -244,7 +256,7 @@ async fn a_missing_part_of_the_directory_is_noticed() {
 async fn the_status_tells_role_and_members() {
     let cluster = TestCluster::started(1).await;
     cluster.leader().await;
-    let status = cluster.handle(n(1)).status();
+    let status = cluster.handle(n(1)).monitor().status();
     assert_eq!(status.role, Role::Leader);
     assert_eq!(status.members.len(), 1);
     assert!(status.members[0].voter);

@@ -36,7 +36,7 @@ fn isolate(cluster: &mut TestCluster, left: NodeId) {
 }
 
 fn holds_key(handle: &Handle, bound: Duration) -> Option<bool> {
-    let found = handle.read_within(bound, |view| {
+    let found = handle.database().read_within(bound, |view| {
         Ok::<_, Infallible>(view.exists(b"key").unwrap())
     });
     found.unwrap()
@@ -47,7 +47,7 @@ async fn a_follower_answers_while_it_can_prove_how_old_its_data_is() {
     let (mut cluster, follower) = with_follower().await;
     let handle = cluster.handle(follower);
     let bound = Duration::from_secs(2);
-    within("a proof", handle.wait_for_proof(bound))
+    within("a proof", handle.database().wait_for_proof(bound))
         .await
         .unwrap();
     assert_eq!(holds_key(&handle, bound), Some(true));
@@ -60,7 +60,7 @@ async fn a_follower_answers_while_it_can_prove_how_old_its_data_is() {
             holds_key(&handle, bound).is_none()
         })
         .await;
-    let refused = within("a refusal", handle.wait_for_proof(bound)).await;
+    let refused = within("a refusal", handle.database().wait_for_proof(bound)).await;
     assert_eq!(refused, Err(ReadError::TooOld { bound }));
     assert_eq!(holds_key(&handle, 10 * bound), Some(true), "others bear it");
 }

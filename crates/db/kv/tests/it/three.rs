@@ -27,7 +27,7 @@ async fn three_nodes_elect_a_leader_and_agree() {
             Some("value")
         );
     }
-    let status = cluster.handle(leader).status();
+    let status = cluster.handle(leader).monitor().status();
     assert_eq!(
         status.members.iter().filter(|member| member.voter).count(),
         3
@@ -53,7 +53,7 @@ async fn a_follower_forwards_writes_and_serves_linearizable_reads() {
         }
     }
     assert!(
-        cluster.handle(followers[0]).try_read().is_none(),
+        cluster.handle(followers[0]).database().try_read().is_none(),
         "a follower has no lease"
     );
 }
@@ -81,16 +81,18 @@ async fn without_a_quorum_nothing_is_acknowledged_and_nothing_is_read() {
         cluster.kill(id);
     }
     let handle = cluster.handle(leader);
-    let outcome = within("an error", handle.execute(put("key", "lost?"))).await;
+    let outcome = within("an error", handle.database().execute(put("key", "lost?"))).await;
     assert_eq!(outcome, Err(ExecuteError::Unknown));
     cluster
         .until("the step down", |it| {
             it[0].role != Role::Leader && !it[0].has_lease
         })
         .await;
-    assert!(handle.try_read().is_none());
-    within("an error", handle.read_barrier()).await.unwrap_err();
-    let outcome = within("an error", handle.execute(put("key", "no"))).await;
+    assert!(handle.database().try_read().is_none());
+    within("an error", handle.database().read_barrier())
+        .await
+        .unwrap_err();
+    let outcome = within("an error", handle.database().execute(put("key", "no"))).await;
     assert!(
         matches!(outcome, Err(ExecuteError::NoLeader { .. })),
         "{outcome:?}"
@@ -104,7 +106,7 @@ async fn write_until(handle: Handle, stop: Arc<AtomicBool>, writer: usize) -> Ve
     while !stop.load(Ordering::Relaxed) {
         let key = format!("w{writer}-{number}");
         number += 1;
-        match handle.execute(put(&key, "value")).await {
+        match handle.database().execute(put(&key, "value")).await {
             Ok(_) => acknowledged.push(key),
             // The write may be there or not; nobody was told that it is.
             Err(ExecuteError::Unknown | ExecuteError::NoLeader { .. }) => {}
@@ -131,7 +133,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed_again_and_again()
                 tokio::spawn(write_until(handle, Arc::clone(&stop), round * 10 + writer))
             })
             .collect();
-        let reached = cluster.handle(leader).status().applied.get() + 20;
+        let reached = cluster.handle(leader).monitor().status().applied.get() + 20;
         cluster
             .until("some writes", |it| {
                 it.iter().all(|status| status.applied.get() >= reached)
@@ -140,7 +142,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed_again_and_again()
         cluster.kill(leader);
         let next = cluster.leader().await;
         assert_ne!(next, leader);
-        let reached = cluster.handle(next).status().applied.get() + 20;
+        let reached = cluster.handle(next).monitor().status().applied.get() + 20;
         cluster
             .until("some writes", |it| {
                 it.iter().all(|status| status.applied.get() >= reached)
@@ -157,7 +159,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed_again_and_again()
     assert!(acknowledged.len() > 100, "{} writes", acknowledged.len());
     for id in cluster.nodes.keys() {
         let handle = cluster.handle(*id);
-        let view = handle.view();
+        let view = handle.database().view();
         for key in &acknowledged {
             assert!(view.exists(key.as_bytes()).unwrap(), "{id} lost {key}");
         }
@@ -198,7 +200,11 @@ async fn leadership_is_handed_over_without_losing_a_write() {
             .copied()
             .find(|id| *id != leader)
             .unwrap();
-        let answer = within("the hand-over", cluster.handle(leader).transfer(Some(to))).await;
+        let answer = within(
+            "the hand-over",
+            cluster.handle(leader).admin().transfer(Some(to)),
+        )
+        .await;
         assert_eq!(answer.unwrap(), to);
         leader = cluster.leader().await;
         assert_eq!(leader, to);
@@ -207,7 +213,7 @@ async fn leadership_is_handed_over_without_losing_a_write() {
     let acknowledged = within("the writer", writer).await.unwrap();
     cluster.assert_agreement().await;
     let handle = cluster.handle(leader);
-    let view = handle.view();
+    let view = handle.database().view();
     for key in &acknowledged {
         assert!(view.exists(key.as_bytes()).unwrap(), "{key} is lost");
     }
@@ -217,11 +223,11 @@ async fn leadership_is_handed_over_without_losing_a_write() {
 async fn a_leader_that_shuts_down_hands_over_first() {
     let mut cluster = TestCluster::started(3).await;
     let leader = cluster.leader().await;
-    let term = cluster.handle(leader).status().term;
+    let term = cluster.handle(leader).monitor().status().term;
     write(&cluster.handle(leader), "key", "value").await;
     cluster.shut_down(leader).await;
     let next = cluster.leader().await;
-    let status = cluster.handle(next).status();
+    let status = cluster.handle(next).monitor().status();
     // A hand-over costs one term; an election that nobody prepared may cost more.
     assert_eq!(status.term, term.next());
     assert_eq!(
@@ -254,20 +260,20 @@ async fn a_follower_far_behind_gets_a_snapshot() {
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    let stands = cluster.handle(behind).status().last_index;
+    let stands = cluster.handle(behind).monitor().status().last_index;
     cluster.kill(behind);
     let value = "v".repeat(32 << 10);
     let handle = cluster.handle(leader);
     let mut number = 0;
     // Until the log no longer reaches back to where the follower stands.
-    while handle.status().first_index <= stands.next() {
+    while handle.monitor().status().first_index <= stands.next() {
         write(&handle, &format!("key-{}", number % 20), &value).await;
         number += 1;
         assert!(number < 2_000, "the log is never cut");
     }
     cluster.start(behind).await;
     cluster.assert_agreement().await;
-    let first = cluster.handle(behind).status().first_index;
+    let first = cluster.handle(behind).monitor().status().first_index;
     assert!(first > stands.next(), "{first}: it did not get a snapshot");
     // And what it got is there after a restart.
     cluster.kill(behind);
@@ -298,19 +304,19 @@ async fn a_node_of_another_cluster_is_refused() {
     };
     name.push_str("-other");
     let node = cluster.try_start_with(config).await.unwrap();
-    let before = cluster.handle(leader).status().term;
+    let before = cluster.handle(leader).monitor().status().term;
     write(&cluster.handle(leader), "key", "value").await;
-    let status = node.handle().status();
+    let status = node.handle().monitor().status();
     assert_ne!(
         status.cluster_id,
-        cluster.handle(leader).status().cluster_id
+        cluster.handle(leader).monitor().status().cluster_id
     );
     assert_eq!(
         status.last_index.get(),
         0,
         "it took entries of a cluster that is not its own"
     );
-    assert_eq!(cluster.handle(leader).status().term, before);
+    assert_eq!(cluster.handle(leader).monitor().status().term, before);
     drop(node);
     cluster.start(stranger).await;
     cluster.assert_agreement().await;
@@ -339,7 +345,7 @@ async fn old_entries_are_read_back_from_disk_for_a_follower_that_was_away() {
     }
     cluster.start(away).await;
     cluster.assert_agreement().await;
-    let first = cluster.handle(away).status().first_index;
+    let first = cluster.handle(away).monitor().status().first_index;
     assert_eq!(first.get(), 1, "the log was enough");
     for (key, value) in expected {
         assert_eq!(read(&cluster.handle(away), &key).await, Some(value));
@@ -384,7 +390,12 @@ async fn submit_in_vain(cluster: &mut TestCluster) -> (NodeId, Submitted) {
     let mut submitted = JoinSet::new();
     for number in 0..100 {
         let handle = cluster.handle(leader);
-        submitted.spawn(async move { handle.execute(put(&number.to_string(), "value")).await });
+        submitted.spawn(async move {
+            handle
+                .database()
+                .execute(put(&number.to_string(), "value"))
+                .await
+        });
     }
     (leader, submitted)
 }

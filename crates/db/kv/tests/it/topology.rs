@@ -166,7 +166,7 @@ async fn contend(handle: Handle, mut steps: watch::Receiver<usize>) -> usize {
             then: vec![Command::Persist { key: b"absent" }],
             otherwise: Vec::new(),
         })));
-        count += usize::from(handle.execute(batch).await.is_ok());
+        count += usize::from(handle.database().execute(batch).await.is_ok());
     }
     count
 }

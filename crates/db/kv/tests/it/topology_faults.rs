@@ -42,7 +42,7 @@ async fn uncontended_cross_shard_reads_write_no_log_entries() {
     let server = listen(handle.clone(), Options::default());
     let mut client = Client::connect(server.local_addr());
     talk(&mut client, &format!("MSET {a} 1 {b} 2 {c} 3 -> +OK"));
-    let before = handle.view().applied().get();
+    let before = handle.database().view().applied().get();
     for _ in 0..ROUNDS {
         let script = format!(
             "MGET {a} {b} {c} none -> *4 $1 1 $1 2 $1 3 $-1
@@ -55,7 +55,7 @@ async fn uncontended_cross_shard_reads_write_no_log_entries() {
         talk(&mut client, &script.replace("$-1", "_"));
     }
     // Elections and the node's own records add a few entries; each logged read would add two.
-    let entries = handle.view().applied().get() - before;
+    let entries = handle.database().view().applied().get() - before;
     assert!(entries < ROUNDS, "{entries} entries");
 }
 
@@ -212,7 +212,11 @@ async fn strict_order_holds_across_groups() {
             written
                 .iter()
                 .for_each(|key| batch.put(key.as_bytes(), value.as_bytes()));
-            let replies = within("a write", writer.execute_ordered(batch, Order::Strict)).await;
+            let replies = within(
+                "a write",
+                writer.database().execute_ordered(batch, Order::Strict),
+            )
+            .await;
             assert_eq!(replies.unwrap(), [Reply::Ok, Reply::Ok, Reply::Ok]);
         }
     });
@@ -257,7 +261,9 @@ async fn a_scan_of_every_node_misses_no_key_when_slots_move_behind_its_cursors()
     let handle = cluster.handle(n(1));
     let mut batch = Batch::new();
     (0..KEYS).for_each(|nth| batch.put(format!("k{nth}").as_bytes(), b"v"));
-    within("the writes", handle.execute(batch)).await.unwrap();
+    within("the writes", handle.database().execute(batch))
+        .await
+        .unwrap();
     let options = Options {
         shows_leaders: true,
         ..Options::default()

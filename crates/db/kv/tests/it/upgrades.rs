@@ -38,7 +38,9 @@ async fn restart(cluster: &mut TestCluster, id: NodeId) {
 
 fn enabled(cluster: &TestCluster) -> Vec<bool> {
     let nodes = cluster.nodes.values();
-    nodes.map(|node| node.handle().supports(NEW)).collect()
+    nodes
+        .map(|node| node.handle().database().supports(NEW))
+        .collect()
 }
 
 async fn until_enabled(cluster: &TestCluster) {
@@ -99,7 +101,7 @@ async fn an_upgrade_is_reversible_while_an_old_member_is_down() {
     restart(&mut cluster, n(2)).await;
     assert_eq!(enabled(&cluster), [false; 2]);
     let leader = cluster.handle(cluster.leader().await);
-    within("the removal", leader.remove_member(n(3)))
+    within("the removal", leader.admin().remove_member(n(3)))
         .await
         .unwrap();
     until_enabled(&cluster).await;
@@ -118,9 +120,9 @@ async fn a_new_cluster_has_the_newest_level_at_once_and_refuses_old_nodes() {
     let refused = within("the refusal", Node::start(config.validate().unwrap())).await;
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("n4 is too old for this cluster"), "{error}");
-    assert_eq!(cluster.handle(n(1)).status().members.len(), 3);
+    assert_eq!(cluster.handle(n(1)).monitor().status().members.len(), 3);
     let joined = started(joining(&cluster, n(4), n(1))).await;
-    assert!(joined.handle().supports(NEW));
+    assert!(joined.handle().database().supports(NEW));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,6 +151,6 @@ async fn a_node_alone_is_upgraded_when_it_starts() {
             ..cluster.config(n(1))
         };
         let node = cluster.try_start_with(config).await.unwrap();
-        assert!(node.handle().supports(NEW));
+        assert!(node.handle().database().supports(NEW));
     }
 }

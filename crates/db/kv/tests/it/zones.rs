@@ -39,7 +39,7 @@ async fn at_home_cluster() -> TestCluster {
 async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one() {
     let mut cluster = at_home_cluster().await;
     let leader = cluster.handle(cluster.leader().await);
-    let change = leader.change_zones(Some(vec![zone("b")]), Some(2));
+    let change = leader.admin().change_zones(Some(vec![zone("b")]), Some(2));
     within("a change of zones", change).await.unwrap();
     cluster
         .until("a leader in zone b", |statuses| {
@@ -58,17 +58,17 @@ async fn leadership_moves_to_the_preferred_zone_and_writes_wait_for_a_lost_one()
         .await;
     let leader = cluster.handle(leader.unwrap());
     // It can't commit anything, and yet the way out is open.
-    within("a lower demand", leader.change_zones(None, Some(1)))
+    within("a lower demand", leader.admin().change_zones(None, Some(1)))
         .await
         .unwrap();
     write(&leader, "key", "again").await;
-    assert_eq!(leader.status().trouble, None);
+    assert_eq!(leader.monitor().status().trouble, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_in_a_far_zone_stays_one_and_serves_reads() {
     let mut cluster = TestCluster::started(1).await;
-    within("readiness", cluster.handle(n(1)).wait_ready()).await;
+    within("readiness", cluster.handle(n(1)).monitor().wait_ready()).await;
     let config = Config {
         learner: true,
         zone: Some(zone("far")),
@@ -89,7 +89,7 @@ async fn a_learner_in_a_far_zone_stays_one_and_serves_reads() {
             statuses.iter().all(far)
         })
         .await;
-    assert_eq!(cluster.handle(n(2)).status().role, Role::Learner);
+    assert_eq!(cluster.handle(n(2)).monitor().status().role, Role::Learner);
 }
 
 /// The first node's zone is the best, and its disk is full from the start.
@@ -122,13 +122,13 @@ async fn a_node_with_a_full_disk_is_not_preferred() {
     let leader = cluster.leader().await;
     if leader != n(3) {
         let handle = cluster.handle(leader);
-        within("a hand-over", handle.transfer(Some(n(3))))
+        within("a hand-over", handle.admin().transfer(Some(n(3))))
             .await
             .unwrap();
     }
     let order = Some(vec![zone("a"), zone("b")]);
     let handle = cluster.handle(n(3));
-    let change = handle.change_zones(order, None);
+    let change = handle.admin().change_zones(order, None);
     within("a change of zones", change).await.unwrap();
     cluster
         .until("a leader in the best zone that is fit", |statuses| {

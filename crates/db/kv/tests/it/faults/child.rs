@@ -86,7 +86,7 @@ async fn child() {
     };
     let node = Node::start(config.validate().unwrap()).await.unwrap();
     let handle = node.handle();
-    within("a write", handle.execute(put("key", "value")))
+    within("a write", handle.database().execute(put("key", "value")))
         .await
         .unwrap();
     match fault.as_str() {
@@ -95,7 +95,7 @@ async fn child() {
         _ => memory.fail_syncs(Some(io::ErrorKind::Other)),
     }
     // Nobody may hear that this one succeeded, or go on afterwards.
-    let answer = handle.execute(put("key", "other")).await;
+    let answer = handle.database().execute(put("key", "other")).await;
     panic!("the process lives on, and says {answer:?}");
 }
 

@@ -34,7 +34,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
         assert_ne!(leader, n(1), "its disk is full");
         // Somebody makes it lead all the same: it gives that back at once.
         let handle = cluster.handle(leader);
-        within("a hand-over", handle.transfer(Some(n(1))))
+        within("a hand-over", handle.admin().transfer(Some(n(1))))
             .await
             .unwrap();
         for handle in &asked {
@@ -47,7 +47,7 @@ async fn no_write_is_refused_while_another_node_has_space() {
             })
             .await;
     }
-    let trouble = cluster.handle(n(1)).status().trouble.unwrap();
+    let trouble = cluster.handle(n(1)).monitor().status().trouble.unwrap();
     assert!(trouble.contains("the disk of node 1 is full"), "{trouble}");
     assert!(trouble.contains("free some space in"), "{trouble}");
 }
@@ -64,7 +64,7 @@ async fn what_only_removes_is_taken_on_a_full_disk() {
     let execute = async |commands: &[Command<'_>]| {
         let mut batch = Batch::new();
         commands.iter().for_each(|command| batch.push(command));
-        within("an answer", handle.execute(batch)).await
+        within("an answer", handle.database().execute(batch)).await
     };
     let put = || Command::Put(Put::new(b"key", b"value"));
     let delete = || Command::Delete { keys: vec![b"key"] };
@@ -86,10 +86,10 @@ async fn a_follower_whose_log_is_full_answers_reads_and_passes_writes_on() {
     let handle = cluster.handle(full);
     fill_up(&cluster.disks[&full]);
     let value = "v".repeat(64 << 10);
-    while !handle.status().disk.full {
+    while !handle.monitor().status().disk.full {
         ledger.write(&cluster.handle(leader), &value).await.unwrap();
     }
-    let barrier = within("an answer", handle.read_barrier()).await;
+    let barrier = within("an answer", handle.database().read_barrier()).await;
     assert_eq!(barrier, Err(ReadError::Behind));
 
     let options = Options {
@@ -140,7 +140,7 @@ async fn a_log_that_is_full_of_overwritten_values_gives_them_back() {
     within("writes of many times the disk", async {
         while written < 60 {
             let batch = crate::cluster::put("key", &value);
-            written += u32::from(handle.execute(batch).await.is_ok());
+            written += u32::from(handle.database().execute(batch).await.is_ok());
         }
     })
     .await;
@@ -163,7 +163,9 @@ async fn the_log_of_little_data_is_short_and_clearing_frees_the_disk() {
         .await;
     let mut batch = Batch::new();
     batch.push(&Command::Clear);
-    within("a clearing", handle.execute(batch)).await.unwrap();
+    within("a clearing", handle.database().execute(batch))
+        .await
+        .unwrap();
     cluster
         .until("an empty disk", |all| {
             all[0].disk.wal_bytes < 5 << 20 && all[0].disk.engine_bytes < 64 << 10
@@ -189,8 +191,8 @@ async fn slots_leave_a_group_whose_disks_are_full() {
     let removed = keys[..20].iter().map(String::as_bytes).collect();
     let mut batch = Batch::new();
     batch.push(&Command::Delete { keys: removed });
-    cluster.handle(n(1)).wait_ready().await;
-    let removed = within("a removal", handle.execute(batch)).await;
+    cluster.handle(n(1)).monitor().wait_ready().await;
+    let removed = within("a removal", handle.database().execute(batch)).await;
     assert_eq!(removed, Ok(vec![Reply::Integer(20)]));
     change(&handle, |it| it.leave(group(2))).await;
     for key in &keys[20..] {

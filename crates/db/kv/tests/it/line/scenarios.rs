@@ -19,7 +19,7 @@ async fn open() -> (TestCluster, LineServer) {
     cluster.tune = |config| config.log_segment = ByteSize::mib(64);
     cluster.start(n(1)).await;
     let handle = cluster.handle(n(1));
-    within("readiness", handle.wait_ready()).await;
+    within("readiness", handle.monitor().wait_ready()).await;
     let server = open_line(&handle);
     (cluster, server)
 }
@@ -187,13 +187,13 @@ async fn count(rounds: usize, clients_max: u64) {
         }
         let active = clients.len() as u64;
         testkit::clock::eventually(Duration::from_secs(1), "exact counts", async || {
-            let line = handle.status().line;
+            let line = handle.monitor().status().line;
             (line.active, line.dropped) == (active, dropped)
         })
         .await;
     }
     within("the end of the door", server.shutdown()).await;
-    let line = handle.status().line;
+    let line = handle.monitor().status().line;
     assert_eq!((line.active, line.refused), (0, 0));
 }
 
@@ -252,7 +252,7 @@ async fn slow_client(slow: usize, normal: usize, limit: Duration) {
         missing += MESSAGES - answers;
     }
     stopwatch.assert_below(limit);
-    let line = cluster.handle(n(1)).status().line;
+    let line = cluster.handle(n(1)).monitor().status().line;
     assert_eq!(line.answers_dropped, missing as u64);
     within("the end of the door", server.shutdown()).await;
 }
