@@ -19,8 +19,9 @@ use surface::Surface;
 /// The commits whose interface every later release keeps: see `docs/compatibility.md`.
 const RELEASES: [&str; 2] = ["fc7205b", "09b40e6"];
 
-/// Signatures that changed in a way that every existing call still compiles.
-const GENERALIZED: &[&str] = &["kv::http::HttpServer::serve"];
+/// Signatures that changed without breaking their uses: a parameter that became `impl Into`, and
+/// an array that grows with each fuzz target.
+const GENERALIZED: &[&str] = &["kv::http::HttpServer::serve", "fuzz_bodies::TARGETS"];
 
 pub(crate) fn run() -> Result<()> {
     let tree = Tree::read(&sh::root())?;
