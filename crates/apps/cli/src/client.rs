@@ -104,7 +104,7 @@ pub(crate) fn committed<T>(outcome: Outcome<T>) -> Result<T> {
             } else {
                 format!("{UNKNOWN}: {what}")
             };
-            let hint = "read the key to see whether the write was executed";
+            let hint = "check whether it took effect: read the key, or run `kontiki status`";
             Err(anyhow!(Hint::new(what, hint)))
         }
     }

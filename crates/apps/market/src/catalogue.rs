@@ -245,6 +245,13 @@ impl Catalogue {
         Ok(found.map(|(_, id)| *id).collect())
     }
 
+    /// Whether a seller has variants of a product with this name.
+    pub(crate) fn has_variants(&self, seller: &Party, name: &str) -> bool {
+        let known = self.known.read();
+        let stall = known.sellers.get(seller);
+        stall.is_some_and(|stall| stall.products.contains_key(name))
+    }
+
     /// An item as it is now, and how many can be had.
     pub(crate) async fn offer(&self, id: u64) -> Result<Option<Offer>, Refusal> {
         self.follow().await?;

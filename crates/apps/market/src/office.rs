@@ -138,6 +138,14 @@ impl Office {
         let creates_category = asked.create_category;
         let entry = as_entry(asked);
         let mut named = shop.catalogue.named(&seller, &entry.stored_name()).await?;
+        let has_sku = entry.sku.as_deref().is_some_and(|sku| !sku.is_empty());
+        if named.is_empty()
+            && !has_sku
+            && shop.catalogue.has_variants(&seller, &entry.stored_name())
+        {
+            let why = format!("{} has variants: name one by its SKU or option", entry.name);
+            return Err(Refusal::invalid(why).into());
+        }
         if ambiguity == Ambiguity::UpdateNewest {
             named = Vec::from_iter(named.pop());
         }

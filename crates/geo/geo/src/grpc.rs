@@ -104,7 +104,17 @@ fn idempotency_key<T>(request: &Request<T>) -> Result<Option<Bytes>, Status> {
             key.len()
         )));
     }
-    Ok(Some(Bytes::copy_from_slice(key)))
+    Ok(Some(scoped(&caller(request)?.account()?.name, key)))
+}
+
+/// Gives each named user its own idempotency keys. Metadata is ASCII, so the result, which starts
+/// with a zero byte, is never a key of the default user.
+fn scoped(user: &[u8], key: &[u8]) -> Bytes {
+    if user == b"default" {
+        return Bytes::copy_from_slice(key);
+    }
+    let digest = passwords::sha256(&[user, b"\0", key].concat());
+    [&[0], &digest[..]].concat().into()
 }
 
 fn gone(error: AskError) -> Status {
@@ -499,5 +509,18 @@ impl Query for QueryService {
         let make = |reply| HubMessage::Forget(region, reply);
         let found = self.hub.ask(make).await.map_err(gone)?;
         Ok(Response::new(pb::ForgetResponse { found }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_do_not_share_idempotency_keys() {
+        assert_eq!(scoped(b"default", b"a"), "a");
+        assert_eq!(scoped(b"ann", b"a"), scoped(b"ann", b"a"));
+        assert_ne!(scoped(b"ann", b"a"), scoped(b"bob", b"a"));
+        assert_ne!(scoped(b"ann", b"ab"), scoped(b"anna", b"b"));
     }
 }

@@ -1,12 +1,20 @@
 //! TLS on a region's ports, and the authentication of other regions.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{io, iter};
 
 use actors::remote::Connect;
 use listen::grpc::{Connector, Peer};
-use listen::{Demand, Entrance, Guests, HTTP_REFUSAL, Identity, Reach, Speech, Tls, is_here};
+use listen::{
+    Demand, Entrance, Guests, HTTP_REFUSAL, Identity, NODES_FILE, Reach, Speech, Tls, is_here,
+};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
+
+/// The limit on distinct warnings about misconfigured peers.
+const WARNINGS_MAX: usize = 256;
 
 /// The settings that decide who may connect.
 #[derive(Clone, Debug)]
@@ -60,8 +68,34 @@ impl Interceptor for RegionsOnly {
         if peer.is_some_and(|peer| self.0.admits_region(peer)) {
             return Ok(request);
         }
+        let address = peer.and_then(|peer| peer.address).map(|it| it.ip());
+        if let Some(address) = address {
+            warn_once(format!(
+                "refused a region at {address}: it has no node certificate. With your own CA, list \
+                 the certificate's name in {NODES_FILE}"
+            ));
+        }
         let text = "this port is for other regions, and requires a node certificate";
         Err(Status::unauthenticated(text))
+    }
+}
+
+/// Logs a failed TLS handshake. A peer that is merely down is reported by the region's status.
+fn warn_of_handshake(address: &str, error: &(dyn Error + 'static)) {
+    let causes = iter::successors(Some(error), |&error| error.source());
+    let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    if let Some(cause) = causes.find(|it| it.kind() == io::ErrorKind::InvalidData) {
+        warn_once(format!("TLS with the region at {address} failed: {cause}"));
+    }
+}
+
+/// Logs each text once, because peers retry for as long as they are misconfigured.
+fn warn_once(text: String) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    if logged.len() < WARNINGS_MAX && !logged.contains(&text) {
+        tracing::warn!("{text}");
+        logged.insert(text);
     }
 }
 
@@ -73,6 +107,10 @@ pub(crate) fn connect(tls: Tls) -> Connect {
         Box::pin(async move {
             match endpoint.connect_with_connector(connector).await {
                 Err(_) if may_fall_back => endpoint.connect().await,
+                Err(error) => {
+                    warn_of_handshake(&endpoint.uri().to_string(), &error);
+                    Err(error)
+                }
                 connected => connected,
             }
         })

@@ -115,6 +115,10 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         Demand::Always
     };
     options.tls = (args.tls_dir.map(|dir| Tls::open_server(&dir, demand))).transpose()?;
+    let advertised = options.advertise.clone();
+    if let (Some(tls), Some(address)) = (&options.tls, &advertised) {
+        tls.require_node(address)?;
+    }
     // The course's game is played against the store itself.
     options.services = Some(Arc::new(|local: Local, routes: Routes| {
         routes.add_service(Classic::new(local).service())
@@ -135,7 +139,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     println!(
         "{READY}: region {}; others join it at {}, {places}{redis}",
         args.region,
-        server.address()
+        advertised.unwrap_or_else(|| server.address().to_string())
     );
     tokio::select! {
         () = signals.asked() => {}

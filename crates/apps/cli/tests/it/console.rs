@@ -71,7 +71,7 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
     for node in &up.children()[1..] {
         kill_process(*node, Signal::KILL).unwrap();
     }
-    for text in ["16384 slots are unavailable", "kontiki member replace 3"] {
+    for text in ["16384 slots are unavailable", "Node 3 does not answer"] {
         browser.see(&tab, text);
     }
 }

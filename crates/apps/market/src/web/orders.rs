@@ -213,11 +213,14 @@ impl Site {
         for (seller, _) in order.sellers() {
             terms.push(records.get::<Terms>(seller).await?.unwrap_or_default().text);
         }
+        let failed = self.failed_refunds(&order).await?;
+        let pays_each = order.pay == Pay::Direct && order.sellers().len() > 1;
         let main = html! {
             h1 { "Order " (id.as_str()) }
             p.quiet { (date(order.at)) }
             @if was_declined { p.trouble { "The payment was declined. You can try again." } }
             (self.payment(&order))
+            (failed)
             @for ((seller, part), terms) in order.sellers().into_iter().zip(&terms) {
                 section.part {
                     @if settings.owner.as_ref() != Some(seller) { h2 dir="auto" { (seller.name()) } }
@@ -228,6 +231,9 @@ impl Site {
                         }
                     }
                     (part_details(&order, seller))
+                    @if pays_each && part != PartState::Cancelled {
+                        p { "Pay this seller " strong { (order.refundable(seller).to_string()) } "." }
+                    }
                     @if !terms.is_empty() && part != PartState::Cancelled {
                         details open[order.pay == Pay::Direct] {
                             summary { "What the seller says to you" }

@@ -292,6 +292,15 @@ async fn rejected_and_failed_refunds_reach_the_administrator_and_the_buyer() {
         page.contains("expired_or_canceled_card") && !page.contains("disputed"),
         "{page}"
     );
+    let order = shop.anna.get("/orders").await.text;
+    let (_, order) = order.split_once("href=\"/orders/").unwrap();
+    let (order, _) = order.split_once('"').unwrap();
+    let page = shop.anna.get(&format!("/orders/{order}")).await.text;
+    assert_eq!(
+        page.matches("failed at the payment provider").count(),
+        1,
+        "{page}"
+    );
     let news = shop.anna.get("/news").await.text;
     for amount in ["$5", "$7"] {
         assert_eq!(

@@ -31,9 +31,9 @@ pub(super) fn problems(
     if let slots @ 1.. = health.slots_unavailable() {
         let text = format!(
             "{slots} slots are unavailable: their groups have no majority. Start the missing nodes. \
-             Only if they are lost for good, stop this node and recover from its data."
+             Only if they are lost for good, see `kontiki recover --help`."
         );
-        add(true, text, "kontiki recover DATA_DIR --into NEW_DIR");
+        add(true, text, "kontiki status");
     } else if status.leader.is_none() {
         let text = "No leader is known. An election normally takes a second or two.";
         add(true, text.to_owned(), "kontiki status");
@@ -44,16 +44,12 @@ pub(super) fn problems(
     let mut are_all_live = true;
     for member in &status.members {
         let id = member.node_id.get();
-        let replace = format!("kontiki member replace {id}");
         if has_lost_data(member.node_id) {
             let text = format!("Node {id} has lost its data, so its peers refuse it. Replace it.");
-            add(false, text, &replace);
+            add(false, text, &format!("kontiki member replace {id}"));
         } else if !live.contains(&member.node_id) {
-            let text = format!(
-                "Node {id} does not answer. Start it, or check the network. If its data is lost, \
-                 replace it."
-            );
-            add(false, text, &replace);
+            let text = format!("Node {id} does not answer. Start it, or check the network.");
+            add(false, text, "kontiki status");
         } else if let Some(ahead_ms) = member.clock_ahead_ms
             && ahead_ms.unsigned_abs() > ASTRAY_MS
         {

@@ -138,7 +138,12 @@ impl Connection {
         };
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
-        stats.writes.record(spent);
+        let is_write = |pending: &Pending| matches!(pending, Pending::Reply(..));
+        if self.pending.iter().any(is_write) {
+            stats.writes.record(spent);
+        } else {
+            stats.reads.record(spent);
+        }
         // They ran together: each gets its share.
         let share = spent / u32::try_from(self.pending.len().max(1)).unwrap_or(u32::MAX);
         for pending in &self.pending {

@@ -174,7 +174,7 @@ impl Hub {
             tracing::warn!("{warning}");
         }
         for warning in before.difference(&warnings) {
-            tracing::info!("resolved: {warning}");
+            tracing::warn!("resolved: {warning}");
         }
         self.warned = (warnings, moment.now);
     }

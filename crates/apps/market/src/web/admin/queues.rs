@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use market_core::mail::{Mail, OUTBOX};
+use market_core::order::Order;
 use market_core::payment::{REFUNDS, Refund};
 use market_core::stripe::{FAILED_REFUNDS, FailedRefund, settle};
 use market_core::{Draft, Refusal, decode};
@@ -67,6 +68,24 @@ pub(super) async fn mark(State(site): State<Arc<Site>>, _: Admin, fields: Fields
     let rule = move |draft: &mut Draft<'_>| settle(draft, &id);
     site.shop.counter.run(rule).await?;
     Ok(see("/admin/queues"))
+}
+
+impl Site {
+    /// A warning for each of an order's refunds that failed and is not settled yet.
+    pub(in crate::web) async fn failed_refunds(&self, order: &Order) -> Result<Markup, Refusal> {
+        if order.payments.is_empty() {
+            return Ok(html! {});
+        }
+        let all = unsettled(self).await?;
+        Ok(html! {
+            @for (_, failed) in all.iter().filter(|(_, it)| it.refund.order == order.id) {
+                p.trouble {
+                    "A refund of " (failed.refund.amount.to_string())
+                    " failed at the payment provider. The shop has yet to settle it by hand."
+                }
+            }
+        })
+    }
 }
 
 async fn unsettled(site: &Site) -> Result<Vec<(String, FailedRefund)>, Refusal> {

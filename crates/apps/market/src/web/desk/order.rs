@@ -141,6 +141,7 @@ impl Site {
         let prefix = Key::among("refund", &[number.as_str()]).prefix();
         let pending = records.page::<Refund>(&prefix, "", PENDING_MAX).await?;
         let pending: i64 = pending.records.iter().map(|it| it.1.amount.minor).sum();
+        let failed = self.failed_refunds(&order).await?;
         let (none, edited) = (Fields::default(), Party::of_id(typed.text("seller")));
         let edited = edited.as_ref().unwrap_or(&member.party);
         let main = html! {
@@ -165,6 +166,7 @@ impl Site {
                         @for payment in order.payments.iter().filter(|_| is_whole) {
                             p.quiet { (payment.amount.to_string()) " through " (payment.provider) ", reference " bdi { (payment.reference) } }
                         }
+                        (failed)
                         @if is_whole && pending > 0 {
                             p.few { "The provider has yet to confirm " (Money::new(pending, order.currency).to_string()) " of refunds." }
                         }
