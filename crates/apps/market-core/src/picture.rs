@@ -180,6 +180,36 @@ pub fn promote(draft: &mut Draft<'_>, seller: &Party, item: u64, id: &str) -> Re
     Ok(())
 }
 
+/// Moves an item's pictures to the first of `variants` that has none, and so shows this item's.
+///
+/// # Errors
+///
+/// When the item is not the seller's.
+pub fn pass_on(
+    draft: &mut Draft<'_>,
+    seller: &Party,
+    item: u64,
+    variants: &[u64],
+) -> Result<(), Halt> {
+    let gallery = own_gallery(draft, seller, item)?;
+    if gallery.pictures.is_empty() {
+        return Ok(());
+    }
+    for variant in variants.iter().filter(|variant| **variant != item) {
+        match own_gallery(draft, seller, *variant) {
+            Ok(own) if own.pictures.is_empty() => {
+                draft.put(variant, gallery);
+                draft.remove::<Gallery>(&item);
+                break;
+            }
+            // It has pictures of its own, or was withdrawn meanwhile.
+            Ok(_) | Err(Halt::Refused(_)) => {}
+            Err(halt) => return Err(halt),
+        }
+    }
+    Ok(())
+}
+
 /// Removes all pictures of an item that is withdrawn.
 pub(crate) fn clear(draft: &mut Draft<'_>, item: u64) -> Result<(), Halt> {
     if let Some(gallery) = draft.get::<Gallery>(&item)? {

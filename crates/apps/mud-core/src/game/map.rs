@@ -11,6 +11,9 @@ use crate::paint::{bad, title};
 /// The radius of a map, in rooms.
 const STEPS_MAX: i32 = 8;
 
+/// A map whose room names would make it wider than this names only the adjacent rooms.
+const COLUMNS_MAX: usize = 79;
+
 /// A player's room, as structured data for clients.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Scene {
@@ -51,12 +54,20 @@ pub struct Exit {
 impl Game {
     /// `map`
     pub(crate) fn map(&mut self, who: &str, _: &str) {
-        let map = self.around(&self.room_of(who));
-        let text = if map.len() > 1 {
-            draw(&map)
-        } else {
-            bad("There is nothing to draw.")
-        };
+        let room = self.room_of(who);
+        let map = self.around(&room);
+        let mut text = draw(&map, true);
+        if map.len() <= 1 {
+            text = bad("There is nothing to draw.");
+        } else if text.lines().any(|line| line.chars().count() > COLUMNS_MAX) {
+            text = draw(&map, false);
+            let exits = self.rooms.get(&room).into_iter().flat_map(|it| &it.exits);
+            for (way, to) in exits {
+                if let Some(spot) = map.iter().find(|spot| spot.id == *to) {
+                    text += &format!("\n{way}: {}", spot.name);
+                }
+            }
+        }
         self.tell(who, text);
     }
 
@@ -113,8 +124,8 @@ impl Game {
     }
 }
 
-/// Draws rooms as `o` and the player as `@`, with the room names beside each row.
-fn draw(map: &[Spot]) -> String {
+/// Draws rooms as `o` and the player as `@`, optionally with the room names beside each row.
+fn draw(map: &[Spot], has_names: bool) -> String {
     let spots: BTreeMap<(i32, i32), &Spot> =
         map.iter().map(|spot| ((spot.y, spot.x), spot)).collect();
     let bounds = |of: fn(&Spot) -> i32| {
@@ -136,7 +147,8 @@ fn draw(map: &[Spot]) -> String {
                 Some(_) => 'o',
                 None => ' ',
             });
-            names.extend(spots.get(&(y, x)).map(|spot| spot.name.as_str()));
+            let named = spots.get(&(y, x)).filter(|_| has_names);
+            names.extend(named.map(|spot| spot.name.as_str()));
             let across = leads(x, y, (1, 0)) || leads(x + 1, y, (-1, 0));
             row.push_str(if across { " - " } else { "   " });
             let down = leads(x, y, (0, 1)) || leads(x, y + 1, (0, -1));

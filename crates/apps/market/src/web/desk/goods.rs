@@ -7,7 +7,7 @@ use market_core::category::{Categories, CategoryId};
 use market_core::edit::{Baseline, fields_of};
 use market_core::goods::{self, Category, Goods};
 use market_core::listing::{self, Form, Listing, NewVariant, Outcome};
-use market_core::{Currency, Draft, Refusal};
+use market_core::{Currency, Draft, Refusal, picture};
 use maud::{Markup, html};
 
 use super::Seller;
@@ -353,8 +353,13 @@ pub(in crate::web) async fn remove(
 ) -> Page {
     let id = number(&id)?;
     let removed = async {
-        let seller = site.editable(&member, id).await?.item.seller.clone();
-        let rule = move |draft: &mut Draft<'_>| goods::withdraw(draft, &seller, id);
+        let item = site.editable(&member, id).await?.item;
+        let variants = site.shop.catalogue.variants(&item);
+        let variants: Vec<_> = variants.iter().map(|variant| variant.id).collect();
+        let rule = move |draft: &mut Draft<'_>| {
+            picture::pass_on(draft, &item.seller, id, &variants)?;
+            goods::withdraw(draft, &item.seller, id)
+        };
         site.shop.counter.run(rule).await
     };
     match removed.await {
