@@ -123,7 +123,7 @@ async fn authenticate(
 
 fn of_denied(denied: &Denied) -> Status {
     let (code, reason) = match denied {
-        Denied::Behind => (Code::Unavailable, "BEHIND"),
+        Denied::Behind | Denied::Starting => (Code::Unavailable, "BEHIND"),
         Denied::Busy(_) => (Code::Unavailable, "OVERLOADED"),
         Denied::Anonymous | Denied::Malformed | Denied::Wrong => {
             (Code::Unauthenticated, "NOT_SIGNED_IN")

@@ -89,7 +89,7 @@ impl Page {
         };
         match admission.authenticate(applicant, credentials).await {
             Ok(caller) => caller.who().cloned().map(Some).ok_or_else(sign_in_required),
-            Err(denied @ (Denied::Behind | Denied::Busy(_))) => {
+            Err(denied @ (Denied::Behind | Denied::Starting | Denied::Busy(_))) => {
                 Err((StatusCode::SERVICE_UNAVAILABLE, format!("{denied}\n")).into_response())
             }
             Err(_) => Err(sign_in_required()),

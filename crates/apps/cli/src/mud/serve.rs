@@ -118,6 +118,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     }
     let home = Home::Program(game(world)?);
     let data_dir = options.data_dir.clone().unwrap_or_default();
+    let advertised = options.geo_advertise.clone();
     let server = match Server::start(options, home).await {
         // The child has printed the error.
         Err(StartError::Ended(status)) => {
@@ -126,7 +127,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         }
         started => started.map_err(start_error)?,
     };
-    greet(&server, &data_dir);
+    greet(&server, &data_dir, advertised);
     loop {
         tokio::select! {
             () = signals.asked() => break,
@@ -138,7 +139,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn greet(server: &Server, data_dir: &Path) {
+fn greet(server: &Server, data_dir: &Path, advertised: Option<String>) {
     let telnet = |address: SocketAddr| format!("telnet {} {}", address.ip(), address.port());
     let encrypted = server.telnet_tls();
     let scheme = if encrypted.is_some() { "https" } else { "http" };
@@ -148,7 +149,8 @@ fn greet(server: &Server, data_dir: &Path) {
     if let Some(address) = encrypted {
         println!("Telnet clients that encrypt connect to {address}.");
     }
-    println!("Other regions join this one with --geo {}.", server.geo());
+    let geo = advertised.unwrap_or_else(|| server.geo().to_string());
+    println!("Other regions join this one with --geo {geo}.");
     println!(
         "Data is stored in {}. Ctrl-C stops the server; players keep their progress.",
         data_dir.display()

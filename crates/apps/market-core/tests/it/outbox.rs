@@ -218,3 +218,29 @@ fn every_picture_is_either_listed_or_marked_for_deletion() {
         .unwrap();
     assert_eq!(counts(&market), (0, PICTURES_MAX + 1));
 }
+
+#[test]
+fn a_withdrawn_variant_leaves_its_pictures_to_another() {
+    let mut market = Market::new();
+    let items = ["Lamp - S", "Lamp - M", "Lamp - L"].map(|name| market.sell(&shop(), name, 1));
+    let photo = Picture {
+        id: "1".into(),
+        source: "1".into(),
+        format: Format::Jpeg,
+    };
+    let prepared = photo.clone();
+    let prepared = market.run(move |draft| picture::prepare(draft, &shop(), items[0], &prepared));
+    prepared.unwrap();
+    let attached = market.run(move |draft| picture::attach(draft, &shop(), items[0], &photo));
+    attached.unwrap();
+    for item in [items[1], items[0]] {
+        let withdrawn = market.run(move |draft| {
+            picture::pass_on(draft, &shop(), item, &items)?;
+            withdraw(draft, &shop(), item)
+        });
+        withdrawn.unwrap();
+    }
+    let gallery = market.database.get::<Gallery>(&items[2]).unwrap();
+    assert_eq!(gallery.pictures.len(), 1);
+    assert_eq!(market.database.begin_with(UNUSED).count(), 0);
+}

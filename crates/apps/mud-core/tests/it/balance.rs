@@ -96,3 +96,12 @@ fn the_best_simple_strategy_takes_over_two_hours_and_cooperation_pays() {
     assert!((2 * HOUR..4 * HOUR).contains(&best), "{solo:?}");
     assert!(team < best * 4 / 5, "{team:?} together, {best:?} alone");
 }
+
+#[test]
+fn the_map_of_the_default_world_fits_a_terminal() {
+    let mut stage = Stage::in_world(World::GATES, &["eu"]);
+    sign_up(&mut stage, "ann");
+    let map = stage.answer("ann", "map").join("\n");
+    assert!(map.contains('@'), "{map}");
+    assert!(map.lines().all(|line| line.chars().count() < 80), "{map}");
+}

@@ -27,6 +27,9 @@ pub enum Denied {
     /// This node's view of the users may be outdated.
     #[error("this node cannot confirm that your permissions are current: try another node")]
     Behind,
+    /// This node does not know yet whether the cluster has users.
+    #[error("this node has not reached a majority since it started: start the other nodes")]
+    Starting,
     /// The request has no credentials, and needs them.
     #[error(
         "authentication required: send a user name and password in the `authorization` metadata"
@@ -55,7 +58,12 @@ impl Admission {
         credentials: Option<&[u8]>,
     ) -> Result<Caller, Denied> {
         if !self.users_are_fresh().await {
-            return Err(Denied::Behind);
+            let is_starting = self.permissions().are_unheard_of();
+            return Err(if is_starting {
+                Denied::Starting
+            } else {
+                Denied::Behind
+            });
         }
         let permissions = self.permissions();
         let Some(credentials) = credentials else {
