@@ -29,7 +29,7 @@ pub(super) struct SellerItems {
     /// The same items by name; several can share one.
     pub(super) names: BTreeSet<(Box<str>, u64)>,
     /// Each product's number in the search index, and its variants.
-    products: HashMap<Box<str>, (u64, BTreeSet<u64>)>,
+    pub(super) products: HashMap<Box<str>, (u64, BTreeSet<u64>)>,
 }
 
 impl Cache {
