@@ -43,7 +43,7 @@ fn render(proto: &str) -> String {
         match keyword {
             "syntax" => page += &format!("\n```text\n{}\n```\n", comment.join("\n")),
             "service" | "message" | "enum" => {
-                page += &format!("\n### {keyword} {name}\n\n{prose}\n");
+                page += &format!("\n### {keyword} `{name}`\n\n{prose}\n");
                 head = match keyword {
                     "service" => "\n| Method | Description |\n| --- | --- |\n",
                     "message" => "\n| Field | Description |\n| --- | --- |\n",
@@ -73,9 +73,9 @@ mod tests {
     fn declarations_become_tables() {
         let proto = "// A lock.\nmessage Lock {\n  // Who.\n  oneof who {\n    // A or\n    // a|b.\n    \
                      bytes a = 1;\n  }\n  // The TTL.\n  uint64 ttl = 2;\n}\n\n// Done.\nmessage Done {}\n";
-        let expected = "\n### message Lock\n\nA lock.\n\n| Field | Description |\n| --- | --- |\n\
+        let expected = "\n### message `Lock`\n\nA lock.\n\n| Field | Description |\n| --- | --- |\n\
                         | `bytes a = 1` | One of `who`. Who. A or a\\|b. |\n\
-                        | `uint64 ttl = 2` | The TTL. |\n\n### message Done\n\nDone.\n";
+                        | `uint64 ttl = 2` | The TTL. |\n\n### message `Done`\n\nDone.\n";
         assert_eq!(render(proto), expected);
     }
 }

@@ -149,7 +149,7 @@ fn greet(server: &Server, data_dir: &Path, advertised: Option<String>) {
     if let Some(address) = encrypted {
         println!("Telnet clients that encrypt connect to {address}.");
     }
-    let geo = advertised.unwrap_or_else(|| server.geo().to_string());
+    let geo = advertised.unwrap_or_else(|| server.geo().to_owned());
     println!("Other regions join this one with --geo {geo}.");
     println!(
         "Data is stored in {}. Ctrl-C stops the server; players keep their progress.",

@@ -239,7 +239,7 @@ fn a_certificate_says_who_its_client_is() {
     for (dir, words, trouble) in [
         (&nobody, vec!["list"], "authentication required"),
         (&ann, vec!["put", "a", "b"], "no permission to run 'set'"),
-        (&ann, vec!["user", "remove", "root"], "no right"),
+        (&ann, vec!["user", "remove", "root"], "no permission"),
     ] {
         let output = call(dir, &words);
         assert!(said(&output).contains(trouble), "{}", said(&output));
