@@ -39,7 +39,7 @@ pub(crate) struct Shards {
     pub(super) had_company: AtomicBool,
     /// Held by the leader of a group here while it changes the configuration: of many at once only one would succeed.
     pub(super) turn: tokio::sync::Mutex<()>,
-    /// Held while the members of group 0 change: see [`sync_controller`].
+    /// Held while the members of group 0 change: see `sync_controller`.
     pub(super) members: tokio::sync::Mutex<()>,
 }
 
