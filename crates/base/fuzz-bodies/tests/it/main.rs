@@ -116,6 +116,7 @@ targets! {
     miner_codec
     miner_header
     miner_pool
+    miner_stratum
     backup
 }
 

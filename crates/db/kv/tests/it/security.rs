@@ -132,7 +132,7 @@ async fn a_node_without_quorum_serves_no_administrator() {
     for id in (1..=3).map(n).filter(|id| *id != leader) {
         cluster.kill(id);
     }
-    let is_refused = |reply: &str| reply.starts_with("-CLUSTERDOWN this node can't make sure");
+    let is_refused = |reply: &str| reply.starts_with("-CLUSTERDOWN this node cannot confirm");
     let began = Instant::now();
     while !is_refused(&root.line("ACL LIST")) {
         assert!(began.elapsed() < Duration::from_secs(30));
@@ -159,7 +159,7 @@ async fn a_node_without_quorum_serves_no_administrator() {
     }
     let mut answer = String::new();
     line.read_to_string(&mut answer).unwrap();
-    assert!(answer.contains("can't make sure"), "{answer}");
+    assert!(answer.contains("cannot confirm"), "{answer}");
     within("the end of the listener", server.shutdown()).await;
     within("the end of the listener", lines.shutdown()).await;
 }

@@ -411,7 +411,7 @@ async fn the_same_users_ask_over_http_and_in_lines() {
     assert_eq!(
         answers.lines().collect::<Vec<_>>(),
         [
-            "ERR line 1, authentication required: send Auth with your name and password",
+            "ERR line 1, authentication required; send Auth with your name and password",
             "ERR line 2, invalid user name or password",
             "ERR line 5, user ann has no permission to run 'append' with one of these keys",
             "a1:x",
