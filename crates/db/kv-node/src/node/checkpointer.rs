@@ -152,7 +152,7 @@ impl CheckpointThread {
             if let Some(finish) = end {
                 let replicas = self.shared.replicas.all();
                 for replica in replicas.iter().filter(|it| finish && is_worth_saving(it)) {
-                    if !self.persist(replica, Spares::Keep)? {
+                    if !self.persist(replica, |_| Spares::Keep)? {
                         tracing::warn!("what is not written down will be replayed from the log");
                     }
                 }
@@ -212,11 +212,15 @@ impl CheckpointThread {
         if !is_due {
             return Ok(());
         }
-        // Without data there is little to log.
-        let spares = if is_full || reclaims || stats.cleared {
-            Spares::Drop
-        } else {
-            Spares::Keep
+        // Without data there is little to log. A `Clear` that overtakes this checkpoint is written
+        // by it, so `cleared` is never seen: only the key count shows it afterwards.
+        let spares = |after: &EngineStats| {
+            let was_cleared = stats.cleared || (stats.keys > 0 && after.keys == 0);
+            if is_full || reclaims || was_cleared {
+                Spares::Drop
+            } else {
+                Spares::Keep
+            }
         };
         if self.persist(shared, spares)? {
             past.persisted_bytes = applied_bytes;
@@ -253,12 +257,17 @@ impl CheckpointThread {
     }
 
     /// Forces the state to disk and lets the log be cut behind it. False if the disk is full.
-    fn persist(&self, replica: &Replica, spares: Spares) -> Result<bool, String> {
+    fn persist(
+        &self,
+        replica: &Replica,
+        spares: impl FnOnce(&EngineStats) -> Spares,
+    ) -> Result<bool, String> {
         let engine = &replica.engine;
         let done = self.timed(|| engine.persist().map(drop))?;
         // Without room for another checkpoint, what the last one covers can go all the same.
-        let through = LogIndex::new(engine.stats().checkpoint_index);
-        let group = replica.group;
+        let stats = engine.stats();
+        let through = LogIndex::new(stats.checkpoint_index);
+        let (group, spares) = (replica.group, spares(&stats));
         self.shared.inbox.control(Control::Compact {
             group,
             through,
