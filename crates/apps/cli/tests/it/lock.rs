@@ -40,6 +40,13 @@ impl Shell {
     fn wait_for(&self, file: &str) {
         wait_until(file, || self.dir.join(file).exists());
     }
+
+    /// Waits until `file` holds a complete line, and returns it.
+    fn wait_for_line(&self, file: &str) -> String {
+        let read = || fs::read_to_string(self.dir.join(file));
+        wait_until(file, || read().is_ok_and(|text| text.ends_with('\n')));
+        read().unwrap()
+    }
 }
 
 fn told(child: Child) -> (Option<i32>, String, String) {
@@ -152,7 +159,7 @@ fn a_lock_that_is_taken_is_waited_for_and_freed_by_a_signal() {
     cluster.stop();
 }
 
-/// The story for which tokens are there.
+/// The scenario that fencing tokens exist for.
 #[test]
 fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     let directory = tempfile::tempdir().unwrap();
@@ -160,7 +167,8 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     let first = "echo \"$KONTIKI_LOCK_TOKEN\" > first; while ! test -e go; do sleep 0.05; done; \
          \"$KONTIKI\" put state old; echo $? > refused";
     let frozen = shell.spawn(&["lock", "l", "--ttl", "3s", "--", "sh", "-c", first]);
-    shell.wait_for("first");
+    // The shell creates the file before it writes the token, and must not be frozen in between.
+    shell.wait_for_line("first");
     // The command has a process group of its own.
     let children = format!("/proc/{0}/task/{0}/children", frozen.id());
     let command = fs::read_to_string(children).unwrap();
@@ -171,19 +179,13 @@ fn a_holder_that_was_frozen_cannot_write_over_its_successor() {
     let second = "echo \"$KONTIKI_LOCK_TOKEN\" > second; \"$KONTIKI\" put state new";
     let (code, _, errors) = shell.run(&["lock", "l", "--", "sh", "-c", second]);
     assert_eq!(code, Some(0), "{errors}");
-    let token = |file| -> u64 {
-        let text = fs::read_to_string(directory.path().join(file)).unwrap();
-        text.trim().parse().unwrap()
-    };
+    let token = |file| -> u64 { shell.wait_for_line(file).trim().parse().unwrap() };
     assert!(token("second") > token("first"));
 
     fs::write(directory.path().join("go"), "").unwrap();
     kill_process_group(command, Signal::CONT).unwrap();
-    // It asks for itself, before anybody tells it.
-    shell.wait_for("refused");
-    wait_until("the exit code", || {
-        fs::read_to_string(directory.path().join("refused")).is_ok_and(|code| code == "1\n")
-    });
+    // The command writes before its frozen parent can notice the loss, so only fencing stops it.
+    assert_eq!(shell.wait_for_line("refused"), "1\n");
     kill_process(pid(&frozen), Signal::CONT).unwrap();
     told(frozen);
     assert_eq!(shell.run(&["get", "state"]).1, "new\n");
