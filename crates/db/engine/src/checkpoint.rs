@@ -81,7 +81,7 @@ impl FjallEngine {
         &self,
         state: &mut CheckpointState,
     ) -> Result<LogIndex, EngineError> {
-        self.tidy_up(state)?;
+        self.recover_from_full_disk(state)?;
         self.renew();
         self.check_room(self.state.read().store.dirty_bytes)?;
         loop {
@@ -119,37 +119,6 @@ impl FjallEngine {
         Ok(is_written)
     }
 
-    /// Opens the LSM again if that does it good.
-    pub(crate) fn tidy_up(&self, state: &mut CheckpointState) -> Result<(), EngineError> {
-        let is_lame = self.state.read().store.disk.is_lame();
-        if !is_lame && !state.has_leftovers {
-            return Ok(());
-        }
-        let _between_entries = self.apply_lock.lock();
-        let mut live = self.state.write();
-        // A snapshot that streams from it must finish first.
-        let Some(disk) = Arc::get_mut(&mut live.store.disk) else {
-            return Ok(());
-        };
-        if is_lame {
-            tracing::warn!(
-                path = %disk.path.display(),
-                "the LSM's background work failed, most likely for want of disk space: starting it again"
-            );
-        }
-        disk.reopen(&self.options).map_err(|error| match error {
-            // This is not one to go on after: there is nothing to read from any more.
-            EngineError::DiskFull { path, .. } => EngineError::File {
-                action: "open the LSM again in",
-                path,
-                source: std::io::ErrorKind::StorageFull.into(),
-            },
-            error => error,
-        })?;
-        state.has_leftovers = false;
-        Ok(())
-    }
-
     /// Has the checkpoint that follows write everything into a new generation if the disk holds many
     /// outdated records.
     ///
@@ -183,10 +152,7 @@ impl FjallEngine {
     pub(crate) fn check_room(&self, bytes: u64) -> Result<(), EngineError> {
         let wanted = bytes + bytes / 8 + ROOM_LEAST;
         // If it can't be found out, writing will tell.
-        let Ok(stat) = rustix::fs::statvfs(&self.dir) else {
-            return Ok(());
-        };
-        if stat.f_bavail.saturating_mul(stat.f_frsize) >= wanted {
+        if self.free_bytes().is_none_or(|free| free >= wanted) {
             return Ok(());
         }
         Err(EngineError::DiskFull {

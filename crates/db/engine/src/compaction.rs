@@ -1,4 +1,5 @@
-//! Full compaction: returns the space of deleted records to the file system.
+//! Full compaction, which returns the space of deleted records to the file system, and recovery
+//! from a compaction that ran out of space.
 //!
 //! The LSM compacts only when checkpoints pile up, and keeps the tables that a compaction replaced
 //! until the next one. Without further writes it would keep deleted records forever.
@@ -6,12 +7,17 @@
 //! fjall hides the calls for both from its documentation; `tests/it/compaction.rs` pins their effect.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use fjall::AbstractTree as _;
 
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::fjall_engine::FjallEngine;
+use crate::fjall_engine::{CheckpointState, FjallEngine};
+
+/// A background compaction that ran out of space is retried once free space has grown by a quarter
+/// and by this much.
+const RETRY_FREE_BYTES_MIN: u64 = 4 << 20;
 
 impl FjallEngine {
     /// See [`crate::Engine::compact`].
@@ -24,13 +30,76 @@ impl FjallEngine {
         // Tables are compressed, so either number may be the smaller one.
         self.check_room(live_bytes.min(disk.bytes()))?;
         let compacted = self.compact_generation(&disk);
+        if let (Ok(true), Some(resume_at)) = (&compacted, &disk.resume_at_free_bytes) {
+            resume_at.store(0, Ordering::Relaxed);
+        }
         drop(disk);
         if compacted.as_ref().is_err_and(EngineError::is_disk_full) {
             let mut checkpoint = self.checkpoint.lock();
             checkpoint.has_leftovers = true;
-            self.poison_on_error(self.tidy_up(&mut checkpoint))?;
+            self.poison_on_error(self.recover_from_full_disk(&mut checkpoint))?;
         }
         compacted
+    }
+
+    /// Reopens the LSM to remove the partial tables of a failed checkpoint or compaction, and to
+    /// pause or resume background compaction.
+    ///
+    /// A compaction that is retried with no more space than before fills the disk again, so that
+    /// neither the log nor the checkpoint that would shorten it can be written.
+    pub(crate) fn recover_from_full_disk(
+        &self,
+        state: &mut CheckpointState,
+    ) -> Result<(), EngineError> {
+        let (has_failed, resume_at) = {
+            let disk = &self.state.read().store.disk;
+            let resume_at = disk.resume_at_free_bytes.as_ref();
+            let resume_at = resume_at.map(|bytes| bytes.load(Ordering::Relaxed));
+            (disk.has_compaction_failed(), resume_at)
+        };
+        let resumes = resume_at.is_some_and(|at| self.free_bytes().is_none_or(|free| free >= at));
+        if !has_failed && !resumes && !state.has_leftovers {
+            return Ok(());
+        }
+        let _between_entries = self.apply_lock.lock();
+        let mut live = self.state.write();
+        // A snapshot that streams from it must finish first.
+        let Some(disk) = Arc::get_mut(&mut live.store.disk) else {
+            return Ok(());
+        };
+        if has_failed || resumes {
+            disk.resume_at_free_bytes = has_failed.then(AtomicU64::default);
+        }
+        disk.reopen(&self.options).map_err(|error| match error {
+            // Fatal: there is nothing left to read from.
+            EngineError::DiskFull { path, .. } => EngineError::File {
+                action: "open the LSM again in",
+                path,
+                source: std::io::ErrorKind::StorageFull.into(),
+            },
+            error => error,
+        })?;
+        state.has_leftovers = false;
+        if has_failed {
+            // With the partial tables gone, this is the space that was not enough.
+            let free = self.free_bytes().unwrap_or(0);
+            let needed = free + free / 4 + RETRY_FREE_BYTES_MIN;
+            // On a disk with room for a copy of everything, the cause was something else.
+            let needed = needed.min(disk.bytes() * 2);
+            disk.resume_at_free_bytes = Some(AtomicU64::new(needed));
+            tracing::warn!(
+                path = %disk.path.display(),
+                "compaction failed, most likely for lack of disk space: paused until {} MiB are free",
+                needed >> 20
+            );
+        }
+        Ok(())
+    }
+
+    /// The free space of the engine's file system, if it can be determined.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        let stat = rustix::fs::statvfs(&self.dir).ok()?;
+        Some(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
     fn compact_generation(&self, disk: &Disk) -> Result<bool, EngineError> {

@@ -122,6 +122,8 @@ pub(crate) struct Disk {
     damaged: Arc<AtomicBool>,
     /// A thread is supervising table merges.
     is_merging: Arc<AtomicBool>,
+    /// While background compaction is paused: the free bytes at which it resumes.
+    pub(crate) resume_at_free_bytes: Option<AtomicU64>,
 }
 
 impl std::fmt::Debug for Disk {
@@ -216,24 +218,25 @@ impl Disk {
         let path = generation_path(dir, generation);
         Ok(Self {
             group: options.group,
-            lsm: Some(open_lsm(&path, options)?),
+            lsm: Some(open_lsm(&path, options, true)?),
             budget: Arc::new(AtomicU64::new(u64::MAX)),
             retired: AtomicBool::new(false),
             reads: AtomicU64::new(0),
             damaged: Arc::default(),
             is_merging: Arc::default(),
+            resume_at_free_bytes: None,
             generation,
             path,
         })
     }
 
     /// Closes and opens the LSM, which removes what failed checkpoints and compactions left
-    /// behind, and starts its background thread again if that ended with an error.
+    /// behind. Its background thread starts again unless compaction is paused.
     pub(crate) fn reopen(&mut self, options: &Options) -> Result<(), EngineError> {
         drop(self.lsm.take());
         let mut attempts = REOPEN_ATTEMPTS;
         loop {
-            match open_lsm(&self.path, options) {
+            match open_lsm(&self.path, options, self.resume_at_free_bytes.is_none()) {
                 Ok(lsm) => {
                     self.lsm = Some(lsm);
                     return Ok(());
@@ -249,7 +252,7 @@ impl Disk {
     }
 
     /// Whether the LSM's background thread ended with an error.
-    pub(crate) fn is_lame(&self) -> bool {
+    pub(crate) fn has_compaction_failed(&self) -> bool {
         // Nothing is ever in its journal, so this writes nothing.
         self.database()
             .is_ok_and(|database| database.persist(PersistMode::Buffer).is_err())
@@ -549,7 +552,11 @@ fn replace_current(dir: &Path) -> Result<(), EngineError> {
     })
 }
 
-fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
+fn open_lsm(
+    path: &Path,
+    options: &Options,
+    compacts: bool,
+) -> Result<(Database, Keyspace), EngineError> {
     let failed = |source| match source {
         fjall::Error::Locked => EngineError::InUse {
             path: path.parent().unwrap_or(path).to_owned(),
@@ -557,7 +564,8 @@ fn open_lsm(path: &Path, options: &Options) -> Result<(Database, Keyspace), Engi
         source => lsm_error("open", path.to_owned(), source),
     };
     let database = Database::builder(path)
-        .worker_threads(1)
+        // The worker only compacts: nothing is ever in the memtable.
+        .worker_threads_unchecked(usize::from(compacts))
         .cache_size(options.cache_bytes.get())
         .manual_journal_persist(true)
         .open()

@@ -8,6 +8,7 @@ use std::thread;
 use engine::{Engine, FjallEngine, Options};
 use kv_core::{Batch, Command};
 use stdx::{ByteSize, Prng};
+use testkit::{SmallDisk, eventually};
 
 use crate::full::{apply, files};
 use crate::workload::temporary;
@@ -32,27 +33,37 @@ fn value(number: u64) -> Vec<u8> {
     value
 }
 
-fn put(engine: &FjallEngine, numbers: Range<u64>) {
+fn puts(numbers: Range<u64>) -> Batch {
     let mut batch = Batch::new();
     numbers.for_each(|number| batch.put(&number.to_le_bytes(), &value(number)));
-    apply(engine, &batch);
+    batch
+}
+
+fn deletes(numbers: Range<u64>) -> Batch {
+    let keys: Vec<_> = numbers.map(u64::to_le_bytes).collect();
+    let keys = keys.iter().map(|key| &key[..]).collect();
+    let mut batch = Batch::new();
+    batch.push(&Command::Delete { keys });
+    batch
+}
+
+fn put(engine: &FjallEngine, numbers: Range<u64>) {
+    apply(engine, &puts(numbers));
     engine.checkpoint().unwrap();
 }
 
 fn fill_and_delete(engine: &FjallEngine) {
     put(engine, 0..KEYS);
-    let keys: Vec<_> = (KEPT..KEYS).map(u64::to_le_bytes).collect();
-    let keys = keys.iter().map(|key| &key[..]).collect();
-    let mut batch = Batch::new();
-    batch.push(&Command::Delete { keys });
-    apply(engine, &batch);
+    apply(engine, &deletes(KEPT..KEYS));
     engine.checkpoint().unwrap();
 }
 
 fn table_bytes(dir: &Path) -> u64 {
     let files = files(dir).into_iter();
     let tables = files.filter(|file| file.parent().unwrap().ends_with("tables"));
-    tables.map(|file| file.metadata().unwrap().len()).sum()
+    // A compaction may have removed a table since it was listed.
+    let sizes = tables.filter_map(|file| Some(file.metadata().ok()?.len()));
+    sizes.sum()
 }
 
 fn check(engine: &FjallEngine, count: u64) {
@@ -83,6 +94,48 @@ fn deleted_records_leave_the_disk_also_after_a_restart() {
         drop(engine);
         check(&open(dir.path()), KEPT);
     }
+}
+
+/// Nine checkpoints take 18 of the disk's 24 MiB, so the LSM has no room to merge them.
+#[test]
+fn a_compaction_without_room_is_paused_until_deletes_free_space() {
+    let Some(disk) = SmallDisk::mount("size=24m") else {
+        return;
+    };
+    let (engine, dir) = (open(disk.path()), disk.path());
+    // Until its failure is noticed, the compaction may take the space of any checkpoint.
+    let checkpoint = || eventually("a checkpoint", || engine.checkpoint().is_ok());
+    let write = |numbers| {
+        apply(&engine, &puts(numbers));
+        checkpoint();
+    };
+    (0..9).for_each(|round| write(round * KEYS..(round + 1) * KEYS));
+    eventually("checkpoints without a compaction beside them", || {
+        (0..20).all(|_| {
+            write(0..1);
+            // A running or failed compaction has tables that the LSM does not count.
+            table_bytes(dir) < engine.stats().disk_bytes + (1 << 20)
+        })
+    });
+
+    apply(&engine, &deletes(KEPT..9 * KEYS));
+    checkpoint();
+    eventually("a full compaction", || {
+        checkpoint();
+        engine.compact().unwrap_or(false)
+    });
+    assert!(table_bytes(dir) < 1 << 20, "{} bytes", table_bytes(dir));
+    check(&engine, KEPT);
+
+    write(0..KEPT);
+    let mut before = 0;
+    eventually("background compaction", || {
+        write(0..KEPT);
+        let now = engine.stats().disk_bytes;
+        now < std::mem::replace(&mut before, now)
+    });
+    drop(engine);
+    check(&open(dir), KEPT);
 }
 
 #[test]

@@ -38,6 +38,10 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// Pause after a checkpoint that found the disk full.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 
+/// While the disk is full, a checkpoint runs this often even without changes: it removes the partial
+/// output of a compaction that has failed since.
+const DISK_FULL_PERIOD: Duration = Duration::from_secs(5);
+
 /// Nodes write their checkpoints by turns: the first one of this many nodes comes so much earlier.
 const TURNS: u64 = 3;
 
@@ -194,6 +198,7 @@ impl CheckpointThread {
         // Where writes are refused, only removals were taken.
         let is_refusing = shared.node.full_disk.is_alone() && shared.published.is_leading();
         let wants_room = is_full && !past.was_full
+            || is_full && past.checkpointed.elapsed() >= DISK_FULL_PERIOD
             || is_full
                 && stats.dirty_bytes > 0
                 && (is_refusing || shared.node.full_disk.is_found_by(Finder::Log));
