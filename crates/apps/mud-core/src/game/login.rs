@@ -150,7 +150,7 @@ impl Game {
                 self.say(
                     id,
                     &bad(&format!(
-                        "That is too short: {PASSWORD_MIN} letters at least."
+                        "That is too short: {PASSWORD_MIN} characters at least."
                     )),
                 );
                 self.ask_for(id, Stage::Choose(name));
@@ -168,7 +168,7 @@ impl Game {
                 );
             }
             Stage::Repeat(name, _) => {
-                self.say(id, &bad("These were two different ones."));
+                self.say(id, &bad("The passwords do not match."));
                 self.ask_for(id, Stage::Choose(name));
             }
             Stage::Password(name, tries) => {

@@ -79,7 +79,7 @@ impl Game {
                 self.end_dialog(
                     id,
                     bad(&format!(
-                        "That is too short: {PASSWORD_MIN} letters at least."
+                        "That is too short: {PASSWORD_MIN} characters at least."
                     )),
                 );
             }
@@ -93,7 +93,7 @@ impl Game {
                 self.changing.insert(id, who.to_owned());
                 self.output.passwords.push((id, change));
             }
-            _ => self.end_dialog(id, bad("These were two different ones.")),
+            _ => self.end_dialog(id, bad("The passwords do not match.")),
         }
     }
 

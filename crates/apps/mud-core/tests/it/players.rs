@@ -81,7 +81,7 @@ fn a_password_change_needs_the_old_one_and_revokes_resume_tokens() {
     for (answers, text) in [
         ("wrong;new secret;new secret", "not your current password"),
         ("secret1;short;short", "too short"),
-        ("secret1;new secret;new secrets", "two different ones"),
+        ("secret1;new secret;new secrets", "do not match"),
         ("secret1;", "stays as it is"),
         (
             "secret1;new  secret;new  secret",
