@@ -8,6 +8,7 @@ use crate::draft::{Draft, Entity as _, Halt};
 use crate::limits::TOTAL_MAX;
 use crate::listing::Listing;
 use crate::order::{Method, Order};
+use crate::settings::seller_name;
 use crate::shipping::{Charge, Rates};
 use crate::words::{Home, send_to};
 use crate::{Money, Party, Refusal};
@@ -83,7 +84,8 @@ fn complete(draft: &mut Draft<'_>, order: &mut Order, checkout: &Checkout) -> Re
     for seller in sellers {
         let rates = draft.get::<Rates>(&seller)?.unwrap_or_default();
         if !rates.list.is_empty() {
-            let charge = charge(order, &seller, &rates, checkout.rates.get(&seller))?;
+            let name = seller_name(draft, &seller)?;
+            let charge = charge(order, (&seller, &name), &rates, checkout.rates.get(&seller))?;
             total = total.saturating_add(charge.price);
             order.details.shipping.insert(seller, charge);
         }
@@ -97,7 +99,7 @@ fn complete(draft: &mut Draft<'_>, order: &mut Order, checkout: &Checkout) -> Re
 
 fn charge(
     order: &Order,
-    seller: &Party,
+    (seller, name): (&Party, &str),
     rates: &Rates,
     chosen: Option<&(u64, i64)>,
 ) -> Result<Charge, Refusal> {
@@ -106,7 +108,7 @@ fn charge(
     let country = country.ok_or_else(|| Refusal::invalid("the country is missing"))?;
     let offered = rates.to(country, order.currency);
     if offered.is_empty() {
-        let why = format!("{seller} does not ship to {}", country.name());
+        let why = format!("{name} does not ship to {}", country.name());
         return Err(Refusal::State(why.into()));
     }
     let units = order.lines_of(seller).map(|line| line.quantity).sum();

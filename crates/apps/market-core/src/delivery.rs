@@ -8,6 +8,7 @@ use crate::notice::News;
 use crate::order::{Line, Order, OrderId, PartState, Pay, note, release};
 use crate::payment;
 use crate::reserved::put_shelf;
+use crate::settings::seller_name;
 use crate::shipping::Tracking;
 use crate::wish::{FanId, Rated, retract_rating};
 use crate::{Money, Party, Refusal, sale};
@@ -49,6 +50,7 @@ pub fn ship(draft: &mut Draft<'_>, seller: &Party, id: &(Party, OrderId)) -> Res
     sale::end(draft, seller, &id.0, &order)?;
     order.parts.insert(seller.clone(), PartState::Shipped);
     let label = order.details.tracking.get(seller).map(Tracking::label);
+    let seller = seller_name(draft, seller)?;
     let what = match label.filter(|label| !label.is_empty()) {
         Some(label) => format!("{seller} has sent it, tracking: {label}"),
         None => format!("{seller} has sent it"),
@@ -130,7 +132,8 @@ pub fn cancel(
         }
     }
     if !is_buyer {
-        tell_buyer(draft, id, &format!("{who} can't deliver it"))?;
+        let seller = seller_name(draft, who)?;
+        tell_buyer(draft, id, &format!("{seller} can't deliver it"))?;
     }
     draft.put(id, order);
     Ok(fans)

@@ -11,6 +11,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::compose::queue_failed_refund;
 pub use self::compose::queue_notices;
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::{Key, digits};

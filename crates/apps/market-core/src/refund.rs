@@ -12,6 +12,7 @@ use crate::delivery::{existing_part, restock, tell_buyer};
 use crate::draft::{Draft, Halt};
 use crate::limits::{NOTE_CHARS_MAX, REFUNDS_PER_PART_MAX};
 use crate::order::{Order, OrderId, PartState, Pay};
+use crate::settings::seller_name;
 use crate::wish::FanId;
 use crate::{Moment, Money, Party, Refusal, payment, text};
 
@@ -118,6 +119,7 @@ pub fn grant(
     if order.pay == Pay::Paid {
         payment::give_back(draft, &id.0, &mut order, amount)?;
     } else if amount.minor > 0 {
+        let seller = seller_name(draft, seller)?;
         tell_buyer(draft, id, &format!("{seller} refunds {amount} directly"))?;
     }
     order.details.refunds.push(credit);

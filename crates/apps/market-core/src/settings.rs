@@ -124,6 +124,15 @@ pub fn current(draft: &mut Draft<'_>) -> Result<Arc<Settings>, Halt> {
     Ok(draft.get::<Settings>(&())?.unwrap_or_default())
 }
 
+/// What buyers call a seller: the account's name, or the shop's if the seller is its single owner.
+pub(crate) fn seller_name(draft: &mut Draft<'_>, seller: &Party) -> Result<String, Halt> {
+    let settings = current(draft)?;
+    if settings.owner.as_ref() == Some(seller) {
+        return Ok(settings.name.to_string());
+    }
+    Ok(seller.to_string())
+}
+
 /// Changes the settings, and announces the change to all servers.
 ///
 /// # Errors

@@ -12,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 use crate::delivery::tell_buyer;
 use crate::draft::{Draft, Entity, Halt};
 use crate::key::Key;
+use crate::mail::queue_failed_refund;
 use crate::order::{Order, OrderId, Pay};
 use crate::payment::{Event, Message, Refund, on_message};
 use crate::{Currency, Moment, Money, Party, Refusal};
@@ -294,7 +295,8 @@ impl Entity for FailedRefund {
     }
 }
 
-/// Records a failed refund once, and tells the buyer. Refunds of other shops are ignored.
+/// Records a failed refund once, and tells the buyer and the shop's owner. Refunds of other shops
+/// are ignored.
 ///
 /// # Errors
 ///
@@ -316,6 +318,7 @@ pub fn refund_failed(
         is_settled: false,
     };
     draft.put(id, failed);
+    queue_failed_refund(draft, refund, reason)?;
     let amount = refund.amount;
     let what = format!("the refund of {amount} failed; the shop will settle it with you");
     tell_buyer(draft, &order, &what)

@@ -6,6 +6,7 @@ use super::{Contact, Content, DELIVERY_TIME_MAX, queue, reachable};
 use crate::draft::{Draft, Entity as _, Halt};
 use crate::notice::News;
 use crate::order::{Line, Order, OrderId, Pay};
+use crate::payment::Refund;
 use crate::words::Terms;
 use crate::{Money, Party, settings};
 
@@ -79,6 +80,32 @@ pub fn queue_notices(draft: &mut Draft<'_>) -> Result<(), Halt> {
     Ok(())
 }
 
+/// Tells the shop's single owner, if it has one, that a refund has to be settled by hand.
+pub(crate) fn queue_failed_refund(
+    draft: &mut Draft<'_>,
+    refund: &Refund,
+    reason: &str,
+) -> Result<(), Halt> {
+    let Some(owner) = settings::current(draft)?.owner.clone() else {
+        return Ok(());
+    };
+    let Some(contact) = reachable(draft, &owner)? else {
+        return Ok(());
+    };
+    let (amount, buyer, order) = (refund.amount, &refund.buyer, &refund.order);
+    let content = Content {
+        subject: format!("The refund for order {order} failed"),
+        text: format!(
+            "The refund of {amount} to {buyer} failed: {reason}\n\n\
+             Pay it back another way, then have an administrator mark it as settled:"
+        ),
+        page: "/admin/queues".to_owned(),
+        life: DELIVERY_TIME_MAX,
+    };
+    queue(draft, &owner, contact, content);
+    Ok(())
+}
+
 fn topics(draft: &Draft<'_>) -> Topics {
     let mut topics = Topics::new();
     for (party, news) in draft.own_news() {
@@ -122,6 +149,7 @@ fn confirmation(draft: &mut Draft<'_>, order: &Order) -> Result<String, Halt> {
     for (seller, _) in sellers {
         let terms = draft.get::<Terms>(seller)?.unwrap_or_default();
         if !terms.text.is_empty() {
+            let seller = settings::seller_name(draft, seller)?;
             text.push_str(&format!("\nFrom {seller}:\n{}\n", terms.text));
         }
     }

@@ -3,12 +3,15 @@
 use core::time::Duration;
 
 use market_core::cart::{check_out, set};
+use market_core::delivery::ship;
 use market_core::goods::withdraw;
 use market_core::mail::reset::{self, LINK_LIFE, LINKS_MAX};
 use market_core::mail::{self, Mail, Mailbox, OUTBOX, QUEUED_MAX, check_address, queue_notices};
 use market_core::order::Method;
+use market_core::payment::Refund;
 use market_core::picture::{self, Format, GRACE, Gallery, PICTURES_MAX, Picture, UNUSED};
-use market_core::{Party, Refusal, decode, member};
+use market_core::stripe::refund_failed;
+use market_core::{Party, Refusal, decode, member, settings};
 
 use crate::database::Market;
 
@@ -81,6 +84,51 @@ fn an_order_and_its_mail_are_committed_together_and_once() {
         );
     }
     market.assert_sound();
+}
+
+#[test]
+fn a_single_owner_writes_as_the_shop_and_hears_of_a_failed_refund() {
+    let mut market = market_with_addresses();
+    let item = market.sell(&shop(), "Lamp", 3);
+    let order = market.run(move |draft| {
+        settings::change(draft, |settings| {
+            (settings.name, settings.owner) = ("Lighthouse".into(), Some(shop()));
+            Ok(())
+        })?;
+        set(draft, &anna(), item, 1, LINK_LIFE)?;
+        check_out(draft, &anna(), "key", None, &Method::Direct)
+    });
+    let order = order.unwrap();
+    let id = (anna(), order.id.clone());
+    let shipped = market.run(move |draft| {
+        ship(draft, &shop(), &id)?;
+        queue_notices(draft)
+    });
+    shipped.unwrap();
+    let update = outbox(&market).remove(0);
+    assert!(update.text.contains("Lighthouse has sent it"), "{update:?}");
+
+    let refund = Refund {
+        provider: "stripe".into(),
+        reference: "payment".into(),
+        amount: order.total(),
+        buyer: anna(),
+        order: order.id,
+    };
+    for _ in 0..2 {
+        let refund = refund.clone();
+        let failed = market.run(move |draft| refund_failed(draft, "id", &refund, "card closed"));
+        failed.unwrap();
+    }
+    let mut mails = outbox(&market);
+    mails.retain(|mail| mail.party == shop());
+    let [mail] = &mails[..] else {
+        panic!("{mails:?}");
+    };
+    assert!(
+        mail.text.contains("$10 to anna failed: card closed"),
+        "{mail:?}"
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use maud::html;
 use super::frame::Frame;
 
 /// Why there is no such page, or nothing was done.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Oops {
     status: StatusCode,
     reason: String,
@@ -76,14 +76,23 @@ pub(super) fn sentence(reason: &str) -> String {
     sentence
 }
 
-impl IntoResponse for Oops {
-    fn into_response(self) -> Response {
+impl Oops {
+    pub(super) fn page(&self, frame: &Frame) -> Response {
         let main = html! {
             h1 { "That did not work" }
             p.trouble role="alert" dir="auto" { (sentence(&self.reason)) }
             p { a.button href="/" { "To the shop" } }
         };
-        let page = Frame::default().page("That did not work", &main);
-        (self.status, page).into_response()
+        (self.status, frame.page("That did not work", &main)).into_response()
+    }
+}
+
+/// The page as a guest sees it. It carries the error, so that the middleware that knows the
+/// visitor can render it again.
+impl IntoResponse for Oops {
+    fn into_response(self) -> Response {
+        let mut response = self.page(&Frame::default());
+        response.extensions_mut().insert(self);
+        response
     }
 }

@@ -353,8 +353,16 @@ pub(super) async fn admit(
         Ok(found) => found,
         Err(error) => return Oops::from(error).into_response(),
     };
-    request.extensions_mut().insert(visitor);
+    request.extensions_mut().insert(visitor.clone());
     let mut response = next.run(request).await;
+    // Without the database, the guest's header has to do.
+    if let Some(error) = response.extensions_mut().remove::<Oops>()
+        && error.status().is_client_error()
+        && let Ok(frame) = site.frame(&visitor).await
+    {
+        *response.body_mut() = error.page(&frame).into_body();
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
     // Signing in or out sets its own cookies.
     if !response.headers().contains_key(header::SET_COOKIE)
         && let Some(session) = renewed

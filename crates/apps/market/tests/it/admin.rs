@@ -121,7 +121,9 @@ async fn a_single_owner_shop_hides_other_sellers_until_it_is_opened_again() {
     assert!(front.contains("Lamp") && !front.contains("Canoe") && !front.contains("/desk"));
     assert_eq!(order(&mut anna, "after", "", "").await.status, 403);
     assert_eq!(sell(&mut ben, "Paddle", "10", "5").await.status, 403);
-    assert_eq!(anna.post("/desk", &[]).await.status, 403);
+    let refused = anna.post("/desk", &[]).await;
+    assert_eq!(refused.status, 403);
+    assert!(refused.text.contains(">Anna<") && !refused.text.contains("Sign in"));
     let sent = [("buyer", "u:Anna"), ("order", &open[8..]), ("do", "sent")];
     assert_eq!(ben.post("/desk/orders", &sent).await.to, "/desk");
     assert_eq!(
