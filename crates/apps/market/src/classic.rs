@@ -385,7 +385,7 @@ async fn stream(
     sender: &mpsc::Sender<Result<pb::Notification, Status>>,
 ) -> Result<(), Refusal> {
     shop.has_heard(party, after).await?;
-    let mut bell = shop.bells.of(party);
+    let mut subscription = shop.notifier.subscribe(party);
     let mut notices = shop.records.notices(party, after).await?;
     loop {
         for notice in notices {
@@ -402,7 +402,7 @@ async fn stream(
                 return Ok(());
             }
         }
-        notices = shop.news(party, after, &mut bell).await?;
+        notices = shop.news(party, after, &mut subscription).await?;
         if notices.is_empty() {
             let (number, item) = (after, None);
             if sender

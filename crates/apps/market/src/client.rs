@@ -10,11 +10,11 @@ use pb::client_server::{Client as Service, ClientServer};
 use tonic::transport::{Channel, Server};
 use tonic::{Request, Response, Status};
 
-use crate::doors::arrivals;
+use crate::connections::arrivals;
 
+pub use crate::admin_service::COLUMN;
 pub use crate::classic::REQUEST_KEY;
-pub use crate::doors::channel;
-pub use crate::office::COLUMN;
+pub use crate::connections::channel;
 pub use market_proto::v1::office_client::OfficeClient;
 pub use pb::market_client::MarketClient;
 

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::audit::IMAGE_LIFE;
-use crate::bells::Bells;
 use crate::integrations::Tasks;
+use crate::notifier::Notifier;
 use crate::records::{Records, as_loaded, unreadable};
 
 /// Requests that may wait; more are refused at once.
@@ -45,14 +45,14 @@ pub(crate) struct Clerk {
     desk: Desk,
     records: Records,
     requests: mpsc::Receiver<Box<dyn Request>>,
-    bells: Bells,
+    notifier: Notifier,
 }
 
 /// A counter. `name` must be new.
 pub(crate) fn open(
     records: Records,
     name: &str,
-    bells: Bells,
+    notifier: Notifier,
     tasks: Arc<Tasks>,
 ) -> (Counter, Clerk) {
     let (sender, requests) = mpsc::channel(WAITING_MAX);
@@ -60,7 +60,7 @@ pub(crate) fn open(
         desk: Desk::new(name),
         records,
         requests,
-        bells,
+        notifier,
     };
     (Counter(sender, tasks), clerk)
 }
@@ -119,7 +119,7 @@ impl Clerk {
                 action = self.perform(next).await?;
             }
             for (party, news) in self.desk.take_bells() {
-                self.bells.tell(&party, news);
+                self.notifier.publish(&party, news);
             }
         }
     }

@@ -6,7 +6,7 @@
 //! gRPC -> Classic --> Counter --> one transaction per batch ------> store
 //!            |                                                        |
 //!            +----> Catalogue (items in memory) <--- changes ---------+
-//!                   Courier, streams <--- notifications --------------+
+//!                   callbacks, streams <--- notifications ------------+
 //! ```
 //!
 //! All rules are in `market_core`. A [`Server`] is stateless: it can be killed at any time, and
@@ -18,22 +18,22 @@
 //! loopback therefore calls only loopback addresses; one that accepts remote clients calls any
 //! address that it is given.
 
+mod admin_service;
 mod audit;
 mod backup;
-mod bells;
+mod callbacks;
 mod catalogue;
 mod classic;
 pub mod client;
+mod connections;
 mod console;
 mod counter;
-mod courier;
 pub mod demo;
-mod doors;
 mod format;
 pub mod import;
 mod integrations;
 mod mail;
-mod office;
+mod notifier;
 mod orders;
 mod pictures;
 mod records;

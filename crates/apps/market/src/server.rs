@@ -21,17 +21,17 @@ use tokio::time::sleep;
 use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
-use crate::bells::Bells;
+use crate::admin_service::Office;
+use crate::callbacks::CallbackSender;
 use crate::catalogue::Catalogue;
 use crate::classic::Classic;
+use crate::connections::arrivals;
 use crate::console::Console;
 use crate::counter::{self, Clerk};
-use crate::courier::Courier;
 use crate::demo;
-use crate::doors::arrivals;
 use crate::format;
 use crate::integrations::{IntegrationError, Integrations, Services};
-use crate::office::Office;
+use crate::notifier::Notifier;
 use crate::records::Records;
 use crate::settings;
 use crate::shop::{FANS_MAX, Shop};
@@ -150,7 +150,7 @@ pub struct Server {
     store: Store,
     shop: Arc<Shop>,
     clerk: Option<Clerk>,
-    courier: Courier,
+    callbacks: CallbackSender,
     news: mpsc::Receiver<market_core::Party>,
     fans: mpsc::Receiver<market_core::wish::FanId>,
     closing: watch::Sender<bool>,
@@ -206,22 +206,22 @@ impl Server {
             let store = Store::open(&config.store).await?;
             format::open(&store).await?;
             let name: Arc<str> = format!("{:012x}", config.seed & 0xffff_ffff_ffff).into();
-            let (courier_news, news) = mpsc::channel(NEWS_MAX);
-            let bells = Bells::new(courier_news);
+            let (callback_queue, news) = mpsc::channel(NEWS_MAX);
+            let notifier = Notifier::new(callback_queue);
             let records = Records::new(store.clone(), &config.store)?;
             let tasks = Arc::clone(&services.tasks);
-            let (counter, clerk) = counter::open(records.clone(), &name, bells.clone(), tasks);
+            let (counter, clerk) = counter::open(records.clone(), &name, notifier.clone(), tasks);
             let catalogue = load_catalogue(&records).await?;
             let (closing, is_closing) = watch::channel(false);
             let (fan_sender, fans) = mpsc::channel(FANS_MAX);
-            let courier = Courier {
+            let callbacks = CallbackSender {
                 records: records.clone(),
                 catalogue: Arc::clone(&catalogue),
                 name: Arc::clone(&name),
                 shared: matches!(config.store, Location::Cluster(_)),
                 reach: config.reach,
                 tls: config.tls.clone(),
-                bells: bells.clone(),
+                notifier: notifier.clone(),
             };
             let currency = settings::currency(&records, &catalogue, currency).await?;
             let shop = Arc::new(Shop {
@@ -229,7 +229,7 @@ impl Server {
                 records,
                 counter,
                 catalogue,
-                bells,
+                notifier,
                 console: config.console,
                 name,
                 keys: AtomicU64::new(1),
@@ -251,7 +251,7 @@ impl Server {
                 store,
                 shop,
                 clerk: Some(clerk),
-                courier,
+                callbacks,
                 news,
                 fans,
                 closing,
@@ -291,7 +291,7 @@ impl Server {
             let clerk = self.clerk.take().expect("a server runs once");
             let mut clerk = tokio::spawn(clerk.serve());
             let mut helpers = JoinSet::new();
-            helpers.spawn(self.courier.run(self.news));
+            helpers.spawn(self.callbacks.run(self.news));
             let shop = Arc::clone(&self.shop);
             helpers.spawn(async move { shop.tell_wishers(self.fans).await });
             let shop = Arc::clone(&self.shop);
@@ -300,7 +300,7 @@ impl Server {
             helpers.spawn(async move { shop.watch_holds().await });
             crate::integrations::spawn(&self.site, &mut helpers);
             if let Some(cluster) = &self.shop.records.cluster {
-                helpers.spawn(follow(cluster.clone(), self.shop.bells.clone()));
+                helpers.spawn(follow(cluster.clone(), self.shop.notifier.clone()));
             }
             // Early visitors wait until the demo's data exists.
             if self.is_demo
@@ -415,7 +415,7 @@ async fn serve_grpc(
 }
 
 /// Rings for news that came through other servers of the same cluster, for ever.
-async fn follow(cluster: Client, bells: Bells) {
+async fn follow(cluster: Client, notifier: Notifier) {
     loop {
         let mut watch = cluster.watch(Inbox::PREFIX, None);
         // What came before the watch began isn't in it.
@@ -424,12 +424,12 @@ async fn follow(cluster: Client, bells: Bells) {
             match watch.next().await {
                 Ok(news) => {
                     if !has_begun {
-                        bells.ring_all();
+                        notifier.wake_all();
                         has_begun = true;
                     }
                     for change in news.changes {
                         if let Some((party, last)) = inbox(&change) {
-                            bells.ring(&party, last);
+                            notifier.signal(&party, last);
                         }
                     }
                 }

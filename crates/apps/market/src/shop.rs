@@ -13,10 +13,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Duration, sleep, timeout};
 use tracing::{debug, warn};
 
-use crate::bells::{Bell, Bells};
 use crate::catalogue::Catalogue;
 use crate::console::Console;
 use crate::counter::{Counter, now};
+use crate::notifier::{Notifier, Subscription};
 use crate::records::{Records, unreadable};
 
 /// Changes whose wishers wait to be told here; others are found by looking.
@@ -37,7 +37,7 @@ pub(crate) struct Shop {
     pub(crate) records: Records,
     pub(crate) counter: Counter,
     pub(crate) catalogue: Arc<Catalogue>,
-    pub(crate) bells: Bells,
+    pub(crate) notifier: Notifier,
     pub(crate) console: Console,
     /// In which money things are put on sale on the web.
     pub(crate) currency: Currency,
@@ -91,9 +91,9 @@ impl Shop {
         &self,
         party: &Party,
         after: u64,
-        bell: &mut Bell,
+        subscription: &mut Subscription,
     ) -> Result<Vec<Notice>, Refusal> {
-        if let Ok(news) = timeout(SILENCE, bell.rung()).await {
+        if let Ok(news) = timeout(SILENCE, subscription.next()).await {
             let is_next = |first: &Notice| first.number <= after + 1;
             if news.first().is_some_and(is_next) {
                 let news = news.iter().filter(|notice| notice.number > after);

@@ -160,7 +160,7 @@ async fn follow(
     mut after: u64,
     sender: &mpsc::Sender<Result<Event, Infallible>>,
 ) -> Result<(), Refusal> {
-    let mut bell = shop.bells.of(party);
+    let mut subscription = shop.notifier.subscribe(party);
     let last = shop.records.get::<Inbox>(party).await?;
     after = after.min(last.unwrap_or_default().last);
     let mut notices = shop.records.notices(party, after).await?;
@@ -175,7 +175,7 @@ async fn follow(
                 return Ok(());
             }
         }
-        notices = shop.news(party, after, &mut bell).await?;
+        notices = shop.news(party, after, &mut subscription).await?;
     }
 }
 

@@ -22,10 +22,10 @@ use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tracing::{debug, info, warn};
 
-use crate::bells::Bells;
 use crate::catalogue::Catalogue;
 use crate::classic::as_item;
-use crate::doors::Encrypted;
+use crate::connections::Encrypted;
+use crate::notifier::Notifier;
 use crate::records::{Records, unreadable};
 
 /// How long an address may take to be connected to, and to answer.
@@ -61,7 +61,7 @@ const LEASE_KEY: &[u8] = b"market/courier";
 
 /// The state of the callback sender.
 #[derive(Clone, Debug)]
-pub(crate) struct Courier {
+pub(crate) struct CallbackSender {
     pub(crate) records: Records,
     pub(crate) catalogue: Arc<Catalogue>,
     /// The server's name.
@@ -72,7 +72,7 @@ pub(crate) struct Courier {
     pub(crate) reach: Reach,
     /// How those are called who are on other machines.
     pub(crate) tls: Option<Tls>,
-    pub(crate) bells: Bells,
+    pub(crate) notifier: Notifier,
 }
 
 /// Who is being called, and whether more came meanwhile.
@@ -86,7 +86,7 @@ struct Calls {
     lookups: Arc<Semaphore>,
 }
 
-impl Courier {
+impl CallbackSender {
     /// Delivers for ever. `news` names people whom there may be news for.
     pub(crate) async fn run(self, mut news: mpsc::Receiver<Party>) {
         let calls = Arc::new(Calls {
@@ -110,7 +110,7 @@ impl Courier {
                         busy.clear();
                     }
                     // Also looks for what it wasn't told of.
-                    if is_mine && (!was_mine || self.bells.was_missed()) {
+                    if is_mine && (!was_mine || self.notifier.was_missed()) {
                         match self.waiting().await {
                             Ok(parties) => {
                                 for party in parties {
@@ -158,10 +158,10 @@ impl Courier {
             return;
         }
         busy.insert(party.clone(), false);
-        let (courier, party, calls) = (self.clone(), party.clone(), Arc::clone(calls));
+        let (callbacks, party, calls) = (self.clone(), party.clone(), Arc::clone(calls));
         let mut channel = idle.remove(&party);
         deliveries.spawn(async move {
-            courier.deliver(&party, &mut channel, &calls).await;
+            callbacks.deliver(&party, &mut channel, &calls).await;
             (party, channel)
         });
     }
@@ -245,7 +245,7 @@ impl Courier {
             turn = &calls.silent;
             sleep(pause).await;
             // Who can't be called but listens to a stream is told there. If it breaks, it is tried again.
-            while self.bells.is_heard(party) {
+            while self.notifier.has_subscriber(party) {
                 sleep(PAUSE_MAX).await;
             }
             let is_lost = silent_since.elapsed() > LOST_AFTER;
