@@ -165,6 +165,12 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "stdx",
     },
     Layer {
+        name: "kv-script",
+        // `ring` has SHA-1, which names scripts.
+        uses: "bytes mlua resp ring stdx tracing",
+        tests_use: "",
+    },
+    Layer {
         name: "kv-proto",
         uses: "bytes prost protox tonic tonic-prost tonic-prost-build",
         tests_use: "",

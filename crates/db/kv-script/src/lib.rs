@@ -1,0 +1,1 @@
+//! Redis's Lua scripting environment.
