@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use bytes::BytesMut;
 use engine::{Engine, FjallEngine, Options};
-use kv_core::{Batch, Command, Deadline, Expiry, Put, begin_payload};
+use kv_core::{Batch, Command, Deadline, Expiry, ListQuery, Put, begin_payload};
 use stdx::{LogIndex, Prng, Term};
 
 use crate::measure::{Measure, print_row, resident_bytes, thread_cpu_seconds};
@@ -246,7 +246,7 @@ fn restart(dir: &Path, options: Options, engine: FjallEngine) {
     let start = Instant::now();
     let found = engine
         .view()
-        .list(b"key:0000005", None, 100)
+        .list(&ListQuery::new(b"key:0000005", None, 100))
         .unwrap()
         .items
         .len();
