@@ -1,11 +1,17 @@
 //! `cargo xtask dist`: packages of the `kontiki` program, in `target/dist`.
 
-use std::env;
-use std::path::{Path, PathBuf};
+mod deb;
+mod image;
+mod manual;
+mod stage;
 
-use anyhow::{Context as _, Result};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 
+use self::stage::{Stage, output};
 use crate::sh;
 
 #[derive(Args, Debug)]
@@ -20,8 +26,66 @@ pub(crate) struct DistArgs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Format {
+    /// A tarball with the program, man pages, completions and the files of packaging/.
+    Tar,
+    /// A Debian package with systemd units. Needs dpkg-deb.
+    Deb,
     /// A Python wheel with the program and the package in python/. Needs Python 3.11.
     Wheel,
+    /// An OCI image archive with the program and its shared libraries.
+    Image,
+}
+
+/// The program that is packaged.
+#[derive(Debug)]
+struct Program {
+    path: PathBuf,
+    version: String,
+    /// As Debian and OCI name it.
+    architecture: &'static str,
+}
+
+impl Program {
+    fn inspect(path: PathBuf) -> Result<Self> {
+        let line = output(&path, &["--version"])?;
+        let version = line.split_whitespace().nth(1);
+        let version = version.with_context(|| format!("no version in {line:?}"))?;
+        // The program has just run, so it is built for this machine.
+        let architecture = match env::consts::ARCH {
+            "x86_64" => "amd64",
+            "aarch64" => "arm64",
+            other => bail!("packages are built for x86-64 and AArch64, not for {other}"),
+        };
+        Ok(Self {
+            version: version.to_owned(),
+            path,
+            architecture,
+        })
+    }
+
+    /// Installs the program, its man pages, completions and licences below `prefix`.
+    fn install(&self, stage: &Stage, prefix: &str) -> Result<()> {
+        stage.copy(&self.path, &format!("{prefix}/bin/kontiki"))?;
+        for (name, page) in manual::pages(&self.path, &self.version)? {
+            stage.write(&format!("{prefix}/share/man/man1/{name}.1"), page)?;
+        }
+        for (shell, file) in [
+            ("bash", "bash-completion/completions/kontiki"),
+            ("fish", "fish/vendor_completions.d/kontiki.fish"),
+            ("zsh", "zsh/vendor-completions/_kontiki"),
+        ] {
+            let script = output(&self.path, &["completions", shell])?;
+            stage.write(&format!("{prefix}/share/{file}"), script)?;
+        }
+        install_licences(stage, prefix)
+    }
+}
+
+fn install_licences(stage: &Stage, prefix: &str) -> Result<()> {
+    for name in ["LICENSE-APACHE", "LICENSE-MIT"] {
+        stage.copy(name, &format!("{prefix}/share/doc/kontiki/{name}"))?;
+    }
+    Ok(())
 }
 
 pub(crate) fn run(args: &DistArgs) -> Result<()> {
@@ -38,19 +102,78 @@ pub(crate) fn run(args: &DistArgs) -> Result<()> {
         )?;
         target.join("release/kontiki")
     };
+    let program = Program::inspect(binary)?;
     let directory = target.join("dist");
+    fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
     let formats = if args.formats.is_empty() {
         Format::value_variants()
     } else {
         &args.formats
     };
     for format in formats {
-        match format {
+        let package = match format {
+            Format::Tar => tarball(&program, &directory)?,
+            Format::Deb => deb::build(&program, &directory)?,
+            Format::Image => image::build(&program, &directory)?,
             Format::Wheel => {
                 let script = Path::new("python/build_wheel.py");
-                sh::run("python3", &[script, &binary, &directory], &[])?;
+                sh::run("python3", &[script, &program.path, &directory], &[])?;
+                continue;
             }
-        }
+        };
+        println!("{}", package.display());
     }
     Ok(())
+}
+
+fn tarball(program: &Program, directory: &Path) -> Result<PathBuf> {
+    let name = format!("kontiki-{}-linux-{}", program.version, program.architecture);
+    let stage = Stage::new(directory, "tar")?;
+    program.install(&stage, &name)?;
+    for file in ["kontiki.toml", "systemd", "monitoring"] {
+        let to = format!("{name}/share/doc/kontiki/{file}");
+        stage.copy(format!("packaging/{file}"), &to)?;
+    }
+    let package = directory.join(format!("{name}.tar.gz"));
+    stage.archive(&package, "0", &["--gzip"])?;
+    Ok(package)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    /// Answers what packaging asks of the real program.
+    const SCRIPT: &str = "#!/bin/sh\ncase \"$*\" in\n\
+        --version) echo 'kontiki 1.2.3 (abcdef)' ;;\n\
+        --help) printf 'A database.\\n\\nCommands:\\n  serve  Run a node\\n' ;;\n\
+        *) echo \"Output of $*\" ;;\nesac\n";
+
+    #[test]
+    fn the_tarball_unpacks_into_one_prefix_and_is_reproducible() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("program");
+        fs::write(&path, SCRIPT).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
+        let program = Program::inspect(path).unwrap();
+        let package = tarball(&program, directory.path()).unwrap();
+        let listing = output("tar", &[Path::new("-tvf"), &package]).unwrap();
+        let prefix = format!("kontiki-1.2.3-linux-{}", program.architecture);
+        for (mode, file) in [
+            ("-rwxr-xr-x", "bin/kontiki"),
+            ("-rw-r--r--", "share/man/man1/kontiki-serve.1"),
+            ("-rw-r--r--", "share/bash-completion/completions/kontiki"),
+            ("-rw-r--r--", "share/doc/kontiki/systemd/kontiki.service"),
+        ] {
+            let (start, end) = (format!("{mode} 0/0"), format!(" {prefix}/{file}"));
+            let mut lines = listing.lines();
+            let is_listed = lines.any(|line| line.starts_with(&start) && line.ends_with(&end));
+            assert!(is_listed, "{file} in {listing}");
+        }
+        let first = fs::read(&package).unwrap();
+        tarball(&program, directory.path()).unwrap();
+        assert!(fs::read(&package).unwrap() == first);
+    }
 }

@@ -61,6 +61,7 @@ enum Command {
     /// Show the main job on real input, at full size.
     Demo(suite::DemoArgs),
     /// Build packages of the program into target/dist.
+    #[command(visible_alias = "package")]
     Dist(dist::DistArgs),
     /// Run jobs on a real Slurm or Kubernetes control plane, in a private network namespace.
     Schedulers(schedulers::SchedulersArgs),

@@ -4,6 +4,7 @@ mod configuration;
 mod grpc;
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
@@ -23,24 +24,10 @@ pub(crate) fn run(check: bool) -> Result<()> {
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
          Every command also takes `--log-level` and `--help`.\n",
     );
-    let mut pending = vec![String::new()];
-    while let Some(command) = pending.pop() {
-        let mut words: Vec<&str> = command.split_whitespace().collect();
-        words.push("--help");
-        let output = Command::new(&binary)
-            .args(&words)
-            .env("COLUMNS", "100")
-            .output();
-        let output = output.with_context(|| binary.display().to_string())?;
-        if !output.status.success() {
-            bail!("kontiki {}: {}", words.join(" "), output.status);
-        }
-        let help = String::from_utf8(output.stdout)?;
+    for (command, help) in help_texts(&binary)? {
         if command == " serve" {
             write("configuration", &configuration::page(&help), check)?;
         }
-        let subcommands: Vec<_> = commands(&help).collect();
-        pending.extend(subcommands.iter().rev().map(|it| format!("{command} {it}")));
         let lines = match command.as_str() {
             "" => help.lines().map(str::trim_end).collect(),
             _ => without_global_options(&help),
@@ -53,6 +40,31 @@ pub(crate) fn run(check: bool) -> Result<()> {
     }
     write("cli", &page, check)?;
     write("grpc", &grpc::page(&sh::root())?, check)
+}
+
+/// The `--help` of every command, depth first. A name is the words after `kontiki`, each with a
+/// space before it.
+pub(crate) fn help_texts(binary: &Path) -> Result<Vec<(String, String)>> {
+    let (mut texts, mut pending) = (Vec::new(), vec![String::new()]);
+    while let Some(command) = pending.pop() {
+        let mut words: Vec<&str> = command.split_whitespace().collect();
+        words.push("--help");
+        // The help shows the values of environment variables.
+        let output = Command::new(binary)
+            .args(&words)
+            .env_clear()
+            .env("COLUMNS", "100")
+            .output();
+        let output = output.with_context(|| binary.display().to_string())?;
+        if !output.status.success() {
+            bail!("kontiki {}: {}", words.join(" "), output.status);
+        }
+        let help = String::from_utf8(output.stdout)?;
+        let subcommands: Vec<_> = commands(&help).collect();
+        pending.extend(subcommands.iter().rev().map(|it| format!("{command} {it}")));
+        texts.push((command, help));
+    }
+    Ok(texts)
 }
 
 fn write(name: &str, page: &str, check: bool) -> Result<()> {
