@@ -1,6 +1,7 @@
 //! The HTTP frontend: Prometheus metrics, health checks and the web console.
 
 mod console;
+mod help;
 mod metrics;
 mod page;
 
@@ -211,7 +212,7 @@ async fn metrics(
     page.check_info(&peer, &headers).await?;
     let mut text = metrics::render(&page.sources);
     if let Some(Recorder(recorder)) = &page.sources.recorder {
-        text += &recorder.render();
+        help::append_described(&mut text, &recorder.render());
     }
     let kind = (
         header::CONTENT_TYPE,

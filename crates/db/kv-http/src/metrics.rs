@@ -132,10 +132,11 @@ fn line(line: &LineStatus, text: &mut Exposition) {
 }
 
 /// The numbers of a node's status: name, what it is, value.
-fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 15] {
+fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 16] {
     let NodeStatus { disk, data, .. } = status;
     [
         ("raft_term", "The current term.", status.term.get()),
+        ("term", "The same as kontiki_raft_term.", status.term.get()),
         (
             "raft_last_index",
             "The last index of the log.",

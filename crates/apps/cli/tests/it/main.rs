@@ -37,6 +37,7 @@ mod market_proxy;
 mod market_tables;
 mod market_tls;
 mod miner;
+mod monitoring;
 mod mr;
 mod mr_steps;
 mod mud;

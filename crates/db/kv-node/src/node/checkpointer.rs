@@ -197,8 +197,8 @@ impl CheckpointThread {
         // Behind a checkpoint the log gives back what it keeps for others, and what has piled up.
         // Where writes are refused, only removals were taken.
         let is_refusing = shared.node.full_disk.is_alone() && shared.published.is_leading();
-        let wants_room = is_full && !past.was_full
-            || is_full && past.checkpointed.elapsed() >= DISK_FULL_PERIOD
+        let wants_room = is_full
+            && (!past.was_full || past.checkpointed.elapsed() >= DISK_FULL_PERIOD)
             || is_full
                 && stats.dirty_bytes > 0
                 && (is_refusing || shared.node.full_disk.is_found_by(Finder::Log));

@@ -28,8 +28,6 @@ pub(crate) struct Metrics {
     pub(crate) leader_changes: Counter,
     /// Whether this node leads.
     pub(crate) is_leader: Gauge,
-    /// The term.
-    pub(crate) term: Gauge,
     /// The last applied index.
     pub(crate) applied_index: Gauge,
     /// Snapshots sent completely.
@@ -57,7 +55,6 @@ impl Metrics {
             elections: counter!("kontiki_elections_total"),
             leader_changes: counter!("kontiki_leader_changes_total"),
             is_leader: gauge!("kontiki_is_leader"),
-            term: gauge!("kontiki_term"),
             applied_index: gauge!("kontiki_applied_index"),
             snapshots_sent: counter!("kontiki_snapshots_sent_total"),
             snapshots_installed: counter!("kontiki_snapshots_installed_total"),

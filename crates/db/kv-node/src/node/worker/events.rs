@@ -60,9 +60,6 @@ impl Worker {
                     tracing::info!("no leader is known in {term}{}", of());
                 }
             }
-            Event::TermChanged { term } if group.id == HOME_GROUP => {
-                metrics.term.set(as_float(term.get()));
-            }
             Event::TermChanged { .. } | Event::MembershipCommitted { .. } => {}
             Event::MembershipChanged { index, membership } => {
                 tracing::info!("members of {} at {index}: {membership:?}", group.id);
@@ -103,12 +100,4 @@ impl Worker {
             _ => {}
         }
     }
-}
-
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a gauge is a float; terms stay far below 2^53"
-)]
-const fn as_float(value: u64) -> f64 {
-    value as f64
 }

@@ -1,0 +1,74 @@
+# Prometheus alert rules for the database. The scrape job is expected to be named kontiki.
+groups:
+  - name: kontiki
+    rules:
+      - alert: KontikiNodeDown
+        expr: up{job="kontiki"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The node does not answer scrapes.
+          description: Start it. If its data is lost, run kontiki member replace.
+      - alert: KontikiSlotsUnavailable
+        expr: kontiki_slots_unavailable > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Some keys can be neither read nor written.
+          description: kontiki status names the groups without a majority, and their nodes.
+      - alert: KontikiUnderReplicated
+        expr: kontiki_groups_under_replicated > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Some groups have fewer live replicas than they should.
+          description: kontiki status names the missing nodes.
+      - alert: KontikiDiskFull
+        expr: kontiki_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The node's disk is full.
+          description: Enlarge the disk, or delete keys.
+      - alert: KontikiSlowDisk
+        expr: kontiki_wal_fsync_seconds{quantile="0.99"} > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Syncing the log is slow, and so are writes.
+          description: Give the node a faster disk, or one of its own.
+      - alert: KontikiFollowerBehind
+        expr: kontiki_raft_peer_lag_entries > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A member does not catch up with the leader.
+          description: Check that member's disk and network.
+      - alert: KontikiFrequentElections
+        expr: delta(kontiki_raft_term[10m]) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The cluster keeps electing leaders.
+          description: Check the network and the disks, or raise election-timeout.
+      - alert: KontikiClockSkew
+        expr: abs(kontiki_clock_ahead_seconds) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A member's clock is off by more than a second.
+          description: Run an NTP client on that machine.
+      - alert: KontikiCertificateExpiring
+        expr: kontiki_certificate_ends_seconds - time() < 14 * 86400
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node's certificate expires within two weeks.
+          description: Replace its files; the node reloads them.
+      - alert: KontikiUpgradeIncomplete
+        expr: kontiki_feature_level < kontiki_feature_level_supported
+        for: 1d
+        labels: { severity: info }
+        annotations:
+          summary: Some nodes still run an older release.
+          description: kontiki status names them.
