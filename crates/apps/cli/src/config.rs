@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use kv::config::{Cluster, Config, LogFormat, Zone};
 use kv::{line_server, resp_server};
@@ -35,12 +35,12 @@ pub(crate) struct Settings {
         long,
         env = "KONTIKI_PEERS",
         value_delimiter = ',',
-        value_name = "ID=ADDR",
-        conflicts_with = "join"
+        value_name = "ID=ADDR"
     )]
     #[serde(deserialize_with = "texts")]
     peers: Vec<Peer>,
-    /// Join a running cluster: gRPC addresses of some of its nodes
+    /// Join a running cluster: gRPC addresses of some of its nodes. Beside --peers, it applies
+    /// only if this node is not listed there, so that all nodes can share their settings
     #[arg(long, env = "KONTIKI_JOIN", value_delimiter = ',', value_name = "ADDR")]
     join: Vec<String>,
     /// With --join: stay a non-voting read replica, for a zone that writes should not wait for
@@ -355,7 +355,8 @@ impl Settings {
         for address in addresses.into_iter().chain(&self.line_listen) {
             listen::allowed(address, reach)?;
         }
-        let cluster = cluster(self.peers, self.join, self.cluster_name)?;
+        let node_id = self.node_id.map_or(default.node_id, NodeId::new);
+        let cluster = cluster(node_id, self.peers, self.join, self.cluster_name)?;
         let zone = self.zone.as_deref().map(zone).transpose()?;
         let raft = match self.election_timeout {
             Some(timeout) => default.raft.with_election_timeout(timeout.0),
@@ -368,7 +369,7 @@ impl Settings {
             None => LogFormat::of(&data_dir)?.unwrap_or_default(),
         };
         let config = Config {
-            node_id: self.node_id.map_or(default.node_id, NodeId::new),
+            node_id,
             data_dir,
             listen,
             reach,
@@ -446,15 +447,13 @@ fn line_door(listen: String, reach: Reach) -> line_server::Options {
     }
 }
 
-fn cluster(peers: Vec<Peer>, join: Vec<String>, name: Option<String>) -> Result<Cluster> {
-    ensure!(
-        peers.is_empty() || join.is_empty(),
-        Hint::new(
-            "both peers and join are given",
-            "peers start a new cluster, join enters an old one"
-        )
-    );
-    if !join.is_empty() {
+fn cluster(
+    node: NodeId,
+    peers: Vec<Peer>,
+    join: Vec<String>,
+    name: Option<String>,
+) -> Result<Cluster> {
+    if !join.is_empty() && peers.iter().all(|peer| peer.id != node) {
         return Ok(Cluster::Join { members: join });
     }
     if peers.is_empty() {
@@ -529,6 +528,19 @@ mod tests {
         let file = file("peers = [\"1=a:1\"]").unwrap();
         let node = typed("--join c:3").over(file).into_node().unwrap();
         assert!(matches!(node.config.cluster, Cluster::Join { .. }));
+    }
+
+    #[test]
+    fn with_peers_and_join_only_unlisted_nodes_join() {
+        for (id, joins) in [(2, false), (3, true)] {
+            let flags = format!("--node-id {id} --peers 1=a:1,2=b:2 --join a:1");
+            let cluster = typed(&flags).into_node().unwrap().config.cluster;
+            assert_eq!(
+                matches!(cluster, Cluster::Join { .. }),
+                joins,
+                "{cluster:?}"
+            );
+        }
     }
 
     #[test]
