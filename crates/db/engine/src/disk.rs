@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::compaction::Leveled;
+use fjall::config::PinningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
 use kv_core::layout::{KIND_RECORD, KIND_STATE, STATE_SLOT, prefix, split_key, split_value};
 use kv_core::{Kind, StateMachine};
@@ -470,9 +471,15 @@ impl Disk {
 /// Each checkpoint is a run in level 0. Merging them down rewrites much of the level
 /// below, so more of them than fjall's four wait for it; only reads of records that are
 /// not in memory look through them.
+///
+/// Filters and block indexes stay in memory, at about two bytes per key. Each takes up to a
+/// megabyte, so a point read that misses one in the block cache is ten times slower.
 fn keyspace_options() -> KeyspaceCreateOptions {
     let strategy = Leveled::default().with_l0_threshold(LEVEL_0_TABLES_MAX);
-    KeyspaceCreateOptions::default().compaction_strategy(Arc::new(strategy))
+    KeyspaceCreateOptions::default()
+        .compaction_strategy(Arc::new(strategy))
+        .filter_block_pinning_policy(PinningPolicy::all(true))
+        .index_block_pinning_policy(PinningPolicy::all(true))
 }
 
 fn generation_path(dir: &Path, generation: u64) -> PathBuf {

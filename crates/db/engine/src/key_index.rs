@@ -43,6 +43,9 @@ const BACKLOG_LIMIT_BYTES_MIN: u64 = 64 << 20;
 /// The pause between two background merges. A merge visits every leaf, so larger ones cost less.
 const MERGE_PAUSE: Duration = Duration::from_millis(20);
 
+/// While keys are created faster than a segment per pause, the merger waits for this much backlog.
+const MERGE_BATCH_BYTES: usize = 8 << 20;
+
 /// The index of a store. Readers activate it under the engine's read lock.
 #[derive(Debug, Default)]
 pub(crate) struct KeyIndex(OnceLock<Active>);
@@ -256,12 +259,18 @@ fn merge_in_background(index: &SharedIndex, wakeups: &Receiver<()>) {
         tracing::debug!("the key index is updated at normal priority: {error}");
     }
     while wakeups.recv().is_ok() {
+        loop {
+            thread::sleep(MERGE_PAUSE);
+            let is_batch_full = index.published.lock().backlog_bytes >= MERGE_BATCH_BYTES;
+            if wakeups.try_recv().is_err() || is_batch_full {
+                break;
+            }
+        }
         if !index.build.is_locked()
             && let Err(error) = index.merge()
         {
             tracing::warn!("could not update the key index: {error}");
         }
-        thread::sleep(MERGE_PAUSE);
     }
 }
 
