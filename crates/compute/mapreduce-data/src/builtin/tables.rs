@@ -57,6 +57,7 @@ impl TableArgs {
             delimiter: self.delimiters.map(|delimiters| delimiters[side]),
             null: self.null.clone(),
             names: names.to_vec(),
+            are_names_required: true,
             ..plan.scan_options()
         }
     }

@@ -2,16 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::InputError;
+use crate::error::{InputError, TaskError};
 use crate::fields;
 use crate::input::{self, Reader};
+use crate::progress::Cancel;
 use crate::split::{CsvOptions, Format, Split};
-use crate::table::{Cell, Kind, positional_name};
+use crate::table::{Cell, Column, Kind, json, positional_name};
 
 /// The most records sampled from one file.
 pub(super) const ROWS_MAX: usize = 1_000;
 /// Sampling stops after this many bytes, once it has two records.
 const BYTES_MAX: usize = 256 << 10;
+/// How much of a table's JSON Lines is searched for a key that the samples lack.
+pub(super) const SEARCH_BYTES_MAX: usize = 256 << 20;
 /// Common spellings of a missing value. They are not null unless the user says so, but they are no
 /// evidence about a header or about a column's type.
 const NULLS: [&[u8]; 10] = [
@@ -73,6 +76,32 @@ pub(crate) fn first_record(split: &Split) -> Result<Option<Record>, InputError> 
     Ok(records(split, &split.format, 1)?.pop())
 }
 
+/// Searches a JSON Lines file for a key, until `budget` bytes have been read.
+pub(super) fn find_key(
+    split: &Split,
+    name: &str,
+    budget: &mut usize,
+    cancel: &Cancel,
+) -> Result<Option<Column>, TaskError> {
+    let quoted = format!("\"{name}\"");
+    let finder = memchr::memmem::Finder::new(&quoted);
+    let mut reader = Reader::open(&whole(split, Format::JsonLines))?;
+    while *budget > 0
+        && let Some(block) = reader.next_block()?
+    {
+        cancel.check()?;
+        for (_, record) in block.records() {
+            *budget = budget.saturating_sub(record.len() + 1);
+            let members = finder.find(record).and_then(|_| json::members(record));
+            if let Some((_, cell)) = members.iter().flatten().find(|(key, _)| key == name) {
+                let (name, kind) = (name.to_owned(), cell.kind());
+                return Ok(Some(Column { name, kind }));
+            }
+        }
+    }
+    Ok(None)
+}
+
 /// The fields of a record. A quote that is never closed is an ordinary character.
 pub(super) fn split_fields(record: &[u8], delimiter: u8) -> Vec<&[u8]> {
     let mut found = fields::split(record, delimiter);
@@ -128,9 +157,9 @@ pub(super) fn suggested_kind(cell: &Cell<'_>) -> Kind {
 /// What a file's own rows say about its first row.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Evidence {
-    /// It has text above a column of numbers or dates.
+    /// It has text above a column of numbers or dates, or consecutive years above other values.
     Header,
-    /// It has a number or date, or a value that occurs again in its column.
+    /// It has a number or date that names no column, or a value that occurs again in its column.
     Data,
     /// Every column is text.
     None,
@@ -148,18 +177,58 @@ pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
                 && text.iter().all(is_numeric)
                 && !text[0].is_ascii_alphabetic())
     };
-    let mut found = Evidence::None;
+    let years = year_headings(first, rest);
+    let (mut has_name, mut has_date) = (false, false);
     for (at, top) in first.iter().enumerate().filter(|(_, top)| !is_missing(top)) {
         let below = rest.iter().filter_map(|row| row.get(at));
         let mut below = below.filter(|cell| !is_missing(cell)).peekable();
-        if is_value(top) || below.clone().any(|cell| cell.text() == top.text()) {
+        let is_empty = below.peek().is_none();
+        if below.clone().any(|cell| cell.text() == top.text()) {
             return Evidence::Data;
         }
-        if below.peek().is_some() && below.all(is_value) {
-            found = Evidence::Header;
+        if years.contains(&at) {
+            has_name = true;
+        } else if !is_value(top) {
+            has_name |= !is_empty && below.all(is_value);
+        } else if is_date(top) && below.all(|cell| cell.inferred() == Kind::Number) {
+            // Wide tables name columns after dates, but it takes another name to prove it.
+            has_date = true;
+        } else {
+            return Evidence::Data;
         }
     }
-    found
+    match (has_name, has_date) {
+        (true, _) => Evidence::Header,
+        (false, true) => Evidence::Data,
+        (false, false) => Evidence::None,
+    }
+}
+
+/// Whether a cell is three numbers joined by one separator, such as `2024-01-31` or `1/31/24`.
+fn is_date(cell: &Cell<'_>) -> bool {
+    b"-/.".iter().any(|separator| {
+        let mut parts = cell.text().split(|byte| byte == separator);
+        parts.clone().count() == 3
+            && parts.all(|part| !part.is_empty() && part.iter().all(u8::is_ascii_digit))
+    })
+}
+
+/// The columns that are named after consecutive years, as in `country,2022,2023`. Rows of data
+/// such as `season,2022,2023` differ in that other rows have years in the same columns.
+fn year_headings(first: &[Cell<'_>], rest: &[Vec<Cell<'_>>]) -> BTreeSet<usize> {
+    let year = |row: &[Cell<'_>], at: usize| {
+        let year: u16 = str::from_utf8(row.get(at)?.text()).ok()?.parse().ok()?;
+        (1900..=2100).contains(&year).then_some(year)
+    };
+    let is_pair = |at: &usize| {
+        let pair = |row: &[Cell<'_>]| (year(row, at - 1), year(row, *at));
+        // Amounts may look like years by chance, but not in a tenth of the rows.
+        let alike = rest.iter().filter(|row| pair(row) != (None, None));
+        matches!(pair(first), (Some(left), Some(right)) if left.abs_diff(right) == 1)
+            && alike.count() * 10 < rest.len()
+    };
+    let pairs = (1..first.len()).filter(is_pair);
+    pairs.flat_map(|at| [at - 1, at]).collect()
 }
 
 /// Gives a file's splits another format, and cuts it again if that moves record boundaries.

@@ -22,6 +22,9 @@ pub struct ScanOptions {
     pub null: Option<String>,
     /// Column names that the job refers to. A first row that has one of them is a header.
     pub names: Vec<String>,
+    /// The job fails without the columns in `names`, so JSON Lines are searched for them beyond
+    /// the sample.
+    pub are_names_required: bool,
     /// The splits' format was chosen explicitly, so text has exactly one record per line.
     pub is_format_chosen: bool,
 }
@@ -73,6 +76,9 @@ impl<'a> Scan<'a> {
             files.push(file);
         }
         let mut scan = Self { options, files };
+        if scan.options.are_names_required {
+            scan.find_sparse_keys(cancel)?;
+        }
         // Two files of a table that start with the same names both have a header.
         let mut seen = BTreeSet::new();
         let undecided = scan.files.iter().filter(|file| file.is_undecided());
@@ -95,6 +101,32 @@ impl<'a> Scan<'a> {
             first.set_header();
         }
         Ok(scan)
+    }
+
+    /// Adds the required columns that are JSON keys too rare to be in any file's sample.
+    fn find_sparse_keys(&mut self, cancel: &Cancel) -> Result<(), TaskError> {
+        for name in &self.options.names {
+            let has_column = |file: &File<'_>| {
+                let partitions = input::partitions(&file.splits[0].location);
+                let partitions = partitions.iter().map(|(name, _)| name.as_str());
+                let mut names = file.names().chain(partitions);
+                names.any(|own| own.eq_ignore_ascii_case(name))
+            };
+            if name.parse::<usize>().is_ok() || self.files.iter().any(has_column) {
+                continue;
+            }
+            let mut budget = sample::SEARCH_BYTES_MAX;
+            for file in &mut self.files {
+                if file.format == Format::JsonLines
+                    && budget > 0
+                    && let Some(key) = sample::find_key(&file.splits[0], name, &mut budget, cancel)?
+                {
+                    file.columns.push(key);
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The column names of the files that are known to have names.

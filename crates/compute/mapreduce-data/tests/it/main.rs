@@ -14,6 +14,7 @@ mod objects;
 mod parquet;
 #[cfg(feature = "parquet")]
 mod parquet_types;
+mod sampling;
 mod saved;
 #[cfg(feature = "objects")]
 mod stores;
