@@ -11,6 +11,10 @@ use crate::job::Outcome;
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 620.0;
 const MARGIN: f64 = 64.0;
+/// Leaves room for the tick labels of the vertical axis.
+const LEFT_MARGIN: f64 = 104.0;
+/// An axis is divided into at most this many steps.
+const TICKS_MAX: u8 = 8;
 
 pub(super) struct Plot<'a> {
     outcome: &'a Outcome,
@@ -62,7 +66,7 @@ impl<'a> Plot<'a> {
         };
         let (points, centers) = (project(sample), project(centers));
         let all = || points.iter().chain(&centers);
-        let x = Axis::of(all().map(|p| p[0]), MARGIN, WIDTH - MARGIN / 2.0);
+        let x = Axis::of(all().map(|p| p[0]), LEFT_MARGIN, WIDTH - MARGIN / 2.0);
         let y = Axis::of(all().map(|p| p[1]), HEIGHT - MARGIN, MARGIN);
         let (shown, k) = (points.len(), counts.len());
         let (names, note) = if *dimension > 2 {
@@ -123,13 +127,16 @@ impl<'a> Plot<'a> {
     }
 }
 
-/// Points joined by a line.
+/// Points joined by a line. Their x values are integers.
 pub(super) fn line_chart(title: &str, names: [&str; 2], series: &[(f64, f64)]) -> String {
-    let x = Axis::of(
-        series.iter().map(|p| p.0),
-        MARGIN * 1.6,
-        WIDTH - MARGIN / 2.0,
-    );
+    let x = Axis {
+        step_min: 1.0,
+        ..Axis::of(
+            series.iter().map(|p| p.0),
+            LEFT_MARGIN,
+            WIDTH - MARGIN / 2.0,
+        )
+    };
     let y = Axis::of(series.iter().map(|p| p.1), HEIGHT - MARGIN, MARGIN);
     let mut svg = frame(title, names, &x, &y);
     let line: Vec<String> = series
@@ -168,6 +175,8 @@ struct Axis {
     high: f64,
     from: f64,
     to: f64,
+    /// The smallest distance between ticks.
+    step_min: f64,
 }
 
 impl Axis {
@@ -186,6 +195,7 @@ impl Axis {
             high: high + room,
             from,
             to,
+            step_min: 0.0,
         }
     }
 
@@ -193,9 +203,9 @@ impl Axis {
         self.from + (value - self.low) / (self.high - self.low) * (self.to - self.from)
     }
 
-    /// Round numbers within, about five.
-    fn ticks(&self) -> Vec<f64> {
-        let rough = (self.high - self.low) / 5.0;
+    /// Round values on the axis, with their labels.
+    fn ticks(&self) -> Vec<(f64, String)> {
+        let rough = ((self.high - self.low) / f64::from(TICKS_MAX)).max(self.step_min);
         let magnitude = 10f64.powf(rough.log10().floor());
         let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * magnitude);
         let step = steps
@@ -203,23 +213,26 @@ impl Axis {
             .find(|step| *step >= rough)
             .unwrap_or(rough);
         let first = (self.low / step).ceil();
-        let ticks = (0..12).map(|at| (first + f64::from(at)) * step);
-        ticks.take_while(|tick| *tick <= self.high).collect()
+        let ticks = (0..=TICKS_MAX).map(|at| (first + f64::from(at)) * step);
+        let size = self.low.abs().max(self.high.abs());
+        let ticks = ticks.take_while(|tick| *tick <= self.high);
+        ticks.map(|tick| (tick, label(tick, step, size))).collect()
     }
 }
 
-/// A number on an axis: short.
-fn label(value: f64) -> String {
-    let size = value.abs();
-    if size != 0.0 && !(1e-3..1e5).contains(&size) {
-        return format!("{value:.2e}");
-    }
-    let text = format!("{value:.3}");
-    let text = text.trim_end_matches('0').trim_end_matches('.');
-    if text == "-0" {
+/// A tick's label, with just enough digits to distinguish ticks that are `step` apart. `size` is
+/// the largest magnitude on the axis, so that all labels of an axis have one notation.
+fn label(value: f64, step: f64, size: f64) -> String {
+    // Steps are 1, 2 or 5 times a power of ten, up to rounding.
+    let decimals = |step: f64| (0..17).take_while(|n| step * 10f64.powi(*n) < 0.9).count();
+    if value == 0.0 {
         "0".to_owned()
+    } else if (1e-3..1e6).contains(&size) {
+        let digits = decimals(step);
+        format!("{value:.digits$}")
     } else {
-        text.to_owned()
+        let digits = decimals(step / 10f64.powf((value.abs().log10() + 1e-9).floor()));
+        format!("{value:.digits$e}")
     }
 }
 
@@ -237,9 +250,8 @@ fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String
          fill='white'/>\n<text x='{}' y='32' font-size='17' text-anchor='middle'>{title}</text>\n",
         WIDTH / 2.0
     );
-    for tick in x.ticks() {
+    for (tick, text) in x.ticks() {
         let (at, low, high, under) = (x.at(tick), y.from, y.to, y.from + 18.0);
-        let text = label(tick);
         writeln!(
             svg,
             "<path d='M{at:.1} {low}V{high}' stroke='#ddd'/>\
@@ -247,9 +259,9 @@ fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String
         )
         .expect("writing to a string cannot fail");
     }
-    for tick in y.ticks() {
+    for (tick, text) in y.ticks() {
         let (at, low, high, beside) = (y.at(tick), x.from, x.to, x.from - 6.0);
-        let (text, middle) = (label(tick), at + 4.0);
+        let middle = at + 4.0;
         writeln!(
             svg,
             "<path d='M{low} {at:.1}H{high}' stroke='#ddd'/>\
@@ -272,20 +284,42 @@ fn frame(title: &str, [x_name, y_name]: [&str; 2], x: &Axis, y: &Axis) -> String
 mod tests {
     use super::*;
 
+    fn labels(low: f64, high: f64) -> String {
+        let ticks = Axis::of([low, high].into_iter(), 0.0, 100.0).ticks();
+        let labels: Vec<String> = ticks.into_iter().map(|(_, label)| label).collect();
+        labels.join(" ")
+    }
+
     #[test]
     fn ticks_are_round_and_within() {
-        let axis = Axis::of([0.0, 97.0].into_iter(), 0.0, 100.0);
-        assert_eq!(axis.ticks(), [0.0, 50.0, 100.0]);
+        assert_eq!(labels(0.0, 97.0), "0 20 40 60 80 100");
         let flat = Axis::of([3.0, 3.0].into_iter(), 0.0, 100.0);
-        assert!(flat.ticks().contains(&3.0));
+        assert!(flat.ticks().iter().any(|(_, label)| label == "3.0"));
         assert!((flat.at(3.0) - 50.0).abs() < 1e-9);
     }
 
     #[test]
-    fn labels_are_short() {
+    fn labels_are_short_and_distinct() {
+        assert_eq!(labels(-0.5, 0.5), "-0.4 -0.2 0 0.2 0.4");
+        assert_eq!(labels(0.0, 4e7), "0 1e7 2e7 3e7 4e7");
+        assert_eq!(labels(0.0, 4e-5), "0 1e-5 2e-5 3e-5 4e-5");
         assert_eq!(
-            [0.0, 1.5, 1200.0, 3e7, 2e-5].map(label),
-            ["0", "1.5", "1200", "3.00e7", "2.00e-5"]
+            labels(59.91, 59.9104),
+            "59.9100 59.9101 59.9102 59.9103 59.9104"
         );
+        assert_eq!(
+            labels(4.998e9, 5.002e9),
+            "4.998e9 4.999e9 5.000e9 5.001e9 5.002e9"
+        );
+    }
+
+    #[test]
+    fn iterations_and_cluster_counts_have_integer_ticks() {
+        let svg = line_chart("", ["k", ""], &[(2.0, 900.0), (3.0, 100.0)]);
+        assert!(
+            svg.contains(">2</text>") && svg.contains(">3</text>"),
+            "{svg}"
+        );
+        assert!(!svg.contains(">2."), "{svg}");
     }
 }
