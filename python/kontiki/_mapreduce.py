@@ -23,6 +23,7 @@ Reducer = Callable[[Any, Iterator[Any]], Iterable[Any] | None]
 _TASK = "kontiki_task.py"
 _JOB = "kontiki_job.pickle"
 _CLEANUP_SECONDS = 3
+_DETAILS = "hint: for details, see "
 
 
 class Result:
@@ -149,11 +150,11 @@ def mapreduce(
         shutil.copyfile(Path(__file__).with_name("_task.py"), Path(directory, _TASK))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))
         arguments += [f"--file={Path(directory, name)}" for name in (_TASK, _JOB)]
-        _run([*arguments, *options], verbose)
+        _run([*arguments, *options], verbose, keeps_output=output is not None)
     return result
 
 
-def _run(arguments: list[str], verbose: bool) -> None:
+def _run(arguments: list[str], verbose: bool, keeps_output: bool) -> None:
     with subprocess.Popen(
         [program(), "mr", "run", *arguments],
         stdin=subprocess.DEVNULL,
@@ -178,6 +179,9 @@ def _run(arguments: list[str], verbose: bool) -> None:
             process.stdout.read()
             raise
     if process.returncode != 0:
+        if not keeps_output and lines and lines[-1].startswith(_DETAILS):
+            # The files that it names are removed with the temporary directory.
+            lines[-1] = "hint: pass output= to keep the job's history and logs"
         message = "".join(lines).strip().removeprefix("error: ")
         raise KontikiError(message or f"kontiki ended with status {process.returncode}")
 

@@ -67,6 +67,11 @@ class Jobs(unittest.TestCase):
             kontiki.mapreduce(lambda line: (line, 1), total, options=["--max-failures=1"], **job)
         self.assertEqual(list(result.items()), [("ab", str(path))])
 
+    def test_a_failure_does_not_point_to_temporary_logs(self) -> None:
+        job: dict[str, Any] = {"input": self.write("in.txt", "ab\n"), "workers": 1}
+        with self.assertRaisesRegex(kontiki.KontikiError, "zero\nhint: pass output= to keep.*$"):
+            kontiki.mapreduce(lambda line: [(line, 1 / 0)], options=["--max-failures=1"], **job)
+
     def test_keys_keep_their_order_and_equality(self) -> None:
         numbers = [
             float("-inf"),
