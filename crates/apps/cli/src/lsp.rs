@@ -148,7 +148,7 @@ impl ListenArgs {
         eprintln!("listening on {}", server.local_addr());
         if speaks_v2 {
             let key = hex(server.public_key().as_bytes());
-            eprintln!("clients that want to be sure whom they talk to add --server-key {key}");
+            eprintln!("to authenticate this server, clients pass --server-key {key}");
         }
         Ok(server)
     }

@@ -327,13 +327,13 @@ fn conclude(status: &Status, request: &JobRequest, took: Duration) -> Result<Exi
                         },
                     ..
                 } => match record {
-                    Some(_) => "mend the record, or leave out up to N such with \
+                    Some(_) => "fix the record, or skip up to N bad records with \
                                 --skip-bad-records N"
                         .to_owned(),
                     None => "fix the file, or remove it from --input".to_owned(),
                 },
                 JobError::TaskFailed { .. } if has_bare_pipe(&request.function) => {
-                    "no shell reads the command: a pipe needs one, as in \"sh -c 'a | b'\""
+                    "commands do not run in a shell: write a pipeline as \"sh -c 'a | b'\""
                         .to_owned()
                 }
                 JobError::OutputLost { .. } => {

@@ -146,9 +146,9 @@ pub(crate) async fn logs(args: LogsArgs) -> Result<ExitCode, Error> {
 
 pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
     let found = verify::verify(&args.output)?;
-    say!("{} holds what job {} made:", args.output, found.job);
+    say!("{} matches the receipt of job {}:", args.output, found.job);
     say!(
-        "  {} records in; {} records over {} edges of the shuffle, each as sent; {} records out \
+        "  {} records in; {} records in {} shuffle transfers, all checksums match; {} records out \
          in {} files",
         HumanCount(found.verdict.input.records),
         HumanCount(found.verdict.shuffled.records),
@@ -157,14 +157,14 @@ pub(crate) fn verify(args: &VerifyArgs) -> Result<ExitCode, Error> {
         found.files
     );
     say!(
-        "  {} tasks were executed twice and gave the same",
+        "  {} tasks were rerun with identical output",
         found.verdict.audits
     );
     if args.output_only {
         return Ok(ExitCode::SUCCESS);
     }
     let inputs = found.read_inputs();
-    say!("  {} input files are what it read", inputs.same);
+    say!("  {} input files are unchanged", inputs.same);
     list_inputs("the input has changed since", &inputs.changed);
     list_inputs("input that can't be compared", &inputs.unread);
     let is_same = inputs.changed.is_empty() && inputs.unread.is_empty();

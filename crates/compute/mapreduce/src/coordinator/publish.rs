@@ -283,8 +283,10 @@ fn output_files(storage: &dyn Storage) -> Result<Vec<String>, Error> {
     let mut entries = storage.entries("", is_foreign)?;
     if let Some(foreign) = entries.iter().find(|name| is_foreign(name)) {
         let location = storage.location();
-        return Err(Error::new(format!("{location}/{foreign} is not of a job"))
-            .hint("--overwrite replaces the output of a job only: choose another --output"));
+        return Err(
+            Error::new(format!("{location}/{foreign} was not written by a job"))
+                .hint("--overwrite replaces the output of a job only: choose another --output"),
+        );
     }
     entries.retain(|name| is_output(name));
     Ok(entries)

@@ -13,7 +13,7 @@ fn output_that_exists_is_not_touched() {
     assert!(text.contains("is not empty"), "{text}");
     assert!(text.contains("hint: choose another --output"), "{text}");
     let text = failed(&lab.run("words", &["--workers", "1", "--overwrite"]));
-    assert!(text.contains("is not of a job"), "{text}");
+    assert!(text.contains("was not written by a job"), "{text}");
     assert_eq!(
         fs::read_to_string(lab.output().join("mine")).unwrap(),
         "precious"
@@ -98,10 +98,7 @@ fn input_that_a_built_in_job_cannot_use_is_named_after_one_try() {
     let text = failed(&command.output().unwrap());
     let place = format!("failed: join failed at {}, line 2: ", right.display());
     assert!(text.contains(&place), "{text}");
-    assert!(
-        text.contains("hint: mend the record, or leave out"),
-        "{text}"
-    );
+    assert!(text.contains("hint: fix the record, or skip"), "{text}");
     let history = fs::read_to_string(lab.output().join("_kontiki/history.jsonl")).unwrap();
     assert_eq!(history.matches("line 2").count(), 2, "one try, and the end");
 }

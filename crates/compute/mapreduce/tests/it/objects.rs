@@ -119,7 +119,7 @@ fn a_result_in_a_store_is_used_like_one_in_a_directory() {
     );
     succeeded(&lab.run("words", &[&flags[..], &["--overwrite"]].concat()));
     let verify = || lab.program().args(["verify", OUTPUT]).output().unwrap();
-    assert!(succeeded(&verify()).contains("9 edges of the shuffle"));
+    assert!(succeeded(&verify()).contains("9 shuffle transfers"));
     let altered = String::from_utf8(store.get("lab/out/mr-out-1").unwrap()).unwrap();
     store.put("lab/out/mr-out-1", altered.replacen('1', "2", 1));
     let text = failed(&verify());

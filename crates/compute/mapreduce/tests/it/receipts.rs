@@ -18,9 +18,9 @@ fn a_receipt_is_checked_again_offline() {
         command.output().unwrap()
     };
     let text = succeeded(&verify());
-    assert!(text.contains("9 edges of the shuffle"), "{text}");
+    assert!(text.contains("9 shuffle transfers"), "{text}");
     assert!(
-        text.contains("6 tasks were executed twice and gave the same"),
+        text.contains("6 tasks were rerun with identical output"),
         "{text}"
     );
     let svg = fs::read_to_string(lab.output().join("_kontiki/timeline.svg")).unwrap();
@@ -64,7 +64,7 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
     };
     let (code, text) = verify(&[]);
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("2 input files are what it read"), "{text}");
+    assert!(text.contains("2 input files are unchanged"), "{text}");
 
     let file = lab.input().join("pg-0.txt");
     let original = fs::read_to_string(&file).unwrap();
@@ -78,7 +78,7 @@ fn inputs_that_changed_since_are_told_from_output_that_was_altered() {
         assert_eq!(code, Some(1), "{text}");
         let said = format!("the input has changed since:\n  {} has ", file.display());
         assert!(text.contains(&said), "{text}");
-        assert!(text.contains("1 input files are what it read"), "{text}");
+        assert!(text.contains("1 input files are unchanged"), "{text}");
         assert_eq!(verify(&["--output-only"]).0, Some(0));
     }
     fs::remove_file(&file).unwrap();

@@ -47,7 +47,7 @@ fn they_share_tasks_and_a_receipt_that_fits_them() {
     };
     let (code, text) = verify();
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("1000 input files are what it read"), "{text}");
+    assert!(text.contains("1000 input files are unchanged"), "{text}");
 
     // The file that changed is named, not those that were read with it.
     fs::write(lab.input().join("0123.txt"), "all\nwordxyz\n").unwrap();
@@ -55,7 +55,7 @@ fn they_share_tasks_and_a_receipt_that_fits_them() {
     fs::remove_file(lab.input().join("0900.txt")).unwrap();
     let (code, text) = verify();
     assert_eq!(code, Some(1), "{text}");
-    assert!(text.contains("997 input files are what it read"), "{text}");
+    assert!(text.contains("997 input files are unchanged"), "{text}");
     assert!(text.contains("0123.txt has other records"), "{text}");
     assert!(text.contains("0500.txt has 19 bytes, and had 12"), "{text}");
     assert!(text.contains("0900.txt is gone"), "{text}");

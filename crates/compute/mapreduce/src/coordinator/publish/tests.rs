@@ -178,7 +178,7 @@ fn only_what_a_job_made_is_replaced() {
         lab.storage.replace("mine", b"precious").unwrap();
         let error = lab.prepare("j2", true).unwrap_err();
         assert!(
-            error.to_string().contains("mine is not of a job"),
+            error.to_string().contains("mine was not written by a job"),
             "{error}"
         );
         assert_eq!(lab.text("mr-out-0").unwrap(), "a\n", "nothing was touched");
