@@ -4,6 +4,7 @@ mod acl;
 mod cluster;
 mod connection;
 mod expiry;
+mod hashes;
 mod keys;
 mod lock;
 mod numbers;
@@ -23,6 +24,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     keys::SPECS,
     expiry::SPECS,
     object::SPECS,
+    hashes::SPECS,
     transaction::SPECS,
     lock::SPECS,
     connection::SPECS,

@@ -14,6 +14,7 @@
 //! `docs/internals/commands.md` has the recipe for a new command.
 
 pub mod arguments;
+mod call;
 mod commands;
 mod error;
 mod flags;

@@ -3,6 +3,7 @@
 use kv_core::Reply;
 use resp::Encoder;
 
+use crate::call::write_output;
 use crate::error::CommandError;
 
 /// The largest reply. Redis has no such limit, and buffers until its memory is full.
@@ -27,6 +28,7 @@ pub fn write_reply(reply: &Reply, name: &str, shape: Shape, out: &mut Encoder<'_
         (Reply::Nil, Shape::Flag) => out.integer(0),
         (Reply::Integer(number), _) => out.integer(*number),
         (Reply::Value(value), _) => out.optional_bulk(value.as_deref()),
+        (Reply::Output(output), _) => write_output(output, out),
         (Reply::Float(text), _) => out.bulk(text),
         (Reply::Version(version), _) => out.integer(i64::try_from(*version).unwrap_or(i64::MAX)),
         (Reply::Error(error), _) => out.error(CommandError::of_reply(*error, name).text()),

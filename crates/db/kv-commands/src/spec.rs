@@ -2,12 +2,14 @@
 
 use accounts::commands::{Access, Categories};
 use kv_core::Batch;
+use kv_core::collections::{KeySpec, Op};
+use kv_core::opcode::Effect;
 use resp::Request;
 
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::Listing;
-use crate::read::{Format, Query, Read};
+use crate::read::{Format, Query, Read, plain, value};
 use crate::reply::Shape;
 
 /// Parses a write. Adds exactly one command to the batch, or fails and adds none.
@@ -101,6 +103,8 @@ pub struct Spec {
     pub summary: &'static str,
     /// Its implementation.
     pub handler: Handler,
+    /// The collection command that it is, if any. Those need feature level 4.
+    pub op: Option<&'static Op>,
     /// Returns true if the options of a write make it reveal the old value.
     reveals_value: fn(&Request<'_>) -> bool,
 }
@@ -117,6 +121,7 @@ impl Spec {
             since: "1.0.0",
             summary: "",
             handler,
+            op: None,
             reveals_value: |_| false,
         }
     }
@@ -133,6 +138,26 @@ impl Spec {
 
     pub(crate) const fn write(name: &'static str, arity: i32, parse: WriteHandler) -> Self {
         Self::new(name, arity, Flags::WRITE, Handler::Write(parse))
+    }
+
+    /// A collection command: see `call!`. Reads do not use `push`.
+    pub(crate) const fn call(op: &'static Op, push: WriteHandler) -> Self {
+        let mut spec = match op.effect {
+            Effect::Reads => Self::read(op.name, op.arity, value, plain),
+            Effect::Frees => Self::write(op.name, op.arity, push),
+            Effect::Writes => Self::write(op.name, op.arity, push).flags(Flags::DENYOOM),
+        };
+        spec.op = Some(op);
+        spec.growth = Growth::Unbounded;
+        match op.keys {
+            KeySpec::Range(first, last) => spec.keys(Keys {
+                first,
+                last,
+                step: 1,
+            }),
+            KeySpec::Counted(2) => spec.keys(Keys::ONE).flags(Flags::MOVABLE_KEYS),
+            KeySpec::Counted(_) | KeySpec::Found(_) => spec.flags(Flags::MOVABLE_KEYS),
+        }
     }
 
     pub(crate) const fn local(name: &'static str, arity: i32) -> Self {
@@ -196,6 +221,24 @@ impl Spec {
         } else {
             arguments == wanted
         }
+    }
+
+    /// The positions of a request's keys, also where they depend on the arguments.
+    pub fn key_positions(&self, request: &Request<'_>) -> impl Iterator<Item = usize> + use<> {
+        let (mut fixed, mut found) = (self.keys, Vec::new());
+        if let Some(op) = self.op.filter(|_| self.flags.has(Flags::MOVABLE_KEYS)) {
+            fixed = Keys::NONE;
+            let args: Vec<_> = request.iter().collect();
+            op.key_positions(&args, |at| found.push(at));
+        }
+        fixed.positions(request.len()).chain(found)
+    }
+
+    /// The keys of a request.
+    pub fn keys_of<'a>(&self, request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let request = *request;
+        let positions = self.key_positions(&request);
+        positions.filter_map(move |at| request.get(at))
     }
 
     /// The subcommands of a container.

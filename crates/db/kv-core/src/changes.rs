@@ -163,6 +163,7 @@ impl Recording {
                 self.slot_changes.push((slots.clone(), cause));
             }
             Effect::Reset => self.is_lost = true,
+            Effect::Keyspace { .. } => {}
         }
     }
 

@@ -7,6 +7,7 @@
 //! Every command in the log, even a read-only one, takes exactly one position and yields exactly
 //! one [`crate::Reply`]. The modules of [`crate::types`] describe each data command.
 
+use crate::collections::Call;
 use crate::listing::ListQuery;
 use crate::lock::{Fenced, LockCommand};
 use crate::once::Once;
@@ -175,6 +176,8 @@ pub enum Command<'a> {
     Read(Box<ShardRead<'a>>),
     /// A string command that has no variant of its own. Reply: see [`StringCommand`].
     String(StringCommand<'a>),
+    /// A collection command. Reply: see [`Call`].
+    Call(Call<'a>),
 }
 
 /// One group's share of a read that spans groups.

@@ -34,6 +34,15 @@ pub enum Effect<'a> {
     /// The state changed by more than is reported: a snapshot was installed, a backup restored, or
     /// some slots were cleared. Waiters must read the state again.
     Reset,
+    /// A keyspace event of a collection command.
+    Keyspace {
+        /// Its letter in Redis's `notify-keyspace-events`.
+        class: u8,
+        /// Its name, such as `hset`.
+        name: &'static str,
+        /// The key.
+        key: &'a [u8],
+    },
 }
 
 /// All effects of one entry.

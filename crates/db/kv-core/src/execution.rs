@@ -112,6 +112,10 @@ impl<T: Table> Records for Execution<'_, T> {
         let record = self.table.get(key)?;
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
     }
+
+    fn version_floor(&self, key: &[u8]) -> u64 {
+        self.next_version(self.table.key(key), None) - 1
+    }
 }
 
 /// A deadline after [`Execution::resolve`].
@@ -182,7 +186,7 @@ pub(crate) fn refuse(condition: Condition<'_>, current: Option<Record<'_>>) -> O
 pub(crate) fn string(record: Record<'_>) -> Result<Record<'_>, ReplyError> {
     match record.meta.kind {
         Kind::String => Ok(record),
-        Kind::Answer => Err(ReplyError::WrongType),
+        _ => Err(ReplyError::WrongType),
     }
 }
 

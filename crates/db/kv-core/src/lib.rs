@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | [`command`], [`reply`] | requests and results |
 //! | [`types`], [`opcode`] | the opcodes of each data type: codec, keys, permission, text, execution |
+//! | [`collections`] | hashes, lists, sets, sorted sets and streams |
 //! | [`machine`] | applying log entries |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
@@ -40,6 +41,7 @@
 pub mod batch;
 mod changes;
 pub mod codec;
+pub mod collections;
 pub mod command;
 pub mod effects;
 mod execution;

@@ -31,6 +31,12 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// another node forwarded, may read.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+/// The longest element of a collection, in bytes: its key and value together.
+pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
+
+/// The largest reply of a collection command, counting nine bytes for each element besides its text.
+pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+
 /// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 

@@ -20,6 +20,8 @@ pub(crate) const SHIFT: u8 = 31;
 pub(crate) const PART: u8 = 32;
 pub(crate) const READ: u8 = 35;
 pub(crate) const RESTORE: u8 = 40;
+/// All collection commands. 65 to 79 are for blocking and publishing, 80 to 95 for scripts.
+pub(crate) const CALL: u8 = 64;
 
 /// The properties of a data command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -140,6 +142,11 @@ pub trait Records {
     ///
     /// When storage cannot be read.
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error>;
+
+    /// The highest version that an absent key may have had. Only writes need it.
+    fn version_floor(&self, _key: &[u8]) -> u64 {
+        0
+    }
 }
 
 /// A fetched record can stand in for storage in a read of that one key.

@@ -29,6 +29,8 @@ pub enum Reply {
     Transaction(Box<TransactionReply>),
     /// Refused; nothing was changed.
     Error(ReplyError),
+    /// The reply of a collection command, for [`crate::collections::tokens`]. It may be an error.
+    Output(Bytes),
 }
 
 /// The result of a `Look`.
@@ -54,7 +56,7 @@ impl Reply {
     #[must_use]
     pub fn payload_bytes(&self) -> usize {
         match self {
-            Self::Value(Some(bytes)) | Self::Float(bytes) => bytes.len(),
+            Self::Value(Some(bytes)) | Self::Float(bytes) | Self::Output(bytes) => bytes.len(),
             Self::Seen(seen) => seen.record.as_ref().map_or(0, |(_, value)| value.len()),
             Self::Listing(page) => {
                 let bytes = |item: &ListItem| item.key.len() + item.value.len();

@@ -159,7 +159,7 @@ pub trait Table {
         match effect {
             Effect::LockGranted(grant) => self.lock_passed(grant.clone()),
             Effect::SlotsServed { slots, cause } => self.serves(slots, cause),
-            Effect::Changed(_) | Effect::Reset => {}
+            Effect::Changed(_) | Effect::Reset | Effect::Keyspace { .. } => {}
         }
     }
 

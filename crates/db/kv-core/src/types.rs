@@ -8,9 +8,10 @@ pub(crate) mod strings;
 
 use bytes::BytesMut;
 
+use crate::collections::Call;
 use crate::command::Command;
 use crate::execution::Execution;
-use crate::opcode::{Description, Records};
+use crate::opcode::{CALL, Description, Records};
 use crate::reply::Reply;
 use crate::table::Table;
 use crate::wire::DecodeError;
@@ -22,6 +23,9 @@ impl<'a> Command<'a> {
     #[inline]
     #[must_use]
     pub const fn describe(&self) -> Option<Description<'_, 'a>> {
+        if let Self::Call(call) = self {
+            return Some(call.describe());
+        }
         if let Some(description) = strings::describe(self) {
             return Some(description);
         }
@@ -33,11 +37,17 @@ impl<'a> Command<'a> {
 
     /// Evaluates a read of named keys, wherever their records are. `None` for other commands.
     pub fn read<R: Records + ?Sized>(&self, records: &mut R) -> Option<Result<Reply, R::Error>> {
+        if let Self::Call(call) = self {
+            return self.is_read().then(|| call.read(records));
+        }
         strings::read(self, records).or_else(|| keys::read(self, records))
     }
 }
 
 pub(crate) fn encode(command: &Command<'_>, buf: &mut BytesMut) {
+    if let Command::Call(call) = command {
+        return call.encode(buf);
+    }
     strings::encode(command, buf)
         .or_else(|| keys::encode(command, buf))
         .or_else(|| locks::encode(command, buf))
@@ -49,6 +59,9 @@ pub(crate) fn decode<'a>(
     opcode: u8,
     input: &mut &'a [u8],
 ) -> Result<Option<Command<'a>>, DecodeError> {
+    if opcode == CALL {
+        return Ok(Some(Command::Call(Call::decode(input)?)));
+    }
     if let Some(command) = strings::decode(opcode, input)? {
         return Ok(Some(command));
     }
@@ -62,6 +75,9 @@ pub(crate) fn execute<T: Table>(
     command: &Command<'_>,
     execution: &mut Execution<'_, T>,
 ) -> Result<Reply, T::Error> {
+    if let Command::Call(call) = command {
+        return call.execute(execution);
+    }
     strings::execute(command, execution)
         .or_else(|| keys::execute(command, execution))
         .or_else(|| locks::execute(command, execution))
@@ -85,6 +101,7 @@ mod tests {
             PART,
             READ,
             RESTORE,
+            CALL,
         ];
         for opcode in 0..=u8::MAX {
             let decoded = [

@@ -8,6 +8,18 @@ pub enum Kind {
     /// The saved reply of an idempotent request: see [`crate::once`]. It has version 0, and clients
     /// do not see it.
     Answer = 2,
+    /// A hash. The value of this and the next four is a head: see [`crate::collections`].
+    Hash = 3,
+    /// A list.
+    List = 4,
+    /// A set.
+    Set = 5,
+    /// A sorted set.
+    SortedSet = 6,
+    /// A stream.
+    Stream = 7,
+    /// A part of a collection. It has version 0, and clients do not see it.
+    Page = 8,
 }
 
 /// A record's metadata.
@@ -29,7 +41,41 @@ impl Kind {
         match number {
             1 => Some(Self::String),
             2 => Some(Self::Answer),
+            3 => Some(Self::Hash),
+            4 => Some(Self::List),
+            5 => Some(Self::Set),
+            6 => Some(Self::SortedSet),
+            7 => Some(Self::Stream),
+            8 => Some(Self::Page),
             _ => None,
+        }
+    }
+
+    /// Returns true for a record that is not a user's key.
+    #[inline]
+    #[must_use]
+    pub const fn is_hidden(self) -> bool {
+        matches!(self, Self::Answer | Self::Page)
+    }
+
+    /// Returns true for a user's key that is not a string.
+    #[inline]
+    #[must_use]
+    pub const fn is_collection(self) -> bool {
+        !self.is_hidden() && !matches!(self, Self::String)
+    }
+
+    /// The name that `TYPE` returns.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+            Self::Answer | Self::Page => "none",
         }
     }
 }

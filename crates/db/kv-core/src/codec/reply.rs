@@ -3,9 +3,10 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::composite;
+use crate::limits::OUTPUT_BYTES_MAX;
 use crate::reply::{Reply, ReplyError};
 use crate::wire::{
-    DecodeError, put_number, put_string, take_i64, take_number, take_u8, take_value,
+    DecodeError, put_number, put_string, take_i64, take_number, take_string, take_u8, take_value,
 };
 
 impl Reply {
@@ -43,6 +44,10 @@ impl Reply {
                 buf.put_u8(8);
                 encode_reply_error(*error, buf);
             }
+            Self::Output(output) => {
+                buf.put_u8(12);
+                put_string(buf, output);
+            }
             Self::Seen(_) | Self::Listing(_) | Self::Transaction(_) => {
                 composite::encode(self, buf);
             }
@@ -71,6 +76,10 @@ impl Reply {
                 let string = take_value(&mut rest)?;
                 value = Some(input.slice_ref(string));
                 Self::Nil
+            }
+            12 => {
+                let output = take_string(&mut rest, "a reply", OUTPUT_BYTES_MAX)?;
+                Self::Output(input.slice_ref(output))
             }
             7 => Self::Version(take_number(&mut rest, "a version")?),
             8 => Self::Error(decode_reply_error(&mut rest)?),

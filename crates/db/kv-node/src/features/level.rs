@@ -10,6 +10,8 @@ pub enum Feature {
     ReplicaTargets,
     /// Reads such as `STRLEN` that run where the value is, and return only their result.
     ComputedReads,
+    /// Collections and their commands, scripts, blocking commands and publishing.
+    Collections,
 }
 
 impl Feature {
@@ -17,7 +19,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::ComputedReads.level();
+    pub const LEVEL_MAX: u32 = Self::Collections.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -25,6 +27,7 @@ impl Feature {
         match self {
             Self::ScopedRequests | Self::ReplicaTargets => 2,
             Self::ComputedReads => 3,
+            Self::Collections => 4,
         }
     }
 }

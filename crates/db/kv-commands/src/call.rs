@@ -1,0 +1,89 @@
+//! Collection commands, which `kv-core` parses and runs: their rows, and their replies in RESP.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+
+use kv_core::collections::{Call, Group, Op, Token, tokens};
+use kv_core::limits::COMMAND_KEYS_MAX;
+use kv_core::{Batch, Command};
+use resp::{Encoder, Protocol, Request};
+
+use crate::error::CommandError;
+use crate::reply::Shape;
+
+/// The row of the collection command with this name. Its arity, keys and kind come from its [`Op`].
+macro_rules! call {
+    ($name:literal) => {{
+        const OP: &::kv_core::collections::Op = ::kv_core::collections::Op::named($name);
+        $crate::spec::Spec::call(OP, |request, batch| $crate::call::push(OP, request, batch))
+    }};
+}
+pub(crate) use call;
+
+/// Makes the seeds of calls differ. The state machine mixes in the time.
+static CALLS: AtomicU64 = AtomicU64::new(0);
+
+/// The command for a request.
+pub(crate) fn command<'a>(
+    op: &'static Op,
+    request: &Request<'a>,
+) -> Result<Command<'a>, CommandError> {
+    if request.len() > COMMAND_KEYS_MAX {
+        return Err(CommandError::fixed(
+            "ERR a command is limited to 1,048,576 arguments; split it",
+        ));
+    }
+    let seed = match op.is_random {
+        true => CALLS.fetch_add(1, Ordering::Relaxed),
+        false => 0,
+    };
+    let call = Call::new(op, request.iter().skip(1), seed);
+    Ok(Command::Call(call))
+}
+
+pub(crate) fn push(
+    op: &'static Op,
+    request: &Request<'_>,
+    batch: &mut Batch,
+) -> Result<Shape, CommandError> {
+    batch.push(&command(op, request)?);
+    Ok(Shape::Plain)
+}
+
+/// Writes a [`kv_core::Reply::Output`].
+pub(crate) fn write_output(output: &[u8], out: &mut Encoder<'_>) {
+    let is_resp3 = out.protocol() == Protocol::Resp3;
+    // Of each open group from the outermost that nests pairs: its elements left, and whether it does.
+    let mut open: Vec<(usize, bool)> = Vec::new();
+    for token in tokens(output) {
+        while open.pop_if(|(left, _)| *left == 0).is_some() {}
+        if let Some((left, nests)) = open.last_mut() {
+            if *nests && left.is_multiple_of(2) {
+                out.array(2);
+            }
+            *left -= 1;
+        }
+        match token {
+            Token::Integer(number) => out.integer(number),
+            Token::Bulk(bytes) => out.bulk(bytes),
+            Token::Double(number) => out.double(number),
+            Token::Decimal(text) if is_resp3 => out.raw(format!(",{text}\r\n").as_bytes()),
+            Token::Decimal(text) => out.bulk(text.as_bytes()),
+            Token::Nil => out.null(),
+            Token::NilArray => out.null_array(),
+            Token::Simple(text) => out.simple(text),
+            Token::Error(text) => out.error(text),
+            Token::Group(group, count) => {
+                let nests = group == if is_resp3 { Group::Pairs } else { Group::Entries };
+                match group {
+                    _ if nests => out.array(count / 2),
+                    Group::Array | Group::Pairs => out.array(count),
+                    Group::Set => out.set(count),
+                    Group::Map | Group::Entries => out.map(count / 2),
+                }
+                if nests || !open.is_empty() {
+                    open.push((count, nests));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Hashes, lists, sets, sorted sets and streams, and the commands that work on them.
+//!
+//! All of these commands share one opcode, a [`Call`]: a command number, the arguments and a random
+//! seed. Each is one function ([`Run`]) and one row ([`Op`]). The function parses its arguments,
+//! works on a [`Keyspace`] and writes its reply to an [`Output`]. Its writes are buffered, and
+//! discarded if it fails.
+//!
+//! A collection consists of a small header and a few counted B+trees ([`Map`]). Their roots are in
+//! the key's own record, and all other nodes are hidden records in the same hash slot.
+//! `docs/internals/collections.md` has the format.
+
+mod call;
+mod failure;
+mod head;
+mod keyspace;
+mod node;
+mod op;
+mod output;
+pub(crate) mod pages;
+pub(crate) mod reclaim;
+mod tree;
+
+mod generic;
+mod hashes;
+
+pub use self::call::Call;
+pub use self::failure::{Done, Failure, integer, is};
+pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
+pub use self::op::{Args, KeySpec, Op, Run};
+pub use self::output::{Group, Output, Token, tokens};
+use crate::value::Kind;
+
+/// The rows of every module. Command numbers are stored in the log, and are never reused.
+///
+/// | Numbers | Commands |
+/// | --- | --- |
+/// | 0 to 99 | keys of any type |
+/// | 100 to 199 | hashes |
+/// | 200 to 299 | lists |
+/// | 300 to 399 | sets |
+/// | 400 to 499 | sorted sets |
+/// | 500 to 599 | `SORT`, `DUMP`, `RESTORE` |
+/// | 600 to 699 | streams |
+/// | 700 to 799 | bitmaps and HyperLogLog |
+/// | 800 to 899 | geo |
+/// | 900 to 999 | blocking and publishing |
+/// | 1000 to 1099 | scripts |
+const MODULES: &[&[Op]] = &[
+    generic::OPS,
+    hashes::OPS,
+];
+
+/// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
+fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, _key: &[u8]) -> Done {
+    let _ = (keyspace, collection, Kind::Hash);
+    Ok(())
+}

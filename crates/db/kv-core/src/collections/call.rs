@@ -1,0 +1,202 @@
+//! The opcode of all collection commands: its encoding, and how it runs.
+
+use bytes::{BufMut, BytesMut};
+
+use super::failure::Failure;
+use super::keyspace::{Keyspace, Writes};
+use super::op::{Args, Op};
+use super::output::Output;
+use crate::execution::Execution;
+use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
+use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
+use crate::reply::Reply;
+use crate::table::Table;
+use crate::time::ClusterTime;
+use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};
+
+/// A collection command with its arguments.
+///
+/// Reply: `Ok`, `Integer`, `Output` or `Error`.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Call<'a> {
+    op: &'static Op,
+    seed: u64,
+    /// The first is the name of `op`.
+    args: Vec<&'a [u8]>,
+    /// Those of `args` that are keys and short enough to exist.
+    keys: Vec<&'a [u8]>,
+}
+
+impl<'a> Call<'a> {
+    /// A call with the arguments that follow the command's name. `seed` matters only to a command
+    /// that [is random](Op::is_random).
+    pub fn new(op: &'static Op, arguments: impl IntoIterator<Item = &'a [u8]>, seed: u64) -> Self {
+        let name = core::iter::once(op.name.as_bytes());
+        Self::of(op, name.chain(arguments).collect(), seed)
+    }
+
+    fn of(op: &'static Op, args: Vec<&'a [u8]>, seed: u64) -> Self {
+        let mut keys = Vec::new();
+        op.key_positions(&args, |at| {
+            keys.extend(Some(args[at]).filter(|key| key.len() <= KEY_BYTES_MAX));
+        });
+        Self {
+            op,
+            seed,
+            args,
+            keys,
+        }
+    }
+
+    /// The command.
+    #[must_use]
+    pub const fn op(&self) -> &'static Op {
+        self.op
+    }
+
+    /// The arguments, beginning with the command's name.
+    #[must_use]
+    pub fn args(&self) -> &Args<'a> {
+        &self.args
+    }
+
+    /// The keys that it names.
+    #[must_use]
+    pub fn keys(&self) -> &[&'a [u8]] {
+        &self.keys
+    }
+
+    /// Returns true if it may read keys that it does not name.
+    #[must_use]
+    pub fn reads_unnamed_keys(&self) -> bool {
+        self.op.accepts(self.args.len()) && (self.op.reads_unnamed_keys)(&self.args)
+    }
+
+    pub(crate) const fn describe(&self) -> Description<'_, 'a> {
+        let name = self.op.name;
+        let (description, access) = match self.op.effect {
+            Effect::Reads => (Description::reads(name, name), KeyAccess::Read),
+            Effect::Frees => (Description::frees(name, name), KeyAccess::ReadWrite),
+            Effect::Writes => (Description::writes(name, name), KeyAccess::ReadWrite),
+        };
+        let keys = Keys::List(self.keys.as_slice());
+        description.keys(keys).needs(name, access)
+    }
+
+    /// Appends the opcode, the command's number, the seed, and the counted arguments.
+    pub(crate) fn encode(&self, buf: &mut BytesMut) {
+        buf.put_u8(CALL);
+        put_number(buf, self.op.number.into());
+        put_number(buf, self.seed);
+        put_number(buf, self.args.len() as u64 - 1);
+        self.args[1..].iter().for_each(|it| put_string(buf, it));
+    }
+
+    /// Decodes what follows the opcode.
+    pub(crate) fn decode(input: &mut &'a [u8]) -> Result<Self, DecodeError> {
+        let value = take_number(input, "a command number")?;
+        let what = "command number";
+        let op = Op::numbered(value).ok_or(DecodeError::Unknown { what, value })?;
+        let seed = take_number(input, "a seed")?;
+        let count = take_count(input, "arguments")?;
+        let mut args = Vec::with_capacity(count + 1);
+        args.push(op.name.as_bytes());
+        for _ in 0..count {
+            args.push(take_string(input, "an argument", BATCH_BYTES_MAX)?);
+        }
+        Ok(Self::of(op, args, seed))
+    }
+
+    /// Runs the command against any records, and discards its writes.
+    pub(crate) fn read<R: Records + ?Sized>(&self, records: &mut R) -> Result<Reply, R::Error> {
+        Ok(self.evaluate(records, true)?.0)
+    }
+
+    pub(crate) fn execute<T: Table>(
+        &self,
+        execution: &mut Execution<'_, T>,
+    ) -> Result<Reply, T::Error> {
+        let wanted = execution.wanted;
+        let (reply, writes) = self.evaluate(execution, wanted)?;
+        if self.op.effect != Effect::Reads {
+            writes.apply(execution)?;
+        }
+        Ok(reply)
+    }
+
+    fn evaluate<R: Records + ?Sized>(
+        &self,
+        records: &mut R,
+        wanted: bool,
+    ) -> Result<(Reply, Writes), R::Error> {
+        let mut out = Output::new(wanted);
+        let outcome = transact(records, self.seed, &mut |keyspace| {
+            if !self.op.accepts(self.args.len()) {
+                return Err(Failure::wrong_arity(self.op.name));
+            }
+            (self.op.run)(keyspace, &self.args, &mut out)?;
+            out.check()
+        })?;
+        Ok(match outcome {
+            Ok(writes) => (out.finish(), writes),
+            Err(failure) => (refusal(failure), Writes::default()),
+        })
+    }
+}
+
+/// Runs `work` on a keyspace, and returns its writes or its failure.
+pub(crate) fn transact<R: Records + ?Sized>(
+    records: &mut R,
+    seed: u64,
+    work: &mut dyn FnMut(&mut Keyspace<'_>) -> Result<(), Failure>,
+) -> Result<Result<Writes, Failure>, R::Error> {
+    let error = None;
+    let mut erased = Erased { records, error };
+    let outcome = run(&mut erased, seed, work);
+    erased.error.map_or(Ok(outcome), Err)
+}
+
+fn run(
+    records: &mut dyn Records<Error = Failure>,
+    seed: u64,
+    work: &mut dyn FnMut(&mut Keyspace<'_>) -> Result<(), Failure>,
+) -> Result<Writes, Failure> {
+    let mut keyspace = Keyspace::new(records, seed);
+    work(&mut keyspace)?;
+    keyspace.commit()
+}
+
+pub(crate) fn refusal(failure: Failure) -> Reply {
+    let mut out = Output::new(true);
+    match failure {
+        Failure::Reply(error) => return Reply::Error(error),
+        Failure::Text(text) => out.error(&text),
+        Failure::Storage => out.error("ERR storage failed"),
+    }
+    out.finish()
+}
+
+/// Keeps the storage's error aside, so that commands are compiled once, for all kinds of storage.
+struct Erased<'r, R: Records + ?Sized> {
+    records: &'r mut R,
+    error: Option<R::Error>,
+}
+
+impl<R: Records + ?Sized> Records for Erased<'_, R> {
+    type Error = Failure;
+
+    fn time(&self) -> ClusterTime {
+        self.records.time()
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Failure> {
+        self.records.get(key).map_err(|error| {
+            self.error = Some(error);
+            Failure::Storage
+        })
+    }
+
+    fn version_floor(&self, key: &[u8]) -> u64 {
+        self.records.version_floor(key)
+    }
+}

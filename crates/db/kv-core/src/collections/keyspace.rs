@@ -1,0 +1,448 @@
+//! The keys as one collection command sees them.
+//!
+//! A command reads records and buffers its writes. `commit` hands the writes to the caller only if
+//! the command succeeded.
+
+mod commit;
+
+use core::ops::Range;
+
+use smallvec::SmallVec;
+use stdx::Prng;
+
+use super::failure::{Done, Failure};
+use super::head::Head;
+use super::pages::{Pages, is_reserved};
+use super::tree::Tree;
+use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::opcode::Records;
+use crate::reply::ReplyError;
+use crate::time::ClusterTime;
+use crate::value::{Kind, Meta};
+
+pub(crate) use self::commit::Writes;
+
+/// The most maps of one collection.
+pub const MAPS_MAX: u8 = 8;
+
+/// An open collection. Opening a key twice gives the same handle. After the key is deleted, using
+/// its handle is an error until the key is created again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Collection(usize);
+
+/// One of a collection's maps: a sequence of elements, each a key and a value of any bytes.
+///
+/// An element is addressed by its *rank*, from 0. If the keys are unique and ascending it can also
+/// be addressed by key. Either takes logarithmic time. A list uses ranks only, with empty keys.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Map(Collection, u8);
+
+/// The direction of a scan.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Direction {
+    /// From the lowest rank of the range.
+    Forward,
+    /// From the highest.
+    Backward,
+}
+
+impl Collection {
+    /// The map with this number, below [`MAPS_MAX`]. Every map starts empty. A collection other
+    /// than a stream is deleted, with the event `del`, if a command leaves its map 0 empty.
+    #[must_use]
+    pub const fn map(self, number: u8) -> Map {
+        Map(self, number % MAPS_MAX)
+    }
+}
+
+/// The keys of one replica at one log position.
+///
+/// Every method that returns a `Result` fails if storage cannot be read; pass that on with `?`.
+pub struct Keyspace<'k> {
+    pages: Pages<'k>,
+    /// The keys that were opened or written, in the order of their first use.
+    entries: SmallVec<[Entry; 1]>,
+    /// Their positions by key, once there are too many for a linear search.
+    index: std::collections::BTreeMap<Vec<u8>, usize>,
+    events: SmallVec<[Event; 1]>,
+    seed: u64,
+    prng: Option<Prng>,
+}
+
+type Key = SmallVec<[u8; 48]>;
+type Event = (u8, &'static str, Key);
+
+/// Up to this many open keys are searched linearly.
+const UNINDEXED_MAX: usize = 8;
+
+struct Entry {
+    key: Key,
+    /// The record before the command.
+    stored: Option<Meta>,
+    value: Value,
+    expires_ms: u64,
+    is_dirty: bool,
+}
+
+#[derive(Clone)]
+enum Value {
+    Absent,
+    String(Vec<u8>),
+    Collection(Head),
+}
+
+impl core::fmt::Debug for Keyspace<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Keyspace").finish_non_exhaustive()
+    }
+}
+
+#[expect(clippy::missing_errors_doc, reason = "stated once for the type")]
+impl<'k> Keyspace<'k> {
+    pub(crate) fn new(records: &'k mut dyn Records<Error = Failure>, seed: u64) -> Self {
+        Self {
+            pages: Pages::new(records),
+            entries: SmallVec::new(),
+            index: std::collections::BTreeMap::new(),
+            events: SmallVec::new(),
+            seed,
+            prng: None,
+        }
+    }
+
+    /// The replicated time. Deadlines use its count; dates, such as stream ids, its calendar.
+    #[must_use]
+    pub fn time(&self) -> ClusterTime {
+        self.pages.records.time()
+    }
+
+    /// Random numbers that are the same on every replica. The row needs [`super::Op::random`].
+    pub fn random(&mut self) -> &mut Prng {
+        let seed = self.seed ^ self.time().now_ms().rotate_left(32);
+        self.prng.get_or_insert_with(|| Prng::from_seed(seed))
+    }
+
+    /// Emits a keyspace event if the command succeeds. `class` is its letter in Redis's
+    /// `notify-keyspace-events`, such as `b'h'`.
+    pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8]) {
+        self.events.push((class, name, Key::from_slice(key)));
+    }
+
+    /// The type of a key's value, if it exists.
+    pub fn kind(&mut self, key: &[u8]) -> Result<Option<Kind>, Failure> {
+        let at = self.load(key)?;
+        Ok(match &self.entries[at].value {
+            Value::Absent => None,
+            Value::String(_) => Some(Kind::String),
+            Value::Collection(head) => Some(head.kind),
+        })
+    }
+
+    /// Opens a collection, if the key exists. Fails with `WRONGTYPE` if it has another type.
+    pub fn open(&mut self, key: &[u8], kind: Kind) -> Result<Option<Collection>, Failure> {
+        let at = self.load(key)?;
+        match &self.entries[at].value {
+            Value::Absent => Ok(None),
+            Value::Collection(head) if head.kind == kind => Ok(Some(Collection(at))),
+            _ => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// Opens a collection, creating an empty one if the key is absent.
+    pub fn open_or_create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
+        match self.open(key, kind)? {
+            Some(collection) => Ok(collection),
+            None => self.create(key, kind),
+        }
+    }
+
+    /// Replaces whatever the key holds by an empty collection without a deadline.
+    pub fn create(&mut self, key: &[u8], kind: Kind) -> Result<Collection, Failure> {
+        let at = self.replace(key, Value::Collection(Head::new(kind)))?;
+        Ok(Collection(at))
+    }
+
+    /// Deletes a key of any type, and returns true if it existed. Emits no event.
+    pub fn delete(&mut self, key: &[u8]) -> Result<bool, Failure> {
+        let existed = self.kind(key)?.is_some();
+        if existed {
+            self.replace(key, Value::Absent)?;
+        }
+        Ok(existed)
+    }
+
+    /// Replaces `target` by a copy of `source` and its deadline. Takes time linear in its size.
+    pub fn copy(&mut self, source: &[u8], target: &[u8]) -> Done {
+        let from = self.load(source)?;
+        let Entry { expires_ms, .. } = self.entries[from];
+        let mut value = self.entries[from].value.clone();
+        if let Value::Collection(head) = &mut value {
+            self.pages.duplicate(head, source, target)?;
+        }
+        let at = self.replace(target, value)?;
+        self.entries[at].expires_ms = expires_ms;
+        Ok(())
+    }
+
+    /// Moves a value and its deadline to another key. Between hash slots it is copied.
+    pub fn rename(&mut self, source: &[u8], target: &[u8]) -> Done {
+        if crate::slot::hash_slot(source) != crate::slot::hash_slot(target) {
+            self.copy(source, target)?;
+            return self.delete(source).map(drop);
+        }
+        let from = self.load(source)?;
+        let entry = &mut self.entries[from];
+        entry.is_dirty = true;
+        let value = core::mem::replace(&mut entry.value, Value::Absent);
+        let expires_ms = core::mem::take(&mut entry.expires_ms);
+        let at = self.replace(target, value)?;
+        self.entries[at].expires_ms = expires_ms;
+        Ok(())
+    }
+
+    /// A key's deadline by the count of [`Self::time`]; 0 if it has none.
+    pub fn deadline(&mut self, key: &[u8]) -> Result<u64, Failure> {
+        let at = self.load(key)?;
+        Ok(self.entries[at].expires_ms)
+    }
+
+    /// Sets the deadline of an existing key; 0 removes it. One that has passed deletes the key.
+    pub fn set_deadline(&mut self, key: &[u8], expires_ms: u64) -> Done {
+        if (1..=self.time().now_ms()).contains(&expires_ms) {
+            return self.delete(key).map(drop);
+        }
+        let at = self.load(key)?;
+        self.entries[at].expires_ms = expires_ms;
+        self.entries[at].is_dirty = true;
+        Ok(())
+    }
+
+    /// Calls `read` with a string, or with `None` if the key is absent, without copying it. Fails
+    /// with `WRONGTYPE` for a collection.
+    pub fn with_string<T>(
+        &mut self,
+        key: &[u8],
+        read: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Result<T, Failure> {
+        if let Some(at) = self.position(key) {
+            return match &self.entries[at].value {
+                Value::Absent => Ok(read(None)),
+                Value::String(value) => Ok(read(Some(value))),
+                Value::Collection(_) => Err(Failure::WRONG_TYPE),
+            };
+        }
+        match self.pages.user_record(key)? {
+            None => Ok(read(None)),
+            Some((meta, value)) if meta.kind == Kind::String => Ok(read(Some(&value))),
+            Some(_) => Err(Failure::WRONG_TYPE),
+        }
+    }
+
+    /// A copy of a string. Fails with `WRONGTYPE` for a collection.
+    pub fn string(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+        self.with_string(key, |value| value.map(<[u8]>::to_vec))
+    }
+
+    /// Replaces whatever the key holds by a string, and keeps its deadline.
+    pub fn set_string(&mut self, key: &[u8], value: Vec<u8>) -> Done {
+        if value.len() > VALUE_BYTES_MAX {
+            return Err(Failure::Reply(ReplyError::TooLarge));
+        }
+        let expires_ms = self.deadline(key)?;
+        let at = self.replace(key, Value::String(value))?;
+        self.entries[at].expires_ms = expires_ms;
+        Ok(())
+    }
+
+    /// A collection's header, which is empty at first. Its type defines the content.
+    #[must_use]
+    pub fn header(&self, collection: Collection) -> &[u8] {
+        self.head(collection).map_or(&[], |head| &head.header)
+    }
+
+    /// Replaces the header. Every write rewrites it, so keep it to a few dozen bytes.
+    pub fn set_header(&mut self, collection: Collection, header: &[u8]) -> Done {
+        self.head_mut(collection)?.header = SmallVec::from_slice(header);
+        Ok(())
+    }
+
+    /// Makes the log call `on_alarm` for this collection when the count of [`Self::time`] reaches
+    /// `at_ms`, or at the next entry if it has. This replaces an earlier alarm; 0 cancels it.
+    pub fn set_alarm(&mut self, collection: Collection, at_ms: u64) -> Done {
+        if self.alarm(collection) != at_ms {
+            self.head_mut(collection)?.alarm_ms = at_ms;
+        }
+        Ok(())
+    }
+
+    /// The time of a collection's alarm; 0 if it has none.
+    #[must_use]
+    pub fn alarm(&self, collection: Collection) -> u64 {
+        self.head(collection).map_or(0, |head| head.alarm_ms)
+    }
+
+    /// The number of elements. Takes constant time.
+    #[must_use]
+    pub fn len(&self, map: Map) -> u64 {
+        self.head(map.0).map_or(0, |head| head.len(map.1))
+    }
+
+    /// The value of a key.
+    pub fn get(&mut self, map: Map, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+        let mut found = None;
+        let keep = &mut |value: &[u8]| found = Some(value.to_vec());
+        self.tree(map)?.search(key, keep)?;
+        Ok(found)
+    }
+
+    /// The number of smaller keys, and whether the key itself is present.
+    pub fn rank(&mut self, map: Map, key: &[u8]) -> Result<(u64, bool), Failure> {
+        self.tree(map)?.search(key, &mut |_| {})
+    }
+
+    /// Returns true if the key is present.
+    pub fn contains(&mut self, map: Map, key: &[u8]) -> Result<bool, Failure> {
+        Ok(self.rank(map, key)?.1)
+    }
+
+    /// Inserts or replaces the element with this key. Returns true if it is new.
+    pub fn put(&mut self, map: Map, key: &[u8], value: &[u8]) -> Result<bool, Failure> {
+        let (rank, exists) = self.rank(map, key)?;
+        self.splice(map, rank..rank + u64::from(exists), Some((key, value)))?;
+        Ok(!exists)
+    }
+
+    /// Removes the element with this key. Returns true if it existed.
+    pub fn remove(&mut self, map: Map, key: &[u8]) -> Result<bool, Failure> {
+        let (rank, exists) = self.rank(map, key)?;
+        self.remove_range(map, rank..rank + u64::from(exists))?;
+        Ok(exists)
+    }
+
+    /// The key and value at a rank.
+    #[expect(clippy::type_complexity, reason = "a key and a value")]
+    pub fn nth(&mut self, map: Map, rank: u64) -> Result<Option<(Vec<u8>, Vec<u8>)>, Failure> {
+        let mut found = None;
+        let ranks = rank..rank.saturating_add(1);
+        self.scan(map, ranks, Direction::Forward, |key, value| {
+            found = Some((key.to_vec(), value.to_vec()));
+            false
+        })?;
+        Ok(found)
+    }
+
+    /// Visits the key and value of the elements in a range of ranks, until `visit` returns false.
+    /// The range may exceed the map. To scan from a key, ask for its [`Self::rank`] first.
+    pub fn scan(
+        &mut self,
+        map: Map,
+        ranks: Range<u64>,
+        direction: Direction,
+        mut visit: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Done {
+        self.tree(map)?.scan(ranks, direction, &mut visit)
+    }
+
+    /// Inserts an element before the one at `rank`, or at the end, whatever its key.
+    pub fn insert_at(&mut self, map: Map, rank: u64, key: &[u8], value: &[u8]) -> Done {
+        self.splice(map, rank..rank, Some((key, value)))
+    }
+
+    /// Replaces the element at `rank`, whatever its key.
+    pub fn set_at(&mut self, map: Map, rank: u64, key: &[u8], value: &[u8]) -> Done {
+        self.splice(map, rank..rank.saturating_add(1), Some((key, value)))
+    }
+
+    /// Removes a range of ranks, which may exceed the map, and returns the number of elements.
+    /// Takes logarithmic time however many there are: their pages are freed later.
+    pub fn remove_range(&mut self, map: Map, ranks: Range<u64>) -> Result<u64, Failure> {
+        let count = ranks.end.min(self.len(map)).saturating_sub(ranks.start);
+        if count > 0 {
+            self.splice(map, ranks, None)?;
+        }
+        Ok(count)
+    }
+
+    fn splice(&mut self, map: Map, ranks: Range<u64>, element: Option<(&[u8], &[u8])>) -> Done {
+        if element.is_some_and(|(key, value)| key.len() + value.len() > ELEMENT_BYTES_MAX) {
+            return Err(Failure::Reply(ReplyError::TooLarge));
+        }
+        self.entries[map.0.0].is_dirty = true;
+        self.tree(map)?.splice(ranks, element)
+    }
+
+    fn tree(&mut self, Map(collection, map): Map) -> Result<Tree<'_, 'k>, Failure> {
+        let entry = &mut self.entries[collection.0];
+        match &mut entry.value {
+            Value::Collection(head) => Ok(Tree::new(&mut self.pages, &entry.key, head, map)),
+            _ => Err(Failure::NO_SUCH_KEY),
+        }
+    }
+
+    fn head(&self, collection: Collection) -> Option<&Head> {
+        match &self.entries[collection.0].value {
+            Value::Collection(head) => Some(head),
+            _ => None,
+        }
+    }
+
+    fn head_mut(&mut self, collection: Collection) -> Result<&mut Head, Failure> {
+        let entry = &mut self.entries[collection.0];
+        entry.is_dirty = true;
+        match &mut entry.value {
+            Value::Collection(head) => Ok(head),
+            _ => Err(Failure::NO_SUCH_KEY),
+        }
+    }
+
+    /// Replaces a key's value and clears its deadline.
+    fn replace(&mut self, key: &[u8], value: Value) -> Result<usize, Failure> {
+        if key.len() > KEY_BYTES_MAX {
+            return Err(Failure::fixed("ERR key is longer than 65472 bytes"));
+        }
+        if is_reserved(key) {
+            return Err(Failure::Reply(ReplyError::WrongType));
+        }
+        let at = self.load(key)?;
+        let entry = &mut self.entries[at];
+        (entry.expires_ms, entry.is_dirty) = (0, true);
+        if let Value::Collection(old) = core::mem::replace(&mut entry.value, value) {
+            self.pages.discard_all(&old)?;
+        }
+        Ok(at)
+    }
+
+    fn position(&self, key: &[u8]) -> Option<usize> {
+        let mut first = self.entries.iter().take(UNINDEXED_MAX);
+        let found = first.position(|entry| *entry.key == *key);
+        found.or_else(|| self.index.get(key).copied())
+    }
+
+    fn load(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        if let Some(at) = self.position(key) {
+            return Ok(at);
+        }
+        let (stored, value) = match self.pages.user_record(key)? {
+            None => (None, Value::Absent),
+            Some((meta, value)) if meta.kind == Kind::String => {
+                (Some(meta), Value::String(value.into_owned()))
+            }
+            Some((meta, value)) => {
+                let head = Head::decode(meta.kind, &value).ok_or(Failure::CORRUPT)?;
+                (Some(meta), Value::Collection(head))
+            }
+        };
+        let at = self.entries.len();
+        if at >= UNINDEXED_MAX {
+            self.index.insert(key.to_vec(), at);
+        }
+        self.entries.push(Entry {
+            key: Key::from_slice(key),
+            stored,
+            value,
+            expires_ms: stored.map_or(0, |meta| meta.expires_ms),
+            is_dirty: false,
+        });
+        Ok(at)
+    }
+}

@@ -1,0 +1,194 @@
+//! One row of the table of collection commands.
+
+use super::MODULES;
+use super::failure::Done;
+use super::keyspace::Keyspace;
+use super::output::Output;
+use crate::number::parse_i64;
+use crate::opcode::Effect;
+
+/// A command's arguments. The first is its name in lower case, so indexes are those of Redis.
+pub type Args<'a> = [&'a [u8]];
+
+/// Runs a command whose arity was checked. It must be deterministic, and must never panic: every
+/// replica runs it, and runs it again after a restart.
+pub type Run = fn(&mut Keyspace<'_>, &Args<'_>, &mut Output) -> Done;
+
+/// The positions of a command's keys among its arguments.
+#[derive(Clone, Copy, Debug)]
+pub enum KeySpec {
+    /// From the first position to the last, which counts from the end if it is negative.
+    Range(i32, i32),
+    /// The argument at this position is the number of keys that follow it. Any arguments between
+    /// the name and that number are keys, too.
+    Counted(usize),
+    /// The function returns the positions. It gets arguments of the right arity, which may be
+    /// invalid in any other way.
+    Found(fn(&Args<'_>) -> Vec<usize>),
+}
+
+/// One command.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Op {
+    /// Its number in the log.
+    pub number: u16,
+    /// In lower case. A subcommand follows its container: `xgroup|create`.
+    pub name: &'static str,
+    /// The number of arguments, the name included; if negative, the minimum.
+    pub arity: i32,
+    /// Its effect on stored data.
+    pub effect: Effect,
+    /// Its keys; by default the first argument.
+    pub keys: KeySpec,
+    /// It uses [`Keyspace::random`], so its calls need a seed.
+    pub is_random: bool,
+    /// Returns true if these arguments make it read keys that it does not name.
+    pub reads_unnamed_keys: fn(&Args<'_>) -> bool,
+    pub(super) run: Run,
+}
+
+impl Op {
+    /// A command that only reads, and so runs against a view.
+    pub(crate) const fn read(number: u16, name: &'static str, arity: i32, run: Run) -> Self {
+        Self {
+            number,
+            name,
+            arity,
+            effect: Effect::Reads,
+            keys: KeySpec::Range(1, 1),
+            is_random: false,
+            reads_unnamed_keys: |_| false,
+            run,
+        }
+    }
+
+    /// A command that runs in the log.
+    pub(crate) const fn write(number: u16, name: &'static str, arity: i32, run: Run) -> Self {
+        Self {
+            effect: Effect::Writes,
+            ..Self::read(number, name, arity, run)
+        }
+    }
+
+    /// A write that only removes data, and so is admitted on a full disk.
+    pub(crate) const fn free(number: u16, name: &'static str, arity: i32, run: Run) -> Self {
+        Self {
+            effect: Effect::Frees,
+            ..Self::read(number, name, arity, run)
+        }
+    }
+
+    /// Sets the positions of the keys.
+    #[must_use]
+    pub const fn keys(self, keys: KeySpec) -> Self {
+        Self { keys, ..self }
+    }
+
+    /// Marks a command that uses [`Keyspace::random`].
+    #[must_use]
+    pub const fn random(self) -> Self {
+        let is_random = true;
+        Self { is_random, ..self }
+    }
+
+    /// Marks a command that may read keys that it does not name, as `SORT BY` does.
+    #[must_use]
+    pub const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
+        Self {
+            reads_unnamed_keys,
+            ..self
+        }
+    }
+
+    /// All commands.
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        MODULES.iter().copied().flatten()
+    }
+
+    /// The command with this name. Meant for constants: it searches all rows.
+    ///
+    /// # Panics
+    ///
+    /// When there is none.
+    #[must_use]
+    pub const fn named(name: &str) -> &'static Self {
+        let mut module = 0;
+        while module < MODULES.len() {
+            let mut row = 0;
+            while row < MODULES[module].len() {
+                let op = &MODULES[module][row];
+                if op.name.eq_ignore_ascii_case(name) {
+                    return op;
+                }
+                row += 1;
+            }
+            module += 1;
+        }
+        panic!("no collection command has this name");
+    }
+
+    /// The command with this number. The rows of one module share their hundreds.
+    pub(super) fn numbered(number: u64) -> Option<&'static Self> {
+        let is_near = |op: &Self| u64::from(op.number / 100) == number / 100;
+        let modules = MODULES.iter().filter(|ops| ops.first().is_some_and(is_near));
+        let mut near = modules.copied().flatten();
+        near.find(|op| u64::from(op.number) == number)
+    }
+
+    /// Returns true if the arity allows this many arguments, the name included.
+    #[must_use]
+    pub const fn accepts(&self, arguments: usize) -> bool {
+        let wanted = self.arity.unsigned_abs() as usize;
+        arguments == wanted || (self.arity < 0 && arguments > wanted)
+    }
+
+    /// Calls back with the position of every key. Invalid arguments may have none.
+    pub fn key_positions(&self, args: &Args<'_>, visit: impl FnMut(usize)) {
+        if !self.accepts(args.len()) {
+            return;
+        }
+        let index = |at: i32| at.unsigned_abs() as usize;
+        match self.keys {
+            KeySpec::Range(first, last) => {
+                let end = match last {
+                    ..0 => (args.len() + 1).saturating_sub(index(last)),
+                    _ => args.len().min(index(last) + 1),
+                };
+                (index(first)..end).for_each(visit);
+            }
+            KeySpec::Counted(at) => {
+                let count = args.get(at).and_then(|text| parse_i64(text));
+                let count = count.and_then(|count| usize::try_from(count).ok());
+                let count = count.filter(|count| *count < args.len() - at).unwrap_or(0);
+                (1..at).chain(at + 1..=at + count).for_each(visit);
+            }
+            KeySpec::Found(find) => {
+                let found = find(args).into_iter();
+                found.filter(|at| *at < args.len()).for_each(visit);
+            }
+        }
+    }
+}
+
+impl PartialEq for Op {
+    fn eq(&self, other: &Self) -> bool {
+        self.number == other.number
+    }
+}
+
+impl Eq for Op {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_command_is_found_by_its_number_and_its_name() {
+        for op in Op::all() {
+            let found = Op::numbered(op.number.into()).map(|found| found.name);
+            assert_eq!(found, Some(op.name));
+            assert_eq!(Op::named(op.name).number, op.number);
+        }
+    }
+}

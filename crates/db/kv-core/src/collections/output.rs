@@ -1,0 +1,252 @@
+//! The reply of a collection command, independent of the protocol version.
+//!
+//! It is a flat sequence of [`Token`]s, so a reply of any size takes one allocation, and travels
+//! between nodes as it is.
+
+use bytes::{BufMut, BytesMut};
+use smallvec::SmallVec;
+
+use super::failure::{Done, Failure};
+use crate::limits::OUTPUT_BYTES_MAX;
+use crate::reply::{Reply, ReplyError};
+use crate::wire::{put_string, take_i64, take_string, take_u8};
+
+/// A reply that contains others.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Group {
+    /// An array.
+    Array = 16,
+    /// A set; in RESP2 an array.
+    Set = 17,
+    /// Keys and values in turn: a map; in RESP2 a flat array.
+    Map = 18,
+    /// Members and scores in turn: an array of two-element arrays; in RESP2 a flat array.
+    Pairs = 19,
+    /// Keys and values in turn: a map; in RESP2 an array of two-element arrays, as `XREAD` has.
+    Entries = 20,
+}
+
+/// One element of a reply.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Token<'a> {
+    /// An integer.
+    Integer(i64),
+    /// A bulk string.
+    Bulk(&'a [u8]),
+    /// A double; in RESP2 a bulk string.
+    Double(f64),
+    /// A double that is already formatted.
+    Decimal(&'a str),
+    /// Null; in RESP2 the null bulk string.
+    Nil,
+    /// Null; in RESP2 the null array.
+    NilArray,
+    /// A simple string.
+    Simple(&'a str),
+    /// An error.
+    Error(&'a str),
+    /// A group, followed by so many replies. Keys and values count separately.
+    Group(Group, usize),
+}
+
+const INTEGER: u8 = 1;
+const BULK: u8 = 2;
+const DOUBLE: u8 = 3;
+const DECIMAL: u8 = 4;
+const NIL: u8 = 5;
+const NIL_ARRAY: u8 = 6;
+const SIMPLE: u8 = 7;
+const ERROR: u8 = 8;
+
+/// The most bytes that a token takes besides its text.
+const TOKEN_BYTES: usize = 9;
+
+/// The writer of exactly one reply. Groups count their own elements: open one, write the
+/// elements, and call [`Self::end`].
+#[derive(Debug)]
+pub struct Output {
+    buf: BytesMut,
+    /// Of each open group: the offset of its count, and the count so far.
+    open: SmallVec<[(usize, u32); 4]>,
+    /// An upper bound of the size. It is the same on a replica that discards the reply.
+    bytes: usize,
+    is_wanted: bool,
+    /// The reply, if it needs no buffer.
+    scalar: Option<Reply>,
+}
+
+impl Output {
+    pub(super) fn new(is_wanted: bool) -> Self {
+        Self {
+            buf: BytesMut::new(),
+            open: SmallVec::new(),
+            bytes: 0,
+            is_wanted,
+            scalar: None,
+        }
+    }
+
+    /// Writes `OK`.
+    pub fn ok(&mut self) {
+        if self.bytes == 0 {
+            self.scalar = Some(Reply::Ok);
+        } else {
+            self.simple("OK");
+        }
+    }
+
+    /// Writes an integer.
+    pub fn integer(&mut self, number: i64) {
+        if self.bytes == 0 {
+            self.scalar = Some(Reply::Integer(number));
+        } else if self.begin_token(INTEGER, 0) {
+            self.buf.put_i64_le(number);
+        }
+    }
+
+    /// Writes a length or a count.
+    pub fn count(&mut self, count: u64) {
+        self.integer(i64::try_from(count).unwrap_or(i64::MAX));
+    }
+
+    /// Writes a bulk string.
+    pub fn bulk(&mut self, bytes: &[u8]) {
+        self.text(BULK, bytes);
+    }
+
+    /// Writes a bulk string, or null.
+    pub fn optional_bulk(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            Some(bytes) => self.bulk(bytes),
+            None => self.nil(),
+        }
+    }
+
+    /// Writes a double.
+    pub fn double(&mut self, number: f64) {
+        if self.begin_token(DOUBLE, 0) {
+            self.buf.put_f64_le(number);
+        }
+    }
+
+    /// Writes a double that is already formatted.
+    pub fn decimal(&mut self, text: &str) {
+        self.text(DECIMAL, text.as_bytes());
+    }
+
+    /// Writes null.
+    pub fn nil(&mut self) {
+        self.begin_token(NIL, 0);
+    }
+
+    /// Writes null where RESP2 has the null array.
+    pub fn nil_array(&mut self) {
+        self.begin_token(NIL_ARRAY, 0);
+    }
+
+    /// Writes a simple string.
+    pub fn simple(&mut self, text: &str) {
+        self.text(SIMPLE, text.as_bytes());
+    }
+
+    /// Writes an error. Unlike a [`Failure`], it keeps the command's writes.
+    pub fn error(&mut self, text: &str) {
+        self.text(ERROR, text.as_bytes());
+    }
+
+    /// Opens an array.
+    pub fn array(&mut self) {
+        self.begin(Group::Array);
+    }
+
+    /// Opens a group.
+    pub fn begin(&mut self, group: Group) {
+        if self.begin_token(group as u8, 0) {
+            self.open.push((self.buf.len(), 0));
+            self.buf.put_u32_le(0);
+        }
+    }
+
+    /// Closes the innermost open group.
+    pub fn end(&mut self) {
+        if let Some((at, count)) = self.open.pop() {
+            self.buf[at..at + 4].copy_from_slice(&count.to_le_bytes());
+        }
+    }
+
+    /// Returns false once the reply is too large. The command then fails, so a scan can stop.
+    #[must_use]
+    pub const fn has_room(&self) -> bool {
+        self.bytes <= OUTPUT_BYTES_MAX
+    }
+
+    /// Ends a loop whose length the client chooses.
+    ///
+    /// # Errors
+    ///
+    /// When the reply exceeds [`OUTPUT_BYTES_MAX`].
+    pub fn check(&self) -> Done {
+        let too_large = Failure::Reply(ReplyError::AnswerTooLarge);
+        self.has_room().then_some(()).ok_or(too_large)
+    }
+
+    pub(super) fn finish(mut self) -> Reply {
+        while !self.open.is_empty() {
+            self.end();
+        }
+        match self.scalar {
+            Some(reply) => reply,
+            None if self.buf.is_empty() => Reply::Ok,
+            None => Reply::Output(self.buf.freeze()),
+        }
+    }
+
+    fn text(&mut self, tag: u8, bytes: &[u8]) {
+        if self.begin_token(tag, bytes.len()) {
+            put_string(&mut self.buf, bytes);
+        }
+    }
+
+    /// Counts a token and writes its tag. Returns false if the token is discarded.
+    fn begin_token(&mut self, tag: u8, text_bytes: usize) -> bool {
+        self.bytes = self.bytes.saturating_add(TOKEN_BYTES + text_bytes);
+        if !self.is_wanted || !self.has_room() {
+            return false;
+        }
+        if let Some((_, count)) = self.open.last_mut() {
+            *count += 1;
+        }
+        self.buf.reserve((TOKEN_BYTES + text_bytes).max(64));
+        self.buf.put_u8(tag);
+        true
+    }
+}
+
+/// The tokens of a [`Reply::Output`]. They end early if the bytes are malformed.
+pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
+    core::iter::from_fn(move || take_token(&mut bytes))
+}
+
+fn take_token<'a>(input: &mut &'a [u8]) -> Option<Token<'a>> {
+    let bytes = |input: &mut &'a [u8]| take_string(input, "a reply", usize::MAX).ok();
+    let text = |input: &mut &'a [u8]| str::from_utf8(bytes(input)?).ok();
+    let number = |input: &mut &'a [u8]| take_i64(input, "a reply").ok();
+    Some(match take_u8(input, "a reply").ok()? {
+        INTEGER => Token::Integer(number(input)?),
+        BULK => Token::Bulk(bytes(input)?),
+        DOUBLE => Token::Double(f64::from_bits(number(input)?.cast_unsigned())),
+        DECIMAL => Token::Decimal(text(input)?),
+        NIL => Token::Nil,
+        NIL_ARRAY => Token::NilArray,
+        SIMPLE => Token::Simple(text(input)?),
+        ERROR => Token::Error(text(input)?),
+        tag => {
+            use Group::{Array, Entries, Map, Pairs, Set};
+            let mut groups = [Array, Set, Map, Pairs, Entries].into_iter();
+            let group = groups.find(|group| *group as u8 == tag)?;
+            let (count, rest) = input.split_first_chunk()?;
+            *input = rest;
+            Token::Group(group, u32::from_le_bytes(*count) as usize)
+        }
+    })
+}
