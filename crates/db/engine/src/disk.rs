@@ -25,8 +25,8 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, BytesMut};
 use fjall::compaction::Leveled;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Slice};
+use kv_core::StateMachine;
 use kv_core::layout::{KIND_RECORD, KIND_STATE, STATE_SLOT, prefix, split_key, split_value};
-use kv_core::{Kind, StateMachine};
 use stdx::{LogIndex, Term};
 
 use crate::error::{EngineError, says_disk_full};
@@ -303,13 +303,13 @@ impl Disk {
         }))
     }
 
-    /// Whether the record of a key is an answer.
+    /// Whether the record of a key is hidden.
     pub(crate) fn has_answer(&self, slot: u16, key: &[u8]) -> Result<bool, EngineError> {
         let Some(stored) = self.get(slot, key)? else {
             return Ok(false);
         };
         let (meta, _) = split_value(&stored).ok_or_else(|| self.corrupt("a record's header"))?;
-        Ok(meta.kind == Kind::Answer)
+        Ok(meta.kind.is_hidden())
     }
 
     /// The state as of the last checkpoint; all zeros before the first.

@@ -577,7 +577,7 @@ impl Engine for FjallEngine {
         let state = self.state.read();
         let store = &state.store;
         EngineStats {
-            keys: store.keys - store.answers.count,
+            keys: kv_core::Table::count(store),
             expiring_keys: store.deadlines.len() as u64 + store.recent_replies.count(),
             expired_keys: self.expired.load(Ordering::Relaxed),
             data_bytes: store.data_bytes + store.recent_replies.bytes(),

@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use kv_core::collections::is_reserved;
 use kv_core::layout::split_key;
-use kv_core::once::may_be_answer;
-use kv_core::{Command, Kind, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
+use kv_core::value::may_be_hidden;
+use kv_core::{Command, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
 use parking_lot::RwLockReadGuard;
 use stdx::LogIndex;
 
@@ -62,7 +63,7 @@ impl<'a> FjallView<'a> {
     }
 
     pub(crate) fn len(&self) -> u64 {
-        self.store().keys - self.store().answers.count
+        kv_core::Table::count(self.store())
     }
 
     pub(crate) fn warm(&self, keys: &[&[u8]]) {
@@ -153,7 +154,7 @@ impl<'a> FjallView<'a> {
             position.order,
         );
         while let Some(key) = disk.next_in(position.slot)? {
-            let is_answer = may_be_answer(&key) && disk.disk.has_answer(position.slot, &key)?;
+            let is_answer = may_be_hidden(&key) && disk.disk.has_answer(position.slot, &key)?;
             if slots.find(Located::new(&key)).is_none() && !is_answer {
                 keys.extend(from_order([Cow::Owned(key)], position.order));
             }
@@ -174,6 +175,9 @@ impl<'a> FjallView<'a> {
     /// The record of a key, whatever it is.
     pub(crate) fn find_any(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
         let key = Located::new(key);
+        if !self.store().complete && is_reserved(key.bytes) {
+            self.engine.mark_referenced(key.hash);
+        }
         match self.store().recent_replies.find(key.bytes) {
             Some((meta, value)) => Ok(Some(Found {
                 meta,
@@ -251,7 +255,7 @@ impl<'a> FjallView<'a> {
 /// Whether an entry is a record that users see.
 fn is_users(entry: &Entry) -> bool {
     let found = entry.value();
-    found.is_some_and(|(meta, _)| meta.kind != Kind::Answer)
+    found.is_some_and(|(meta, _)| !meta.kind.is_hidden())
 }
 
 /// Keys with their order in the iteration.

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use kv_core::{Kind, Meta};
+use kv_core::Meta;
 
 /// A record found.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,7 +17,7 @@ pub struct Found<'a> {
 impl Found<'_> {
     /// Whether it is a record that users see.
     pub(crate) fn is_users(&self) -> bool {
-        self.meta.kind != Kind::Answer
+        !self.meta.kind.is_hidden()
     }
 }
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use fjall::Slice;
 use kv_core::layout::{split_key, split_value};
 use kv_core::limits::LIST_BYTES_AIM;
-use kv_core::once::may_be_answer;
-use kv_core::{Kind, ListItem, ListPage, ListQuery, Meta, SLOT_COUNT};
+use kv_core::value::may_be_hidden;
+use kv_core::{ListItem, ListPage, ListQuery, Meta, SLOT_COUNT};
 
 use crate::error::EngineError;
 use crate::found::Found;
@@ -161,7 +161,7 @@ impl Store {
         for entry in in_memory {
             let is_seen = entry
                 .value()
-                .is_some_and(|(meta, _)| meta.kind != Kind::Answer);
+                .is_some_and(|(meta, _)| !meta.kind.is_hidden());
             if is_seen && !see(entry.key()) {
                 return Ok(());
             }
@@ -178,7 +178,7 @@ impl Store {
             let (_, slot, _, key) = split_key(&stored).ok_or_else(|| self.disk.corrupt("a key"))?;
             // What memory has counts, be it a record, seen above, or a tombstone.
             let is_seen = self.slots.find(Located::new(key)).is_none()
-                && !(may_be_answer(key) && self.disk.has_answer(slot, key)?);
+                && !(may_be_hidden(key) && self.disk.has_answer(slot, key)?);
             if is_seen && !see(key) {
                 return Ok(());
             }

@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::thread;
 
+use kv_core::SLOT_COUNT;
 use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
-use kv_core::{Kind, SLOT_COUNT};
 
 use crate::disk::{Disk, Saved};
 use crate::entry::{Entry, ON_DISK};
@@ -64,6 +64,7 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
     let answers = Answers {
         count: parts.iter().map(|part| part.answers.count).sum(),
         bytes: parts.iter().map(|part| part.answers.bytes).sum(),
+        pages: parts.iter().map(|part| part.answers.pages).sum(),
     };
     let (mut slots, mut counts, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
     for part in parts {
@@ -112,7 +113,7 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
         let (meta, value) =
             split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
         loaded.keys += 1;
-        loaded.counts[usize::from(slot - first_slot)] += u64::from(meta.kind != Kind::Answer);
+        loaded.counts[usize::from(slot - first_slot)] += u64::from(!meta.kind.is_hidden());
         loaded.data_bytes += (key.len() + value.len()) as u64;
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {

@@ -222,7 +222,7 @@ impl Records {
         let records = self.by_key.iter();
         let mut wanted: Vec<_> = records
             .map(|((_, key), (meta, value))| (&**key, *meta, &**value))
-            .filter(|(key, meta, _)| meta.kind != Kind::Answer && query.wants(key))
+            .filter(|(key, meta, _)| !meta.kind.is_hidden() && query.wants(key))
             .collect();
         wanted.sort_unstable_by_key(|&(key, ..)| key);
         ListPage::new(query, wanted)
@@ -269,7 +269,10 @@ impl Table for Records {
     }
 
     fn count(&self) -> u64 {
-        self.by_key.len() as u64 - self.answers().0
+        self.by_key
+            .values()
+            .filter(|it| !it.0.kind.is_hidden())
+            .count() as u64
     }
 
     fn answers(&self) -> (u64, u64) {
@@ -343,6 +346,11 @@ impl Table for Records {
     fn clear(&mut self) -> Result<(), EngineError> {
         *self = Self::default();
         Ok(())
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        let (deadline, key) = self.deadlines.first()?;
+        (*deadline <= now_ms).then(|| key.clone())
     }
 
     fn expire(
@@ -481,7 +489,7 @@ impl MemoryView<'_> {
         filter: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Vec<Bytes>, EngineError> {
         let records = self.state.records.by_key.iter();
-        let users = records.filter(|(_, (meta, _))| meta.kind != Kind::Answer);
+        let users = records.filter(|(_, (meta, _))| !meta.kind.is_hidden());
         let keys = users.map(|((_, key), _)| key);
         let passing = keys.filter(|key| filter(key)).take(count_max);
         Ok(passing.map(|key| Bytes::copy_from_slice(key)).collect())
@@ -522,7 +530,7 @@ impl MemoryView<'_> {
             .by_key
             .range(from..)
             .take_while(move |((at, _), _)| *at == slot)
-            .filter(|(_, (meta, _))| meta.kind != Kind::Answer)
+            .filter(|(_, (meta, _))| !meta.kind.is_hidden())
             .map(|((_, key), _)| &**key)
     }
 }

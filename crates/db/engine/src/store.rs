@@ -64,12 +64,15 @@ const CHANGED_PIECE: usize = 8_192;
 pub(crate) struct Answers {
     pub(crate) count: u64,
     pub(crate) bytes: u64,
+    /// The other hidden records: those of collections.
+    pub(crate) pages: u64,
 }
 
 impl Answers {
     /// Counts a record in, if it is one.
     #[inline]
     pub(crate) fn add(&mut self, meta: Meta, bytes: usize) {
+        self.pages += u64::from(meta.kind == Kind::Page);
         if meta.kind == Kind::Answer {
             self.count += 1;
             self.bytes += bytes as u64;
@@ -78,6 +81,7 @@ impl Answers {
 
     #[inline]
     fn remove(&mut self, meta: Meta, bytes: usize) {
+        self.pages -= u64::from(meta.kind == Kind::Page);
         if meta.kind == Kind::Answer {
             self.count -= 1;
             self.bytes -= bytes as u64;
@@ -407,8 +411,8 @@ impl Store {
                 self.data_bytes = self.data_bytes + value.len() as u64 - old_len as u64;
                 self.answers.remove(old, key.bytes.len() + old_len);
                 self.answers.add(meta, key.bytes.len() + value.len());
-                if (old.kind == Kind::Answer) != (meta.kind == Kind::Answer) {
-                    self.record_key(key, meta.kind != Kind::Answer);
+                if old.kind.is_hidden() != meta.kind.is_hidden() {
+                    self.record_key(key, !meta.kind.is_hidden());
                 }
                 if old.expires_ms != meta.expires_ms {
                     self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
@@ -440,7 +444,7 @@ impl Store {
 
     fn account_new(&mut self, key: Located<'_>, meta: Meta, value: &[u8]) {
         self.slot_removal.forget(key.slot);
-        if meta.kind != Kind::Answer {
+        if !meta.kind.is_hidden() {
             self.record_key(key, true);
         }
         self.keys += 1;
@@ -495,7 +499,7 @@ impl Table for Store {
     }
 
     fn count(&self) -> u64 {
-        self.keys - self.answers.count
+        self.keys - self.answers.count - self.answers.pages
     }
 
     fn answers(&self) -> (u64, u64) {
@@ -589,7 +593,7 @@ impl Table for Store {
                 self.images.entry(key.slot).or_default().push(removed);
             }
         }
-        if meta.kind != Kind::Answer {
+        if !meta.kind.is_hidden() {
             self.record_key(key, false);
         }
         self.keys -= 1;
@@ -622,6 +626,16 @@ impl Table for Store {
             self.checkpoint = Checkpoint::Overtaken;
         }
         Ok(())
+    }
+
+    #[inline]
+    fn has_pages(&self) -> bool {
+        self.answers.pages > 0
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        let (deadline, key) = self.deadlines.first()?;
+        (*deadline <= now_ms).then(|| key.clone())
     }
 
     fn expire(

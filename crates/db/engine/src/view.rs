@@ -125,6 +125,15 @@ impl ReadView<'_> {
         delegate!(self, source => source.get(key))
     }
 
+    /// A hidden record of a collection.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    pub fn get_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, EngineError> {
+        delegate!(self, source => source.find_any(key))
+    }
+
     /// Prepares to look up several keys soon, as a pipeline or `MGET` does: their waits
     /// for memory overlap, which makes the look-ups two to four times as fast.
     pub fn warm(&self, keys: &[&[u8]]) {
@@ -459,6 +468,10 @@ impl View for ReadView<'_> {
 
     fn borrow(&self, key: &[u8]) -> Result<Option<(Meta, Cow<'_, [u8]>)>, EngineError> {
         Ok(self.get(key)?.map(|found| (found.meta, found.value)))
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<(Meta, Cow<'_, [u8]>)>, EngineError> {
+        Ok(self.get_page(key)?.map(|found| (found.meta, found.value)))
     }
 
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, EngineError> {

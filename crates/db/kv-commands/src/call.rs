@@ -4,11 +4,12 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 use kv_core::collections::{Call, Group, Op, Token, tokens};
 use kv_core::limits::COMMAND_KEYS_MAX;
-use kv_core::{Batch, Command};
+use kv_core::{Batch, ClusterTime, Command, Reply, Seen};
 use resp::{Encoder, Protocol, Request};
 
 use crate::error::CommandError;
-use crate::reply::Shape;
+use crate::read::Source;
+use crate::reply::{Shape, write_reply};
 
 /// The row of the collection command with this name. Its arity, keys and kind come from its [`Op`].
 macro_rules! call {
@@ -49,7 +50,43 @@ pub(crate) fn push(
     Ok(Shape::Plain)
 }
 
-/// Writes a [`kv_core::Reply::Output`].
+/// Writes the reply to a read.
+pub(crate) fn answer(
+    op: &'static Op,
+    request: &Request<'_>,
+    source: Source<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), CommandError> {
+    let compute = |mut seen: &Seen| {
+        let Ok(reply) = (command(op, request)?.read(&mut seen)).ok_or(CommandError::NO_REPLY)?;
+        Ok::<_, CommandError>(reply)
+    };
+    let reply = match source {
+        Source::Local(records) => {
+            (command(op, request)?.read(records)).ok_or(CommandError::NO_REPLY)??
+        }
+        Source::Replies([Reply::Seen(seen)]) => compute(seen)?,
+        // The key is too long to exist, so it was not fetched.
+        Source::Replies([]) => compute(&Seen {
+            time: ClusterTime::default(),
+            record: None,
+        })?,
+        Source::Replies([reply]) => reply.clone(),
+        Source::Replies(_) => return Err(CommandError::NO_REPLY),
+    };
+    if let Reply::Output(output) = &reply
+        && let Some(Token::Error(text)) = tokens(output).next()
+    {
+        return Err(CommandError::new(text));
+    }
+    if let Reply::Error(error) = reply {
+        return Err(CommandError::of_reply(error, op.name));
+    }
+    write_reply(&reply, op.name, Shape::Plain, out);
+    Ok(())
+}
+
+/// Writes a [`Reply::Output`].
 pub(crate) fn write_output(output: &[u8], out: &mut Encoder<'_>) {
     let is_resp3 = out.protocol() == Protocol::Resp3;
     // Of each open group from the outermost that nests pairs: its elements left, and whether it does.
@@ -73,7 +110,12 @@ pub(crate) fn write_output(output: &[u8], out: &mut Encoder<'_>) {
             Token::Simple(text) => out.simple(text),
             Token::Error(text) => out.error(text),
             Token::Group(group, count) => {
-                let nests = group == if is_resp3 { Group::Pairs } else { Group::Entries };
+                let nests = group
+                    == if is_resp3 {
+                        Group::Pairs
+                    } else {
+                        Group::Entries
+                    };
                 match group {
                     _ if nests => out.array(count / 2),
                     Group::Array | Group::Pairs => out.array(count),

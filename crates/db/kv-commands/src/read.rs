@@ -12,6 +12,7 @@ use kv_core::{ClusterTime, Command, Kind, Meta, Reply, Seen};
 use resp::{Encoder, Request};
 
 use crate::arguments::is_key;
+use crate::call;
 use crate::error::CommandError;
 use crate::reply::{Shape, write_reply};
 use crate::spec::Spec;
@@ -102,6 +103,9 @@ impl Read {
         request: &Request<'a>,
         placement: Placement,
     ) -> Result<Vec<Command<'a>>, CommandError> {
+        if let Some(op) = spec.op.filter(|_| placement == Placement::AtData) {
+            return Ok(vec![call::command(op, request)?]);
+        }
         let keys = spec.keys.of(request).filter(|key| is_key(key));
         let commands = keys.map(|key| {
             let command = (self.query)(request, key)?;
@@ -130,6 +134,9 @@ impl Read {
         context: &mut Context<'_>,
         out: &mut Encoder<'_>,
     ) -> Result<(), CommandError> {
+        if let Some(op) = spec.op {
+            return call::answer(op, request, source, out);
+        }
         let mut results = Results {
             spec,
             query: self.query,
@@ -210,10 +217,11 @@ impl Results<'_> {
                 Some(_) => return Err(CommandError::NO_REPLY),
             },
         };
-        Ok(found.and_then(|(meta, value)| match meta.kind {
-            Kind::String => Some(value),
-            Kind::Answer => None,
-        }))
+        match found {
+            Some((meta, value)) if meta.kind == Kind::String => Ok(Some(value)),
+            Some((meta, _)) if meta.kind.is_collection() => Err(CommandError::WRONG_TYPE),
+            _ => Ok(None),
+        }
     }
 
     /// Writes the result of the query [`value`], and counts it as a hit or a miss.
@@ -240,7 +248,7 @@ impl Results<'_> {
                 Some(_) => return Err(CommandError::NO_REPLY),
             },
         };
-        Ok(found.filter(|(meta, _)| meta.kind != Kind::Answer))
+        Ok(found.filter(|(meta, _)| !meta.kind.is_hidden()))
     }
 
     /// See [`Context::now_ms`].

@@ -103,7 +103,7 @@ pub struct Spec {
     pub summary: &'static str,
     /// Its implementation.
     pub handler: Handler,
-    /// The collection command that it is, if any. Those need feature level 4.
+    /// The collection command that it is, if any.
     pub op: Option<&'static Op>,
     /// Returns true if the options of a write make it reveal the old value.
     reveals_value: fn(&Request<'_>) -> bool,
@@ -221,6 +221,14 @@ impl Spec {
         } else {
             arguments == wanted
         }
+    }
+
+    /// Returns true if the command must be refused until feature level 4 is enabled. Commands that
+    /// older releases have are computed from the fetched record until then.
+    #[inline]
+    #[must_use]
+    pub fn needs_collections(&self) -> bool {
+        (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.

@@ -43,10 +43,10 @@ pub enum Lookup {
     UnknownSubcommand(&'static Spec),
 }
 
-/// Bytes of the longest name that can be found.
+/// Bytes of the longest name in the hash table. The few longer ones are searched linearly.
 const NAME_BYTES_MAX: usize = 15;
 /// Slots of the hash table: several times the number of commands, so that chains are short.
-const SLOTS: usize = 512;
+const SLOTS: usize = 1_024;
 /// Marks an empty slot.
 const EMPTY: u16 = u16::MAX;
 
@@ -60,6 +60,7 @@ pub struct CommandTable {
     slots: Box<[u16; SLOTS]>,
     /// Of each container: where its subcommands begin in `all`.
     first_subcommand: Vec<u16>,
+    long_named: Vec<u16>,
 }
 
 impl Default for CommandTable {
@@ -71,10 +72,6 @@ impl Default for CommandTable {
 impl CommandTable {
     /// Indexes the rows.
     #[must_use]
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "the rows are constants, and tested"
-    )]
     pub fn new() -> Self {
         let top: Vec<&'static Spec> = commands::ALL
             .iter()
@@ -85,17 +82,22 @@ impl CommandTable {
             names: Vec::new(),
             slots: Box::new([EMPTY; SLOTS]),
             first_subcommand: Vec::new(),
+            long_named: Vec::new(),
         };
         for (index, spec) in top.iter().enumerate() {
-            let packed = pack(spec.name.as_bytes()).expect("names of commands are short");
-            table.names.push(packed);
+            table.first_subcommand.push(index_of(table.all.len()));
+            table.all.extend(spec.subcommands());
+            let packed = pack(spec.name.as_bytes());
+            table.names.push(packed.unwrap_or(0));
+            let Some(packed) = packed else {
+                table.long_named.push(index_of(index));
+                continue;
+            };
             let mut slot = hash(packed);
             while table.slots[slot] != EMPTY {
                 slot = (slot + 1) % SLOTS;
             }
             table.slots[slot] = index_of(index);
-            table.first_subcommand.push(index_of(table.all.len()));
-            table.all.extend(spec.subcommands());
         }
         table
     }
@@ -137,7 +139,9 @@ impl CommandTable {
     #[inline]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<Command> {
-        let packed = pack(name)?;
+        let Some(packed) = pack(name) else {
+            return self.find_long(name);
+        };
         let mut slot = hash(packed);
         loop {
             let index = self.slots[slot];
@@ -152,6 +156,15 @@ impl CommandTable {
             }
             slot = (slot + 1) % SLOTS;
         }
+    }
+
+    #[cold]
+    fn find_long(&self, name: &[u8]) -> Option<Command> {
+        let mut commands = self.long_named.iter().map(|&index| Command {
+            index,
+            spec: self.all[usize::from(index)],
+        });
+        commands.find(|it| name.eq_ignore_ascii_case(it.spec.name.as_bytes()))
     }
 
     /// The command or subcommand that a request names.
@@ -242,7 +255,7 @@ mod tests {
             assert!(!spec.summary.is_empty(), "{} lacks a summary", spec.name);
             assert!(!spec.group.is_empty(), "{} lacks a group", spec.name);
             assert_ne!(spec.arity, 0, "{}", spec.name);
-            if let Handler::Read(_) = spec.handler {
+            if let (Handler::Read(_), None) = (spec.handler, spec.op) {
                 assert_ne!(spec.keys, Keys::NONE, "{}", spec.name);
             }
             let has_keys = spec.keys != Keys::NONE;

@@ -14,7 +14,7 @@ use crate::lock::Passed;
 use crate::slot::{SLOT_COUNT, hash_slot};
 use crate::slot_set::SlotSet;
 use crate::table::{Record, Table};
-use crate::value::{Kind, Meta};
+use crate::value::Meta;
 
 /// One change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,7 +23,7 @@ pub enum Change<'a> {
     Put {
         /// The key.
         key: &'a [u8],
-        /// Its value.
+        /// Its value; empty for a collection.
         value: &'a [u8],
         /// Its version.
         version: u64,
@@ -387,10 +387,10 @@ impl<T: Table> Table for Recorded<'_, T> {
         self.table.put(key, meta, value)?;
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
-        if meta.kind != Kind::Answer && self.changes.tells(T::slot(key)) {
+        if !meta.kind.is_hidden() && self.changes.tells(T::slot(key)) {
             self.changes.push(Change::Put {
                 key: T::bytes(key),
-                value,
+                value: meta.kind.visible(value),
                 version: meta.version,
             });
         }
@@ -421,7 +421,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         let removed = self.table.remove(key)?;
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
-        // An answer has version 0.
+        // A hidden record has version 0.
         if let Some(version) = removed.filter(|&version| version > 0)
             && self.changes.tells(T::slot(key))
         {
@@ -452,6 +452,19 @@ impl<T: Table> Table for Recorded<'_, T> {
             self.changes.is_lost = true;
         }
         Ok(())
+    }
+
+    #[inline]
+    fn has_pages(&self) -> bool {
+        self.table.has_pages()
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        self.table.first_due(now_ms)
+    }
+
+    fn id_salt(&self) -> u64 {
+        self.table.id_salt()
     }
 
     fn expire(

@@ -16,18 +16,20 @@ mod keyspace;
 mod node;
 mod op;
 mod output;
-pub(crate) mod pages;
-pub(crate) mod reclaim;
+mod pages;
+mod reclaim;
 mod tree;
 
 mod generic;
 mod hashes;
 
 pub use self::call::Call;
+pub(crate) use self::call::{refusal, transact};
 pub use self::failure::{Done, Failure, integer, is};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, tokens};
+pub use self::pages::is_reserved;
 use crate::value::Kind;
 
 /// The rows of every module. Command numbers are stored in the log, and are never reused.
@@ -45,10 +47,7 @@ use crate::value::Kind;
 /// | 800 to 899 | geo |
 /// | 900 to 999 | blocking and publishing |
 /// | 1000 to 1099 | scripts |
-const MODULES: &[&[Op]] = &[
-    generic::OPS,
-    hashes::OPS,
-];
+const MODULES: &[&[Op]] = &[generic::OPS, hashes::OPS];
 
 /// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
 fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, _key: &[u8]) -> Done {

@@ -24,7 +24,7 @@ pub(crate) struct Execution<'t, T> {
 }
 
 impl<T: Table> Execution<'_, T> {
-    /// Writes a record, or removes it if its deadline has passed; its version, 0 if it
+    /// Writes a string, or removes it if its deadline has passed; its version, 0 if it
     /// does not exist any more.
     pub(crate) fn store(
         &mut self,
@@ -39,6 +39,9 @@ impl<T: Table> Execution<'_, T> {
             }
             return Ok(0);
         }
+        if current.is_some_and(|meta| meta.kind.is_collection()) {
+            self.release(key)?;
+        }
         let next = Meta {
             kind: Kind::String,
             version: self.next_version(key, current),
@@ -46,6 +49,25 @@ impl<T: Table> Execution<'_, T> {
         };
         self.put_record(key, next, value)?;
         Ok(next.version)
+    }
+
+    /// Changes the deadline of a record of any type.
+    pub(crate) fn retime(
+        &mut self,
+        key: T::Key<'_>,
+        current: Meta,
+        deadline: NewDeadline,
+        value: &[u8],
+    ) -> Result<(), T::Error> {
+        if deadline == NewDeadline::Past {
+            return self.remove(key).map(drop);
+        }
+        let next = Meta {
+            version: current.version + 1,
+            expires_ms: deadline.expires_ms(Some(current)),
+            ..current
+        };
+        self.put_record(key, next, value)
     }
 
     /// The version of a key after one more write.
@@ -69,11 +91,22 @@ impl<T: Table> Execution<'_, T> {
     }
 
     pub(crate) fn overwrite(&mut self, key: T::Key<'_>, value: &[u8]) -> Result<(), T::Error> {
+        if self.table.has_pages() {
+            self.release(key)?;
+        }
         overwrite(self.table, self.versions, key, value)
     }
 
     /// Removes a key; whether it existed.
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
+        if self.table.has_pages() {
+            self.release(key)?;
+        }
+        self.remove_record(key)
+    }
+
+    /// The same without freeing a collection's pages.
+    pub(crate) fn remove_record(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
         let removed = self.table.remove(key)?;
         if let (Some(version), Some(versions)) = (removed, &mut *self.versions) {
             versions.removed(T::slot(key), version);
@@ -113,8 +146,8 @@ impl<T: Table> Records for Execution<'_, T> {
         Ok(record.map(|record| (record.meta, Cow::Borrowed(record.value))))
     }
 
-    fn version_floor(&self, key: &[u8]) -> u64 {
-        self.next_version(self.table.key(key), None) - 1
+    fn id_salt(&self, key: &[u8]) -> u64 {
+        self.next_version(self.table.key(key), None) ^ self.table.id_salt()
     }
 }
 
@@ -166,7 +199,11 @@ fn first(versions: Option<&Versions>, slot: u16) -> u64 {
 /// The reply if the condition fails.
 pub(crate) fn refuse(condition: Condition<'_>, current: Option<Record<'_>>) -> Option<Reply> {
     let version = current.map_or(0, |record| record.meta.version);
+    let is_collection = current.is_some_and(|record| record.meta.kind.is_collection());
     let (holds, refusal) = match condition {
+        Condition::IfValue(_) | Condition::IfMatches(_) if is_collection => {
+            (false, Reply::Error(ReplyError::WrongType))
+        }
         Condition::Always => (true, Reply::Nil),
         Condition::IfAbsent => (current.is_none(), Reply::Nil),
         Condition::IfPresent => (current.is_some(), Reply::Nil),

@@ -122,7 +122,7 @@ pub fn take_record<'a>(input: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     Some((key, value))
 }
 
-fn put_varint(buf: &mut impl BufMut, mut number: u64) {
+pub(crate) fn put_varint(buf: &mut impl BufMut, mut number: u64) {
     while number >= 0x80 {
         buf.put_u8(0x80 | number.to_le_bytes()[0] & 0x7f);
         number >>= 7;
@@ -136,7 +136,7 @@ fn varint_len(number: u64) -> usize {
 }
 
 #[inline]
-fn split_varint(input: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn split_varint(input: &[u8]) -> Option<(u64, &[u8])> {
     let (&first, rest) = input.split_first()?;
     if first < 0x80 {
         return Some((u64::from(first), rest));

@@ -34,6 +34,10 @@ pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// The longest element of a collection, in bytes: its key and value together.
 pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
 
+/// The largest collection that is copied, or renamed to another hash slot. The copy is made in one
+/// step, during which the group serves nothing else.
+pub const COPY_BYTES_MAX: usize = 128 << 20;
+
 /// The largest reply of a collection command, counting nine bytes for each element besides its text.
 pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 

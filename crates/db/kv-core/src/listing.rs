@@ -110,7 +110,11 @@ impl ListPage {
                 page.more = true;
                 break;
             }
-            let value = if query.keys_only { &[] } else { value };
+            let value = if query.keys_only {
+                &[]
+            } else {
+                meta.kind.visible(value)
+            };
             bytes += value.len();
             page.items.push(ListItem {
                 key: Bytes::copy_from_slice(key),

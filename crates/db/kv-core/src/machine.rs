@@ -24,6 +24,7 @@ use bytes::{BufMut, BytesMut};
 use self::restore::Restoring;
 use self::shards::Shards;
 use crate::batch::{Rules, take_payload_header};
+use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::effects::Effect;
 use crate::execution::{Execution, overwrite};
@@ -277,8 +278,42 @@ impl StateMachine {
                 table.emit(Effect::LockGranted(&passed));
             }
         }
+        let mut count = 0;
+        while count < count_max
+            && table.has_pages()
+            && let Some(key) = table.first_due(now_ms)
+        {
+            count += 1;
+            let (shards, is_restoring) = (self.shards.as_deref(), self.restoring.is_some());
+            let is_settled =
+                |key: &[u8]| !is_restoring && shards.is_none_or(|it| it.refusal_of(key).is_none());
+            let mut execution = Execution {
+                table: &mut *table,
+                time: self.time,
+                versions: &mut self.versions,
+                locks: &mut self.locks,
+                wanted: false,
+            };
+            if !execution.before_expiry(&key, &is_settled)? {
+                self.expire_key(table, &key)?;
+            }
+        }
+        Ok(count + self.expire_records(table, count_max - count)?)
+    }
+
+    /// Expires the key that [`Table::first_due`] named, and any saved replies that are due earlier.
+    fn expire_key<T: Table>(&mut self, table: &mut T, key: &[u8]) -> Result<(), T::Error> {
+        while self.expire_records(table, 1)? == 1 && table.get(table.key(key))?.is_some() {}
+        Ok(())
+    }
+
+    fn expire_records<T: Table>(
+        &mut self,
+        table: &mut T,
+        count_max: usize,
+    ) -> Result<usize, T::Error> {
         let versions = &mut self.versions;
-        table.expire(now_ms, count_max, &mut |_, slot, version| {
+        table.expire(self.time.now_ms(), count_max, &mut |_, slot, version| {
             if let Some(versions) = versions {
                 versions.removed(slot, version);
             }
@@ -358,6 +393,8 @@ impl StateMachine {
         }
         if let (Command::Put(put), Some(key)) = (command, key)
             && put.is_plain()
+            && !is_reserved(put.key)
+            && !(table.has_pages() && holds_collection(table, key)?)
         {
             overwrite(table, &mut self.versions, key, put.value)?;
             return Ok(Reply::Ok);
@@ -374,4 +411,10 @@ impl StateMachine {
         }
         .run(command)
     }
+}
+
+fn holds_collection<T: Table>(table: &mut T, key: T::Key<'_>) -> Result<bool, T::Error> {
+    Ok(table
+        .get(key)?
+        .is_some_and(|it| it.meta.kind.is_collection()))
 }

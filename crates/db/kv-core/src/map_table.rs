@@ -72,7 +72,7 @@ impl Table for MapTable {
 
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Infallible> {
         let records = self.0.iter();
-        let records = records.filter(|(_, (meta, _))| meta.kind != Kind::Answer);
+        let records = records.filter(|(_, (meta, _))| !meta.kind.is_hidden());
         Ok(ListPage::new(
             query,
             records.map(|(key, (meta, value))| (&**key, *meta, &**value)),
@@ -80,7 +80,7 @@ impl Table for MapTable {
     }
 
     fn count(&self) -> u64 {
-        self.0.len() as u64 - self.answers().0
+        self.0.values().filter(|it| !it.0.kind.is_hidden()).count() as u64
     }
 
     fn answers(&self) -> (u64, u64) {
@@ -136,6 +136,12 @@ impl Table for MapTable {
     fn clear(&mut self) -> Result<(), Infallible> {
         self.0.clear();
         Ok(())
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        let mut records = self.0.iter();
+        let due = records.find(|(_, (meta, _))| (1..=now_ms).contains(&meta.expires_ms));
+        due.map(|(key, _)| key[..].into())
     }
 
     fn expire(

@@ -143,8 +143,17 @@ pub trait Records {
     /// When storage cannot be read.
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error>;
 
-    /// The highest version that an absent key may have had. Only writes need it.
-    fn version_floor(&self, _key: &[u8]) -> u64 {
+    /// A record of [`crate::Kind::Page`], which [`Self::get`] may hide.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        self.get(key)
+    }
+
+    /// A number that differs each time that an absent key is created. Only writes need it.
+    fn id_salt(&self, _key: &[u8]) -> u64 {
         0
     }
 }

@@ -73,6 +73,18 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Returns true if the command, or one inside it, may read keys that its arguments only imply.
+    #[must_use]
+    pub fn reads_unnamed_keys(&self) -> bool {
+        match self {
+            Self::Call(call) => call.reads_unnamed_keys(),
+            Self::Transaction(transaction) => transaction.commands().any(Self::reads_unnamed_keys),
+            Self::Once(once) => once.command.reads_unnamed_keys(),
+            Self::Fenced(fenced) => fenced.command.reads_unnamed_keys(),
+            _ => false,
+        }
+    }
+
     /// Returns true if the command needs no space for data, so that it may run on a full disk.
     #[must_use]
     pub fn adds_nothing(&self) -> bool {

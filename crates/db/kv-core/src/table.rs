@@ -63,7 +63,7 @@ pub trait Table {
     /// When the storage can't be read.
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
-    /// The number of keys, answers not counted.
+    /// The number of keys, hidden records not counted.
     fn count(&self) -> u64;
 
     /// The number of answers ([`crate::value::Kind::Answer`]), and their bytes.
@@ -151,6 +151,25 @@ pub trait Table {
         count_max: usize,
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, Self::Error>;
+
+    /// Returns false if it is known that no record is a [`crate::Kind::Page`]. Writes then skip the
+    /// lookup that frees the pages of the value that they replace.
+    #[inline]
+    fn has_pages(&self) -> bool {
+        true
+    }
+
+    /// The key that [`Self::expire`] would remove first, saved replies aside. A table that returns
+    /// none never frees the pages of collections.
+    fn first_due(&self, _now_ms: u64) -> Option<Box<[u8]>> {
+        None
+    }
+
+    /// Mixed into the ids of new collections. Only a table that does not know the version floors,
+    /// and whose writes are stored elsewhere, needs a random one.
+    fn id_salt(&self) -> u64 {
+        0
+    }
 
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
     /// collects it, and a table that wraps another must forward it.

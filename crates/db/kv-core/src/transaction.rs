@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use crate::command::{Changes, Command};
-use crate::value::Meta;
+use crate::value::{Kind, Meta};
 
 /// A transaction's comparisons and its two branches.
 ///
@@ -75,8 +75,8 @@ pub struct Compare<'a> {
 pub enum Operand<'a> {
     /// Its version; that of a key that doesn't exist is 0.
     Version(u64),
-    /// Its value, byte by byte. If the key doesn't exist, no such comparison holds, not
-    /// even `NotEqual`: what is not there can't be compared.
+    /// Its value, byte by byte. If the key doesn't exist or is not a string, no such comparison
+    /// holds, not even `NotEqual`.
     Value(&'a [u8]),
 }
 
@@ -112,6 +112,7 @@ impl<'a> Compare<'a> {
     pub fn holds(&self, record: Option<(Meta, &[u8])>) -> bool {
         let ordering = match (self.with, record) {
             (Operand::Version(version), _) => record.map_or(0, |it| it.0.version).cmp(&version),
+            (Operand::Value(_), Some((meta, _))) if meta.kind != Kind::String => return false,
             (Operand::Value(value), Some((_, found))) => found.cmp(value),
             (Operand::Value(_), None) => return false,
         };

@@ -65,6 +65,13 @@ impl Kind {
         !self.is_hidden() && !matches!(self, Self::String)
     }
 
+    /// A record's value as reads, listings and watches show it: empty for a collection.
+    #[inline]
+    #[must_use]
+    pub const fn visible(self, value: &[u8]) -> &[u8] {
+        if self.is_collection() { &[] } else { value }
+    }
+
     /// The name that `TYPE` returns.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -78,4 +85,11 @@ impl Kind {
             Self::Answer | Self::Page => "none",
         }
     }
+}
+
+/// Returns true if a key could be that of a hidden record. Only the record's type tells for certain.
+#[inline]
+#[must_use]
+pub fn may_be_hidden(key: &[u8]) -> bool {
+    crate::once::may_be_answer(key) || crate::collections::is_reserved(key)
 }

@@ -57,6 +57,11 @@ pub trait View {
         Ok(record.map(|(meta, value)| (meta, Cow::Owned(value.into()))))
     }
 
+    /// A record of [`Kind::Page`]. The default serves a view that does not hide them.
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        self.borrow(key)
+    }
+
     /// The first page of a listing.
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
@@ -189,6 +194,10 @@ impl<V: View> Records for Viewed<'_, V> {
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
         self.0.borrow(key)
     }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+        self.0.borrow_page(key)
+    }
 }
 
 /// Visits the `List` and `Keys` commands within a command, in both branches of a transaction.
@@ -287,10 +296,13 @@ fn add_to_stamp<V: View>(
 ) -> Result<bool, V::Error> {
     let machine = view.machine();
     let numbers = match (command, command.first_key()) {
-        (_, Some(key)) => match view.record(key, false)? {
-            Some((meta, _)) => [1, meta.version],
-            None => [0, machine.version_floor(hash_slot(key))],
-        },
+        (Command::Call(call), _) => {
+            for key in call.keys() {
+                stamp.update(key_stamp(view, key)?.map(u64::to_le_bytes).as_flattened());
+            }
+            return Ok(true);
+        }
+        (_, Some(key)) => key_stamp(view, key)?,
         (Command::List(query), _) => {
             let fetched;
             let page = if let Some(Reply::Listing(page)) = result {
@@ -319,4 +331,11 @@ fn add_to_stamp<V: View>(
         stamp.update(&number.to_le_bytes());
     }
     Ok(true)
+}
+
+fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
+    Ok(match view.record(key, false)? {
+        Some((meta, _)) => [1, meta.version],
+        None => [0, view.machine().version_floor(hash_slot(key))],
+    })
 }

@@ -30,7 +30,7 @@ use stdx::GroupId;
 
 use self::attempt::Attempt;
 use self::locks::Abort;
-use self::rewrite::{Rewrite, needs_rewrite, remaining};
+use self::rewrite::{Rewrite, holds_collection, needs_rewrite, remaining};
 pub use self::shares::merge;
 use crate::configuration::HOME;
 use crate::known::Known;
@@ -38,7 +38,7 @@ use crate::known::Known;
 /// Nothing ran, and another attempt may succeed.
 const RETRY: Reply = Reply::Error(ReplyError::Held);
 
-/// Some node does not support the command across groups yet.
+/// The command cannot be split by group, or some node does not support that yet. Nothing ran.
 const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
 
 /// A prepared part that has held its locks this long is resolved by its group.
@@ -169,6 +169,9 @@ pub async fn run_across<C: Coordinator>(
             let Some(rewrite) = &rewrite else {
                 return Ok(RETRY);
             };
+            if rewrite.involves_collections {
+                return Ok(UNSUPPORTED);
+            }
             (rewrite.transaction(), Shape::Rewritten(rewrite))
         }
         Command::Clear => (
@@ -199,6 +202,9 @@ pub async fn run_across<C: Coordinator>(
             let [Some(Reply::Seen(old)), Some(Reply::Seen(new))] = &seen else {
                 return Ok(RETRY);
             };
+            if holds_collection(old) {
+                return Ok(UNSUPPORTED);
+            }
             let (transaction, reply) = rename((source, old), (target, new), *only_if_absent);
             (transaction, Shape::Foreseen(reply))
         }

@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
+use kv_core::SLOT_COUNT;
 use kv_core::layout::{split_key, split_value};
-use kv_core::{Kind, SLOT_COUNT};
 
 use super::log::KeyLog;
 use super::spill::Spill;
@@ -66,7 +66,7 @@ impl Build {
             let (table, end) = slot.range(position.order);
             for entry in table {
                 match entry.value() {
-                    Some((meta, _)) if meta.kind != Kind::Answer => {
+                    Some((meta, _)) if !meta.kind.is_hidden() => {
                         self.batch.push(entry.key(), true);
                     }
                     _ => self.absent.push(entry.key(), false),
@@ -98,7 +98,7 @@ impl Build {
             let (.., key) = split_key(&stored_key).ok_or_else(|| disk.corrupt("a key"))?;
             let (meta, _) =
                 split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
-            if meta.kind != Kind::Answer {
+            if !meta.kind.is_hidden() {
                 self.batch.push(key, true);
             }
         }

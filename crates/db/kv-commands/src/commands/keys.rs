@@ -1,9 +1,10 @@
 //! Commands on keys of any type, and on the whole keyspace.
 
-use kv_core::{Batch, Command, Kind, SLOT_COUNT};
+use kv_core::{Batch, Command, SLOT_COUNT};
 use resp::{Encoder, Request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
+use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
@@ -31,12 +32,8 @@ fn exists(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_
 }
 
 fn type_of(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.simple(
-        match results.meta(&request[1])?.map(|(meta, _)| meta.kind) {
-            Some(Kind::String) => "string",
-            Some(Kind::Answer) | None => "none",
-        },
-    );
+    let found = results.meta(&request[1])?;
+    out.simple(found.map_or("none", |(meta, _)| meta.kind.name()));
     Ok(())
 }
 
@@ -191,6 +188,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "1.0.0",
             "Gives a key another name if nothing has it.",
         ),
+    call!("copy").docs("generic", "6.2.0", "Copies a value to another key."),
     Spec::write("flushdb", -1, flush).docs("server", "1.0.0", "Deletes every key."),
     Spec::write("flushall", -1, flush).docs("server", "1.0.0", "Deletes every key."),
 ];

@@ -1,18 +1,12 @@
 //! `OBJECT` and `MEMORY`: properties of a value other than its bytes.
 
-use kv_core::{Command, Reply, StringCommand};
-use resp::{Encoder, Request, parse_i64};
+use resp::{Encoder, Request};
 
-use super::strings::length;
-use crate::arguments::is;
+use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
-use crate::read::{Done, Queried, Results, meta, plain};
+use crate::read::{Done, Results, meta};
 use crate::spec::Spec;
-
-fn encoding<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
-    Ok(Command::String(StringCommand::Encoding { key }))
-}
 
 fn refcount(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     if results.meta(&request[2])?.is_some() {
@@ -45,34 +39,8 @@ fn freq(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(())
 }
 
-/// Bytes that a key takes besides its own and its value's: an estimate.
-const RECORD_BYTES: usize = 56;
-
-fn memory_usage(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    match request.len() {
-        3 => {}
-        5 if is(&request[3], "SAMPLES") => {
-            let samples = parse_i64(&request[4]).ok_or(CommandError::NOT_AN_INTEGER)?;
-            if samples < 0 {
-                return Err(CommandError::SYNTAX);
-            }
-        }
-        _ => return Err(CommandError::SYNTAX),
-    }
-    match results.reply(&request[2])? {
-        Reply::Integer(length) => {
-            let length = usize::try_from(length).unwrap_or(0);
-            out.count(request[2].len() + length + RECORD_BYTES);
-        }
-        _ => out.null(),
-    }
-    Ok(())
-}
-
 const OBJECT: &[Spec] = &[
-    Spec::read("object|encoding", 3, encoding, plain)
-        .keys(Keys::SECOND)
-        .docs("generic", "2.2.3", "How Redis would keep the value."),
+    call!("object|encoding").docs("generic", "2.2.3", "How Redis would keep the value."),
     Spec::read("object|refcount", 3, meta, refcount)
         .keys(Keys::SECOND)
         .docs("generic", "2.2.3", "How many keys share the value: one."),
@@ -86,13 +54,11 @@ const OBJECT: &[Spec] = &[
 ];
 
 const MEMORY: &[Spec] = &[
-    Spec::read("memory|usage", -3, length, memory_usage)
-        .keys(Keys::SECOND)
-        .docs(
-            "server",
-            "4.0.0",
-            "An estimate of the memory that a key takes.",
-        ),
+    call!("memory|usage").docs(
+        "server",
+        "4.0.0",
+        "An estimate of the memory that a key takes.",
+    ),
     Spec::local("memory|help", 2).docs("server", "4.0.0", "The subcommands."),
 ];
 

@@ -10,7 +10,7 @@ use crate::read::{Done, Queried, Results, plain, value, zero_if_absent};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::spec::Spec;
 
-pub(super) fn length<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
+fn length<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
     Ok(Command::String(StringCommand::Length { key }))
 }
 
@@ -31,7 +31,10 @@ fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     let before = out.len();
     out.array(request.len() - 1);
     for key in from(request, 1) {
-        results.write_value(key, out)?;
+        match results.write_value(key, out) {
+            Err(error) if error == CommandError::WRONG_TYPE => out.null(),
+            written => written?,
+        }
         if out.len() - before > REPLY_BYTES_MAX {
             return Err(CommandError::REPLY_TOO_LARGE);
         }
@@ -51,8 +54,16 @@ fn lcs(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
         }
         _ => return Err(CommandError::SYNTAX),
     };
-    let a = results.value(&request[1])?.unwrap_or_default().into_owned();
-    let b = results.value(&request[2])?.unwrap_or_default();
+    let explain = |error| match error == CommandError::WRONG_TYPE {
+        true => CommandError::fixed("ERR The specified keys must contain string values"),
+        false => error,
+    };
+    let a = results.value(&request[1]).map_err(explain)?;
+    let a = a.unwrap_or_default().into_owned();
+    let b = results
+        .value(&request[2])
+        .map_err(explain)?
+        .unwrap_or_default();
     if (a.len() + 1).saturating_mul(b.len() + 1) > LCS_CELLS_MAX {
         return Err(CommandError::fixed("ERR String too long for LCS"));
     }

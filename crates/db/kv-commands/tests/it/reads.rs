@@ -115,7 +115,8 @@ fn every_read_replies_the_same_wherever_it_runs() {
     let others = ["0", "2", "-1", "-3", "x", "LEN", "SAMPLES"];
     let table = CommandTable::new();
     let reads = table.all().iter();
-    for spec in reads.filter(|it| matches!(it.handler, Handler::Read(_))) {
+    for spec in reads.filter(|it| matches!(it.handler, Handler::Read(_)) && !it.needs_collections())
+    {
         let mut successes = 0;
         for _ in 0..100 {
             let mut words: Vec<_> = spec.name.split('|').map(str::as_bytes).collect();

@@ -4,6 +4,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::collections::is_reserved;
 use crate::layout::{split_value, take_record};
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::machine::StateMachine;
@@ -100,14 +101,16 @@ pub fn check_records(mut records: &[u8]) -> Result<(), DecodeError> {
         // Version 0 stands for a key that doesn't exist.
         let is_answer = meta.kind == Kind::Answer;
         let version = match meta.version {
-            0 if !is_answer => u64::MAX,
+            0 if !meta.kind.is_hidden() => u64::MAX,
             version => version,
         };
         let answer = u64::from(is_answer && !check_answer(key, meta.version, value));
+        let page = u64::from(meta.kind == Kind::Page && (meta.version != 0 || !is_reserved(key)));
         for (what, value, value_max) in [
             ("version", version, NUMBER_MAX),
             ("deadline", meta.expires_ms, NUMBER_MAX),
             ("answer", answer, 0),
+            ("page", page, 0),
         ] {
             if value > value_max {
                 return Err(DecodeError::Unknown { what, value });

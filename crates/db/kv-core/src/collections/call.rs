@@ -196,7 +196,14 @@ impl<R: Records + ?Sized> Records for Erased<'_, R> {
         })
     }
 
-    fn version_floor(&self, key: &[u8]) -> u64 {
-        self.records.version_floor(key)
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Failure> {
+        self.records.page(key).map_err(|error| {
+            self.error = Some(error);
+            Failure::Storage
+        })
+    }
+
+    fn id_salt(&self, key: &[u8]) -> u64 {
+        self.records.id_salt(key)
     }
 }

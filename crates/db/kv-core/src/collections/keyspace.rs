@@ -69,6 +69,8 @@ pub struct Keyspace<'k> {
     prng: Option<Prng>,
 }
 
+/// A key and its value.
+type Element = (Vec<u8>, Vec<u8>);
 type Key = SmallVec<[u8; 48]>;
 type Event = (u8, &'static str, Key);
 
@@ -79,6 +81,7 @@ struct Entry {
     key: Key,
     /// The record before the command.
     stored: Option<Meta>,
+    stored_alarm_ms: u64,
     value: Value,
     expires_ms: u64,
     is_dirty: bool,
@@ -110,7 +113,8 @@ impl<'k> Keyspace<'k> {
         }
     }
 
-    /// The replicated time. Deadlines use its count; dates, such as stream ids, its calendar.
+    /// The replicated time. A key's deadline uses its count. Times inside a collection must be
+    /// dates, because each group has its own count, and collections migrate unchanged.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.pages.records.time()
@@ -177,7 +181,7 @@ impl<'k> Keyspace<'k> {
         let Entry { expires_ms, .. } = self.entries[from];
         let mut value = self.entries[from].value.clone();
         if let Value::Collection(head) = &mut value {
-            self.pages.duplicate(head, source, target)?;
+            self.pages.duplicate(head, target)?;
         }
         let at = self.replace(target, value)?;
         self.entries[at].expires_ms = expires_ms;
@@ -266,8 +270,8 @@ impl<'k> Keyspace<'k> {
         Ok(())
     }
 
-    /// Makes the log call `on_alarm` for this collection when the count of [`Self::time`] reaches
-    /// `at_ms`, or at the next entry if it has. This replaces an earlier alarm; 0 cancels it.
+    /// Makes the log call `on_alarm` for this collection at a date, in milliseconds since 1970,
+    /// or soon if that has passed. This replaces an earlier alarm; 0 cancels it.
     pub fn set_alarm(&mut self, collection: Collection, at_ms: u64) -> Done {
         if self.alarm(collection) != at_ms {
             self.head_mut(collection)?.alarm_ms = at_ms;
@@ -320,8 +324,7 @@ impl<'k> Keyspace<'k> {
     }
 
     /// The key and value at a rank.
-    #[expect(clippy::type_complexity, reason = "a key and a value")]
-    pub fn nth(&mut self, map: Map, rank: u64) -> Result<Option<(Vec<u8>, Vec<u8>)>, Failure> {
+    pub fn nth(&mut self, map: Map, rank: u64) -> Result<Option<Element>, Failure> {
         let mut found = None;
         let ranks = rank..rank.saturating_add(1);
         self.scan(map, ranks, Direction::Forward, |key, value| {
@@ -439,6 +442,10 @@ impl<'k> Keyspace<'k> {
         self.entries.push(Entry {
             key: Key::from_slice(key),
             stored,
+            stored_alarm_ms: match &value {
+                Value::Collection(head) => head.alarm_ms,
+                _ => 0,
+            },
             value,
             expires_ms: stored.map_or(0, |meta| meta.expires_ms),
             is_dirty: false,

@@ -131,7 +131,9 @@ impl Op {
     /// The command with this number. The rows of one module share their hundreds.
     pub(super) fn numbered(number: u64) -> Option<&'static Self> {
         let is_near = |op: &Self| u64::from(op.number / 100) == number / 100;
-        let modules = MODULES.iter().filter(|ops| ops.first().is_some_and(is_near));
+        let modules = MODULES
+            .iter()
+            .filter(|ops| ops.first().is_some_and(is_near));
         let mut near = modules.copied().flatten();
         near.find(|op| u64::from(op.number) == number)
     }

@@ -1,5 +1,6 @@
 //! Runs one command: composite commands here, all others by their data type.
 
+use crate::collections::is_reserved;
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::reply::{Reply, ReplyError};
@@ -39,7 +40,14 @@ impl<T: Table> Execution<'_, T> {
             }
             // Only the replica that replies needs to read.
             read if !self.wanted && read.is_read() => Ok(Reply::Ok),
+            data if names_a_reserved_key(data) => Ok(Reply::Error(ReplyError::WrongType)),
             data => types::execute(data, &mut self),
         }
     }
+}
+
+fn names_a_reserved_key(command: &Command<'_>) -> bool {
+    let mut found = false;
+    command.for_each_key(&mut |key| found |= is_reserved(key));
+    found
 }

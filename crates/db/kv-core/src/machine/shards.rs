@@ -121,6 +121,9 @@ impl Shards {
             // They would see what comes and goes.
             return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
         }
+        if command.reads_unnamed_keys() {
+            return Some(ReplyError::AcrossGroups);
+        }
         let mut refusal = None;
         command.for_each_key(&mut |key| {
             refusal = refusal.or_else(|| self.refusal_of(key));
@@ -128,7 +131,7 @@ impl Shards {
         refusal
     }
 
-    fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
+    pub(super) fn refusal_of(&self, key: &[u8]) -> Option<ReplyError> {
         let slot = hash_slot(key);
         if !self.here.contains(slot) {
             Some(ReplyError::Elsewhere)

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::collections::{refusal, transact};
 use crate::command::{Command, ExpireCondition};
 use crate::execution::{Execution, NewDeadline, integer, refuse};
 use crate::limits::LIST_ITEMS_MAX;
@@ -10,7 +11,7 @@ use crate::opcode::{Description, KeyAccess, Keys, Permission, Records, Shown, op
 use crate::options::{Condition, ConditionField, Deadline, DeadlineField, Expiry};
 use crate::reply::{Reply, ReplyError, Seen};
 use crate::table::Table;
-use crate::value::Meta;
+use crate::value::{Kind, Meta};
 use crate::wire::{
     DecodeError, Field, Flag, KEY, List, Number, Tags, VALUE, put_bool, put_number, put_string,
     take_bool, take_key, take_number,
@@ -150,10 +151,15 @@ fn look<R: Records + ?Sized>(
     with_value: bool,
 ) -> Result<Reply, R::Error> {
     let time = records.time();
-    let record = records.get(key)?.map(|(meta, value)| match with_value {
-        true => (meta, Bytes::from(value.into_owned())),
-        false => (meta, Bytes::new()),
-    });
+    let record = records
+        .get(key)?
+        .filter(|(meta, _)| meta.kind != Kind::Page);
+    let record = record.map(
+        |(meta, value)| match with_value && !meta.kind.is_collection() {
+            true => (meta, Bytes::from(value.into_owned())),
+            false => (meta, Bytes::new()),
+        },
+    );
     Ok(Reply::Seen(Box::new(Seen { time, record })))
 }
 
@@ -229,7 +235,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Integer(0));
         }
         let value = record.value.to_vec();
-        self.store(key, Some(meta), deadline, &value)?;
+        self.retime(key, meta, deadline, &value)?;
         Ok(Reply::Integer(1))
     }
 
@@ -239,7 +245,7 @@ impl<T: Table> Execution<'_, T> {
             Some(record) if record.meta.expires_ms != 0 => (record.meta, record.value.to_vec()),
             _ => return Ok(Reply::Integer(0)),
         };
-        self.store(key, Some(meta), NewDeadline::Never, &value)?;
+        self.retime(key, meta, NewDeadline::Never, &value)?;
         Ok(Reply::Integer(1))
     }
 
@@ -271,6 +277,13 @@ impl<T: Table> Execution<'_, T> {
         let replaced = self.table.get(target)?.map(|record| record.meta);
         if only_if_absent && replaced.is_some() {
             return Ok(refused);
+        }
+        if meta.kind.is_collection() || replaced.is_some_and(|it| it.kind.is_collection()) {
+            let (source, target) = (T::bytes(source), T::bytes(target));
+            return match transact(self, 0, &mut |keyspace| keyspace.rename(source, target))? {
+                Ok(writes) => writes.apply(self).map(|()| done),
+                Err(failure) => Ok(refusal(failure)),
+            };
         }
         let next = Meta {
             version: self.next_version(target, replaced),

@@ -239,7 +239,7 @@ fn hex_digest(value: &[u8]) -> Bytes {
     format!("{:016x}", digest(value)).into()
 }
 
-fn encoding(value: &[u8]) -> Bytes {
+pub(crate) fn encoding(value: &[u8]) -> Bytes {
     Bytes::from_static(match value {
         _ if parse_i64(value).is_some() => b"int",
         _ if value.len() <= EMBEDDED_BYTES_MAX => b"embstr",

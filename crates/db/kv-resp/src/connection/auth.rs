@@ -8,6 +8,7 @@ use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
 use kv_commands::{Command, Control, Flags, Handler, Spec};
 use kv_node::accounts::{Caller, Known, Scope, UserError, users};
+use kv_node::node::Feature;
 use resp::{Encoder, Request};
 
 use super::transaction::NOT_IN_TRANSACTION;
@@ -130,7 +131,7 @@ pub(crate) fn allows(
     let index = usize::from(command.index);
     let spec = command.spec;
     let by_options = spec.access_by_options(request);
-    let positions = spec.keys.positions(request.len()).enumerate();
+    let positions = spec.key_positions(request).enumerate();
     let keys: Vec<_> = positions
         .filter_map(|(nth, at)| {
             let access = by_options.unwrap_or_else(|| catalogue.access(index, nth));
@@ -179,6 +180,14 @@ pub(super) fn admit(
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
     let command = check(frontend, request)?;
+    if command.spec.needs_collections()
+        && !frontend.handle.database().supports(Feature::Collections)
+    {
+        return Err(Rejected::Error(CommandError::new(format!(
+            "ERR '{}' is not available until every node of the cluster is upgraded",
+            command.spec.name
+        ))));
+    }
     if !auth.is_unrestricted {
         let allowed = auth.allows(frontend, command, request);
         allowed.map_err(|denial| Rejected::Denied(Box::new(denial)))?;

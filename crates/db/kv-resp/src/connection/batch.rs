@@ -5,7 +5,9 @@
 
 use std::time::Instant;
 
-use kv_commands::{Command, Context, Growth, Placement, Read, Source, returns_value, write_reply};
+use kv_commands::{
+    Command, Context, Growth, Placement, Read, Source, Spec, returns_value, write_reply,
+};
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Reply, Transaction};
 use kv_node::api::Database;
@@ -44,6 +46,13 @@ impl Budget {
     /// Counts the values that reads return, and returns false if they exceed the limit.
     fn add_values(&mut self, database: &Database, reads: &[kv_core::Command<'_>]) -> bool {
         let growth = self.replaced.saturating_add(self.added);
+        // A collection's head does not tell the size of a reply from it.
+        if reads
+            .iter()
+            .any(|it| matches!(it, kv_core::Command::Call(_)))
+        {
+            return false;
+        }
         let reads = reads.iter().filter(|read| returns_value(read));
         for key in reads.filter_map(kv_core::Command::first_key) {
             // A storage error is reported by the read itself.
@@ -58,8 +67,12 @@ impl Budget {
 }
 
 /// Reads are computed at the data once every node knows their opcodes.
-pub(super) fn placement(database: &Database) -> Placement {
-    if database.supports(Feature::ComputedReads) {
+pub(super) fn placement(database: &Database, spec: &Spec) -> Placement {
+    let feature = match spec.op {
+        Some(_) => Feature::Collections,
+        None => Feature::ComputedReads,
+    };
+    if spec.needs_collections() || database.supports(feature) {
         Placement::AtData
     } else {
         Placement::AtCaller
@@ -90,7 +103,7 @@ impl Connection {
         let reads = if request.len() - 1 > BATCH_COMMANDS_MAX {
             Err(CommandError::TOO_MANY_KEYS)
         } else {
-            read.commands(command.spec, &request, placement(database))
+            read.commands(command.spec, &request, placement(database, command.spec))
         };
         match reads {
             Ok(reads) if !is_remote && !self.budget.add_values(database, &reads) => {

@@ -78,7 +78,7 @@ impl Plan {
                 Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
-                let placement = placement(frontend.handle.database());
+                let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
                 Part::Read(command, read, reads.len())

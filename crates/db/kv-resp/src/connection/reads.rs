@@ -34,6 +34,11 @@ impl Records for Applied<'_, '_> {
         let found = self.0.get(key).map_err(CommandError::storage)?;
         Ok(found.map(|found| (found.meta, found.value)))
     }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, CommandError> {
+        let found = self.0.get_page(key).map_err(CommandError::storage)?;
+        Ok(found.map(|found| (found.meta, found.value)))
+    }
 }
 
 impl Connection {
@@ -86,8 +91,10 @@ impl Connection {
         {
             let view = guard.view();
             self.run_reads(&Ok(&view), |spec, request| {
-                let keys: Vec<&[u8]> = spec.keys.of(request).collect();
-                guard.settles(Scope::Keys(&keys), &view).unwrap_or(false)
+                let keys: Vec<&[u8]> = spec.keys_of(request).collect();
+                let args: Vec<&[u8]> = request.iter().collect();
+                !spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args))
+                    && guard.settles(Scope::Keys(&keys), &view).unwrap_or(false)
             });
         }
         if self.done > done && guard.confirm() {

@@ -39,7 +39,7 @@ fn elsewhere(
     request: &Request<'_>,
 ) -> Option<CommandError> {
     let spec = command.spec;
-    let key = spec.keys.of(request).next()?;
+    let key = spec.keys_of(request).next()?;
     // A client that accepts stale values can read them here.
     if spec.is_read() && client.read_only.load(Ordering::Relaxed) {
         return None;

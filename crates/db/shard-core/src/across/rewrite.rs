@@ -20,6 +20,8 @@ use super::{Coordinator, look, only_if};
 pub(super) struct Rewrite<'a> {
     /// The versions that were read, the transaction's first key first.
     guards: Vec<Compare<'a>>,
+    /// A read returns no collection, so the model cannot tell what becomes of one.
+    pub(super) involves_collections: bool,
     succeeded: bool,
     steps: Vec<Step<'a>>,
 }
@@ -47,6 +49,10 @@ pub(super) const fn needs_rewrite(command: &Command<'_>) -> bool {
                 ..
             }
     )
+}
+
+pub(super) fn holds_collection(seen: &Seen) -> bool {
+    (seen.record.as_ref()).is_some_and(|(meta, _)| meta.kind.is_collection())
 }
 
 /// The expiry that gives a key the time to live that a record has left at `now_ms`.
@@ -84,11 +90,17 @@ impl<'a> Rewrite<'a> {
             let record = seen[compare.key].record.as_ref();
             compare.holds(record.map(|(meta, value)| (*meta, &**value)))
         });
+        let involves_collections = seen.values().any(holds_collection)
+            || transaction.commands().any(|command| {
+                let is_seen = |key: &&[u8]| seen.contains_key(key);
+                matches!(command, Command::Call(call) if call.keys().iter().any(is_seen))
+            });
         let mut model = Model::of(&seen)?;
         let commands = transaction.branch(succeeded).iter();
         let steps = commands.map(|command| model.step(command, &seen)).collect();
         Some(Self {
             guards,
+            involves_collections,
             succeeded,
             steps,
         })

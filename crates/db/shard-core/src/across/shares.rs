@@ -150,6 +150,9 @@ fn pieces<'a>(
     command: &Command<'a>,
     group_of: &dyn Fn(&[u8]) -> GroupId,
 ) -> Option<BTreeMap<GroupId, Command<'a>>> {
+    if command.reads_unnamed_keys() {
+        return None;
+    }
     let mut groups: BTreeMap<GroupId, Vec<&'a [u8]>> = BTreeMap::new();
     command.for_each_key(&mut |key| groups.entry(group_of(key)).or_default().push(key));
     if groups.len() <= 1 {

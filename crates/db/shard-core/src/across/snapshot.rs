@@ -46,8 +46,8 @@ pub(super) async fn read<C: Coordinator>(
     let reads = only_if(Vec::new(), reads.collect());
     let scope = within.cloned().or_else(|| scope_of(&reads));
     let placement = locate(coordinator, &reads, scope.as_ref(), attempt);
-    let shares = placement.and_then(|it| split(&reads, &it));
-    let shares = &shares.ok_or(Ok(RETRY))?;
+    let shares = split(&reads, &placement.ok_or(Ok(RETRY))?);
+    let shares = &shares.ok_or(Ok(super::UNSUPPORTED))?;
     if shares.values().any(|it| it.part.then.len() > READS_MAX) {
         return Err(Ok(Reply::Error(ReplyError::AnswerTooLarge)));
     }

@@ -229,6 +229,19 @@ impl<T: Table> Table for Scoped<'_, T> {
         self.table.remove_slots(slots, count_max)
     }
 
+    #[inline]
+    fn has_pages(&self) -> bool {
+        self.table.has_pages()
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        self.table.first_due(now_ms)
+    }
+
+    fn id_salt(&self) -> u64 {
+        self.table.id_salt()
+    }
+
     fn expire(
         &mut self,
         now_ms: u64,

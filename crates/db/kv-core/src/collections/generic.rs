@@ -1,0 +1,114 @@
+//! Commands on keys of any type that have to look inside a collection.
+
+use super::{
+    Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, MAPS_MAX, Op, Output, integer,
+    is,
+};
+use crate::types::strings;
+use crate::value::Kind;
+
+pub(super) const OPS: &[Op] = &[
+    Op::write(0, "copy", -3, copy).keys(KeySpec::Range(1, 2)),
+    Op::read(1, "object|encoding", 3, object_encoding).keys(KeySpec::Range(2, 2)),
+    Op::read(2, "memory|usage", -3, memory_usage).keys(KeySpec::Range(2, 2)),
+];
+
+/// An estimate of the bytes that a key takes besides its own and its value's, and an element.
+const RECORD_BYTES: u64 = 56;
+const ELEMENT_BYTES: u64 = 4;
+
+/// The elements of each map from which its size is estimated.
+const SAMPLES: u64 = 64;
+
+fn copy(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let (source, target, mut replaces) = (args[1], args[2], false);
+    let mut options = args[3..].iter();
+    while let Some(option) = options.next() {
+        if is(option, "REPLACE") {
+            replaces = true;
+        } else if let Some(database) = options.next().filter(|_| is(option, "DB")) {
+            if integer(database)? != 0 {
+                return Err(Failure::fixed("ERR DB index is out of range"));
+            }
+        } else {
+            return Err(Failure::SYNTAX);
+        }
+    }
+    if source == target {
+        return Err(Failure::fixed(
+            "ERR source and destination objects are the same",
+        ));
+    }
+    let copies = keyspace.kind(source)?.is_some() && (replaces || keyspace.kind(target)?.is_none());
+    if copies {
+        keyspace.copy(source, target)?;
+        keyspace.notify(b'g', "copy_to", target);
+    }
+    out.integer(copies.into());
+    Ok(())
+}
+
+/// Opens a key of any type; `None` if it is absent or a string.
+fn open(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<(Kind, Collection)>, Failure> {
+    if keyspace.with_string(key, |_| ()) != Err(Failure::WRONG_TYPE) {
+        return Ok(None);
+    }
+    let kind = keyspace.kind(key)?.ok_or(Failure::NO_SUCH_KEY)?;
+    Ok(keyspace.open(key, kind)?.map(|it| (kind, it)))
+}
+
+fn object_encoding(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    if let Some((kind, collection)) = open(keyspace, args[2])? {
+        out.bulk(encoding(keyspace, kind, collection)?.as_bytes());
+    } else {
+        let name = keyspace.with_string(args[2], |value| value.map(strings::encoding))?;
+        out.optional_bulk(name.as_deref());
+    }
+    Ok(())
+}
+
+/// The name of the encoding that Redis would choose.
+#[expect(clippy::unnecessary_wraps, reason = "some types have to read elements")]
+fn encoding(
+    keyspace: &mut Keyspace<'_>,
+    kind: Kind,
+    collection: Collection,
+) -> Result<&'static str, Failure> {
+    Ok(match kind {
+        Kind::Stream => "stream",
+        _ if keyspace.len(collection.map(0)) <= 128 => "listpack",
+        Kind::List => "quicklist",
+        Kind::SortedSet => "skiplist",
+        _ => "hashtable",
+    })
+}
+
+fn memory_usage(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    match &args[3..] {
+        [] => {}
+        [word, samples] if is(word, "SAMPLES") && integer(samples)? >= 0 => {}
+        _ => return Err(Failure::SYNTAX),
+    }
+    let bytes = match open(keyspace, args[2])? {
+        Some((_, collection)) => Some(estimate(keyspace, collection)?),
+        None => keyspace.with_string(args[2], |value| value.map(|it| it.len() as u64))?,
+    };
+    match bytes {
+        Some(bytes) => out.count(args[2].len() as u64 + bytes + RECORD_BYTES),
+        None => out.nil(),
+    }
+    Ok(())
+}
+
+fn estimate(keyspace: &mut Keyspace<'_>, collection: Collection) -> Result<u64, Failure> {
+    let mut total = 0;
+    for map in (0..MAPS_MAX).map(|number| collection.map(number)) {
+        let (len, mut bytes) = (keyspace.len(map), 0);
+        keyspace.scan(map, 0..SAMPLES, Direction::Forward, |key, value| {
+            bytes += (key.len() + value.len()) as u64 + ELEMENT_BYTES;
+            true
+        })?;
+        total += bytes.saturating_mul(len) / len.clamp(1, SAMPLES);
+    }
+    Ok(total)
+}

@@ -1,0 +1,222 @@
+//! The hidden records of collections: their keys, and one command's buffered writes to them.
+//!
+//! ```text
+//! page    RESERVED | {tag} | 16 bytes of the collection's id | page number
+//! alarm   RESERVED | {tag} | 16 bytes of the hash of the collection's key
+//! ```
+//!
+//! The tag puts them in the collection's hash slot, so they migrate with it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::failure::{Done, Failure};
+use super::head::Head;
+use super::node::{Child, Node, NodeRef};
+use crate::layout::put_varint;
+use crate::limits::COPY_BYTES_MAX;
+use crate::opcode::{Found, Records};
+use crate::slot::{hash_slot, tag_of};
+use crate::value::Kind;
+
+/// The prefix of these keys. Commands that name such a key are refused. It is random so that no key
+/// of an older release has it. Its last byte selects the key space; only 0 is in use.
+const RESERVED: &[u8; 10] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\0";
+
+/// The rate at which the pages of discarded subtrees are freed, in elements per millisecond.
+const FREED_ELEMENTS_PER_MS: u64 = 2_048;
+
+/// The hash tag of a collection's slot, and a hash that is unique within the slot.
+pub(super) type Id = [u8; 18];
+
+pub(super) type PageKey = SmallVec<[u8; 40]>;
+
+/// A page to write, with its deadline, or `None` to remove it.
+pub(super) type Written = BTreeMap<(Id, u64), Option<(Node, u64)>>;
+
+/// Returns true for a key that only the hidden records of collections may have.
+#[inline]
+#[must_use]
+pub fn is_reserved(key: &[u8]) -> bool {
+    key.first() == Some(&0) && key.starts_with(&RESERVED[..RESERVED.len() - 1])
+}
+
+fn id_of(key: &[u8], hash: u128) -> Id {
+    let mut id = [0; 18];
+    id[..2].copy_from_slice(&tag_of(hash_slot(key)));
+    id[2..].copy_from_slice(&hash.to_le_bytes());
+    id
+}
+
+fn prefix_of(id: &Id) -> PageKey {
+    let mut key = PageKey::from_slice(RESERVED);
+    key.extend_from_slice(&[b'{', id[0], id[1], b'}']);
+    key.extend_from_slice(&id[2..]);
+    key
+}
+
+pub(super) fn page_key(id: &Id, page: u64) -> PageKey {
+    let mut number = [0; 10];
+    let mut free = &mut number[..];
+    put_varint(&mut free, page);
+    let used = 10 - free.len();
+    let mut key = prefix_of(id);
+    key.extend_from_slice(&number[..used]);
+    key
+}
+
+pub(super) fn alarm_key(key: &[u8]) -> PageKey {
+    prefix_of(&id_of(key, xxh3_128(key)))
+}
+
+/// The id in the key of a page; `None` for the key of an alarm.
+pub(super) fn id_in(key: &[u8]) -> Option<Id> {
+    let [b'{', high, low, b'}', rest @ ..] = key.strip_prefix(RESERVED)? else {
+        return None;
+    };
+    let (hash, [_, ..]) = rest.split_first_chunk::<16>()? else {
+        return None;
+    };
+    let mut id = [0; 18];
+    id[..2].copy_from_slice(&[*high, *low]);
+    id[2..].copy_from_slice(hash);
+    Some(id)
+}
+
+/// The pages as one command sees them.
+pub(super) struct Pages<'k> {
+    pub(super) records: &'k mut dyn Records<Error = Failure>,
+    pub(super) written: Written,
+    /// The number of ids that this command has made.
+    ids: u64,
+    /// The number of elements in the subtrees that it has discarded.
+    discarded: u64,
+}
+
+impl<'k> Pages<'k> {
+    pub(super) fn new(records: &'k mut dyn Records<Error = Failure>) -> Self {
+        Self {
+            records,
+            written: Written::new(),
+            ids: 0,
+            discarded: 0,
+        }
+    }
+
+    /// The record of a key, unless it is hidden.
+    pub(super) fn user_record(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Failure> {
+        if key.len() > crate::limits::KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        let found = self.records.get(key)?;
+        Ok(found.filter(|(meta, _)| !meta.kind.is_hidden()))
+    }
+
+    /// An id for the pages of a key. It needs no allocator, since a key's versions never repeat.
+    pub(super) fn fresh_id(&mut self, key: &[u8]) -> Result<Id, Failure> {
+        let version = self.user_record(key)?.map_or(0, |(meta, _)| meta.version);
+        let (salt, now_ms) = (self.records.id_salt(key), self.records.time().now_ms());
+        self.ids += 1;
+        let numbers = [version, salt, now_ms, self.ids].map(u64::to_le_bytes);
+        Ok(id_of(
+            key,
+            xxh3_128(&[numbers.as_flattened(), key].concat()),
+        ))
+    }
+
+    /// A page that must exist and have this level. Levels descend, so no cycle is followed.
+    pub(super) fn read(&mut self, id: &Id, page: u64, level: u8) -> Result<Cow<'_, [u8]>, Failure> {
+        let found = match self.written.get(&(*id, page)) {
+            Some(written) => written.as_ref().map(|it| Cow::Borrowed(it.0.view().0)),
+            None => {
+                let found = self.records.page(&page_key(id, page))?;
+                found.and_then(|(meta, value)| (meta.kind == Kind::Page).then_some(value))
+            }
+        };
+        let found = found.filter(|bytes| NodeRef(bytes).level() == level);
+        found.ok_or(Failure::CORRUPT)
+    }
+
+    /// A page that the caller is going to write or remove.
+    pub(super) fn take(&mut self, id: &Id, page: u64, level: u8) -> Result<Node, Failure> {
+        let written = self.written.get_mut(&(*id, page));
+        match written.and_then(|it| it.take_if(|(node, _)| node.view().level() == level)) {
+            Some((node, _)) => Ok(node),
+            None => Ok(Node::copy_of(NodeRef(&self.read(id, page, level)?))),
+        }
+    }
+
+    pub(super) fn write(&mut self, id: &Id, page: u64, node: Node) {
+        self.written.insert((*id, page), Some((node, 0)));
+    }
+
+    pub(super) fn remove(&mut self, id: &Id, page: u64) {
+        self.written.insert((*id, page), None);
+    }
+
+    /// Frees a subtree. A leaf is removed. An inner node gets a deadline, and its own children are
+    /// discarded when that passes, so the work is spread over time and needs no queue.
+    pub(super) fn discard(&mut self, id: &Id, child: Child, level: u8) -> Done {
+        if level == 0 {
+            self.remove(id, child.page);
+            return Ok(());
+        }
+        let node = match self.take(id, child.page, level) {
+            // A damaged collection must still be deletable.
+            Err(failure) if failure == Failure::CORRUPT => return Ok(()),
+            taken => taken?,
+        };
+        let wait_ms = 1 + self.discarded / FREED_ELEMENTS_PER_MS;
+        let expires_ms = self.records.time().now_ms().saturating_add(wait_ms);
+        self.discarded = self.discarded.saturating_add(child.len);
+        self.written
+            .insert((*id, child.page), Some((node, expires_ms)));
+        Ok(())
+    }
+
+    pub(super) fn discard_children(&mut self, id: &Id, node: NodeRef<'_>) -> Done {
+        let mut children = node.children();
+        children.try_for_each(|(_, child)| self.discard(id, child, node.level() - 1))
+    }
+
+    /// Frees all pages of a collection.
+    pub(super) fn discard_all(&mut self, head: &Head) -> Done {
+        let Some(id) = &head.id else {
+            return Ok(());
+        };
+        let mut roots = head.maps.iter();
+        roots.try_for_each(|(_, root)| self.discard_children(id, root.view()))
+    }
+
+    /// Gives a copy of a head its own pages, in the slot of `target`.
+    pub(super) fn duplicate(&mut self, head: &mut Head, target: &[u8]) -> Done {
+        fn below(node: NodeRef<'_>) -> impl Iterator<Item = (u64, u8)> {
+            let children = node.children();
+            children.map(move |(_, child)| (child.page, node.level() - 1))
+        }
+        let Some(old) = head.id else {
+            return Ok(());
+        };
+        let new = self.fresh_id(target)?;
+        head.id = Some(new);
+        let roots = head.maps.iter();
+        let mut left: Vec<_> = roots.flat_map(|(_, root)| below(root.view())).collect();
+        let mut bytes = 0;
+        while let Some((page, level)) = left.pop() {
+            let node = Node::copy_of(NodeRef(&self.read(&old, page, level)?));
+            bytes += node.view().0.len();
+            if bytes > COPY_BYTES_MAX {
+                return Err(Failure::fixed(
+                    "ERR a collection above 128 MiB cannot be copied, and can only be renamed \
+                     within its hash slot",
+                ));
+            }
+            left.extend(below(node.view()));
+            self.write(&new, page, node);
+        }
+        Ok(())
+    }
+}

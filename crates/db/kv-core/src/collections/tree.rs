@@ -1,0 +1,348 @@
+//! A counted B+tree.
+//!
+//! An inner node has, for each child, its number of elements and the beginning of its first key.
+//! Both follow from the children alone, so the one mutation, [`Tree::splice`], works by rank and
+//! serves sorted maps and lists alike. All leaves have the same depth.
+
+use core::cmp::Ordering;
+use core::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::failure::{Done, Failure};
+use super::head::Head;
+use super::keyspace::Direction;
+use super::node::{Child, Cut, Node, NodeRef, SEPARATOR_BYTES_MAX};
+use super::pages::{Id, Pages};
+
+type Element<'e> = Option<(&'e [u8], &'e [u8])>;
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> bool;
+
+/// Pages, each with the rank of its first element or with a range of its own ranks.
+type Candidates = SmallVec<[(u64, u64); 4]>;
+type Overlaps = SmallVec<[(usize, Child, Range<u64>); 4]>;
+
+/// One map of a collection.
+pub(super) struct Tree<'t, 'k> {
+    pages: &'t mut Pages<'k>,
+    key: &'t [u8],
+    head: &'t mut Head,
+    map: usize,
+}
+
+/// The outcome of a search within one node.
+enum Step {
+    /// The rank in a leaf, and whether the key is there.
+    Found(u64, bool),
+    /// The level of the children, and those that may hold the key. The first is the last one that
+    /// certainly does not begin above the key.
+    Descend(u8, Candidates),
+}
+
+impl<'t, 'k> Tree<'t, 'k> {
+    pub(super) fn new(
+        pages: &'t mut Pages<'k>,
+        key: &'t [u8],
+        head: &'t mut Head,
+        map: u8,
+    ) -> Self {
+        let map = usize::from(map);
+        Self {
+            pages,
+            key,
+            head,
+            map,
+        }
+    }
+
+    /// The number of smaller keys, and whether `key` is present. If so, `found` gets its value.
+    pub(super) fn search(
+        &mut self,
+        key: &[u8],
+        found: &mut dyn FnMut(&[u8]),
+    ) -> Result<(u64, bool), Failure> {
+        let Some((_, root)) = self.head.maps.get(self.map) else {
+            return Ok((0, false));
+        };
+        let (mut step, mut base) = (search_node(root.view(), key, found), 0);
+        loop {
+            let (level, candidates) = match step {
+                Step::Found(rank, exists) => return Ok((base + rank, exists)),
+                Step::Descend(level, candidates) => (level, candidates),
+            };
+            let id = self.id()?;
+            let (mut low, mut high) = (0, candidates.len());
+            while high - low > 1 {
+                let middle = low.midpoint(high);
+                match self.begins_above(candidates[middle].0, level, key)? {
+                    true => high = middle,
+                    false => low = middle,
+                }
+            }
+            let &(page, first) = candidates.get(low).ok_or(Failure::CORRUPT)?;
+            base += first;
+            step = search_node(NodeRef(&self.pages.read(&id, page, level)?), key, found);
+        }
+    }
+
+    /// Returns true if the first key of a subtree is greater than `key`.
+    fn begins_above(&mut self, mut page: u64, mut level: u8, key: &[u8]) -> Result<bool, Failure> {
+        let id = self.id()?;
+        loop {
+            let bytes = self.pages.read(&id, page, level)?;
+            let node = NodeRef(&bytes);
+            let Some((_, first)) = node.children().next() else {
+                return Ok(node.entries().next().is_some_and(|(first, _)| first > key));
+            };
+            (page, level) = (first.page, level - 1);
+        }
+    }
+
+    pub(super) fn scan(
+        &mut self,
+        ranks: Range<u64>,
+        direction: Direction,
+        visit: Visit<'_>,
+    ) -> Done {
+        let Some((_, root)) = self.head.maps.get(self.map) else {
+            return Ok(());
+        };
+        // The subtrees that are left, the next one last.
+        let mut left = SmallVec::new();
+        let mut goes_on = scan_node(root.view(), &ranks, direction, visit, &mut left);
+        while goes_on && let Some((page, level, ranks)) = left.pop() {
+            let id = self.id()?;
+            let bytes = self.pages.read(&id, page, level)?;
+            goes_on = scan_node(NodeRef(&bytes), &ranks, direction, visit, &mut left);
+        }
+        Ok(())
+    }
+
+    /// Replaces a range of ranks, which may be empty or exceed the map, by at most one element.
+    pub(super) fn splice(&mut self, ranks: Range<u64>, element: Element<'_>) -> Done {
+        while self.head.maps.len() <= self.map {
+            self.head.maps.push((0, Node::empty(0)));
+        }
+        let (len, root) = &mut self.head.maps[self.map];
+        let (len, mut root) = (*len, root.take());
+        let start = ranks.start.min(len);
+        let ranks = start..ranks.end.clamp(start, len);
+        let cut = match (ranks.start, ranks.end) {
+            (start, _) if start == len => Cut::Back,
+            (_, 0) => Cut::Front,
+            _ => Cut::Middle,
+        };
+        let len = len - (ranks.end - ranks.start) + u64::from(element.is_some());
+        self.splice_node(&mut root, ranks, element, cut)?;
+        self.head.maps[self.map] = (len, self.fit_root(root, cut)?);
+        Ok(())
+    }
+
+    /// Adds a level above an overfull root, or removes the levels that have a single child.
+    fn fit_root(&mut self, mut root: Node, cut: Cut) -> Result<Node, Failure> {
+        if root.view().is_overfull() {
+            if self.head.id.is_none() {
+                self.head.id = Some(self.pages.fresh_id(self.key)?);
+            }
+            let mut parent = Node::empty(root.view().level().saturating_add(1));
+            let page = self.allocate();
+            self.place(&mut parent, 0..0, (page, root), cut)?;
+            return Ok(parent);
+        }
+        while root.view().count() == 1 {
+            let Some((_, only)) = root.view().children().next() else {
+                break;
+            };
+            let (id, level) = (self.id()?, root.view().level() - 1);
+            if NodeRef(&self.pages.read(&id, only.page, level)?).is_overfull() {
+                break;
+            }
+            root = self.pages.take(&id, only.page, level)?;
+            self.pages.remove(&id, only.page);
+        }
+        Ok(match root.view().count() {
+            0 => Node::empty(0),
+            _ => root,
+        })
+    }
+
+    /// Splices a subtree, whose own root may be left empty, underfull or overfull.
+    fn splice_node(
+        &mut self,
+        node: &mut Node,
+        ranks: Range<u64>,
+        element: Element<'_>,
+        cut: Cut,
+    ) -> Done {
+        let Some(level) = node.view().level().checked_sub(1) else {
+            node.splice(position(ranks.start)..position(ranks.end), element);
+            return Ok(());
+        };
+        let id = self.id()?;
+        let overlaps = overlaps(node.view(), &ranks);
+        let first = overlaps.first().ok_or(Failure::CORRUPT)?.0;
+        let mut is_underfull = false;
+        // From the back, so that the positions of the others stay valid.
+        for (at, child, ranks) in overlaps.into_iter().rev() {
+            let element = element.filter(|_| at == first);
+            if element.is_none() && ranks == (0..child.len) {
+                self.pages.discard(&id, child, level)?;
+                node.splice(at..at + 1, None);
+                continue;
+            }
+            let mut below = self.pages.take(&id, child.page, level)?;
+            self.splice_node(&mut below, ranks, element, cut)?;
+            is_underfull |= element.is_none() && below.view().is_underfull();
+            self.place(node, at..at + 1, (child.page, below), cut)?;
+        }
+        if is_underfull && !self.merge(node, first, level)? && first > 0 {
+            self.merge(node, first - 1, level)?;
+        }
+        Ok(())
+    }
+
+    /// Writes a child, split if it is overfull, and enters it at some positions of its parent.
+    fn place(
+        &mut self,
+        parent: &mut Node,
+        mut positions: Range<usize>,
+        (page, node): (u64, Node),
+        cut: Cut,
+    ) -> Done {
+        let (id, mut pieces, mut page) = (self.id()?, SmallVec::new(), Some(page));
+        node.split(cut, &mut pieces);
+        for piece in pieces {
+            let page = page.take().unwrap_or_else(|| self.allocate());
+            let len = piece.view().len();
+            parent.set_child(positions.clone(), Child { page, len }, piece.view());
+            positions = positions.start + 1..positions.start + 1;
+            self.pages.write(&id, page, piece);
+        }
+        Ok(())
+    }
+
+    /// Merges the child at a position with the next one. Returns false if they do not fit one node.
+    fn merge(&mut self, parent: &mut Node, at: usize, level: u8) -> Result<bool, Failure> {
+        let pages = parent.view().children().map(|(_, child)| child.page);
+        let pages: SmallVec<[u64; 2]> = pages.skip(at).take(2).collect();
+        let [left, right] = pages[..] else {
+            return Ok(false);
+        };
+        let id = self.id()?;
+        let bytes = self.pages.read(&id, left, level)?;
+        if NodeRef(&bytes).is_overfull() {
+            return Ok(false);
+        }
+        let mut merged = Node::copy_of(NodeRef(&bytes));
+        let bytes = self.pages.read(&id, right, level)?;
+        if !merged.view().fits_with(NodeRef(&bytes)) {
+            return Ok(false);
+        }
+        merged.append(NodeRef(&bytes));
+        self.pages.remove(&id, right);
+        self.place(parent, at..at + 2, (left, merged), Cut::Middle)?;
+        Ok(true)
+    }
+
+    fn id(&self) -> Result<Id, Failure> {
+        self.head.id.ok_or(Failure::CORRUPT)
+    }
+
+    const fn allocate(&mut self) -> u64 {
+        self.head.next_page += 1;
+        self.head.next_page - 1
+    }
+}
+
+fn position(rank: u64) -> usize {
+    usize::try_from(rank).unwrap_or(usize::MAX)
+}
+
+fn search_node(node: NodeRef<'_>, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Step {
+    let mut rank = 0;
+    let Some(level) = node.level().checked_sub(1) else {
+        for (other, value) in node.entries() {
+            match compare(other, key) {
+                Ordering::Less => rank += 1,
+                Ordering::Equal => {
+                    found(value);
+                    return Step::Found(rank, true);
+                }
+                Ordering::Greater => break,
+            }
+        }
+        return Step::Found(rank, false);
+    };
+    let mut candidates = Candidates::new();
+    for (separator, child) in node.children() {
+        if separator.len() < SEPARATOR_BYTES_MAX || !key.starts_with(separator) {
+            if !candidates.is_empty() && compare(separator, key).is_gt() {
+                break;
+            }
+            candidates.clear();
+        }
+        candidates.push((child.page, rank));
+        rank += child.len;
+    }
+    Step::Descend(level, candidates)
+}
+
+/// Compares byte strings. Most differ in their first eight bytes, which needs no call of `memcmp`.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    match (left.first_chunk(), right.first_chunk()) {
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
+        _ => left.cmp(right),
+    }
+}
+
+/// The children that a range of ranks touches, each with its position and its share of the range.
+/// An empty range touches the child that would take an element at that rank.
+fn overlaps(node: NodeRef<'_>, ranks: &Range<u64>) -> Overlaps {
+    let (mut overlaps, mut base) = (Overlaps::new(), 0);
+    for (at, (_, child)) in node.children().enumerate() {
+        let end = base + child.len;
+        let is_last = at + 1 == node.count();
+        if ranks.start < end || (ranks.is_empty() && is_last) {
+            let share = ranks.start.saturating_sub(base)..ranks.end.min(end).saturating_sub(base);
+            overlaps.push((at, child, share));
+            if ranks.end <= end {
+                break;
+            }
+        }
+        base = end;
+    }
+    overlaps
+}
+
+/// Visits the elements of a leaf, or adds the children of an inner node to `left`. Returns false if
+/// the scan is over.
+fn scan_node(
+    node: NodeRef<'_>,
+    ranks: &Range<u64>,
+    direction: Direction,
+    visit: Visit<'_>,
+    left: &mut SmallVec<[(u64, u8, Range<u64>); 4]>,
+) -> bool {
+    if ranks.is_empty() {
+        return false;
+    }
+    if let Some(level) = node.level().checked_sub(1) {
+        let children = overlaps(node, ranks).into_iter();
+        let children = children.map(|(_, child, ranks)| (child.page, level, ranks));
+        match direction {
+            Direction::Forward => left.extend(children.rev()),
+            Direction::Backward => left.extend(children),
+        }
+        return true;
+    }
+    let entries = node.entries().take(position(ranks.end));
+    let mut entries = entries.skip(position(ranks.start));
+    match direction {
+        Direction::Forward => entries.all(|(key, value)| visit(key, value)),
+        Direction::Backward => {
+            let entries: SmallVec<[_; 16]> = entries.collect();
+            entries.iter().rev().all(|(key, value)| visit(key, value))
+        }
+    }
+}
