@@ -12,7 +12,8 @@ pub struct Catalogue {
 struct Entry {
     name: &'static str,
     categories: Categories,
-    access: Access,
+    /// To its first key, and to the others.
+    access: [Access; 2],
 }
 
 impl Catalogue {
@@ -30,7 +31,8 @@ impl Catalogue {
             Entry {
                 name,
                 categories,
-                access: Access::of_command(name).unwrap_or(usual),
+                access: Access::of_transfer(name)
+                    .unwrap_or([Access::of_command(name).unwrap_or(usual); 2]),
             }
         });
         Self {
@@ -80,9 +82,7 @@ impl Catalogue {
     #[must_use]
     pub fn access(&self, command: usize, nth: usize) -> Access {
         match self.commands.get(command) {
-            // The new name is only written.
-            Some(entry) if nth == 1 && entry.name.starts_with("rename") => Access::WRITE,
-            Some(entry) => entry.access,
+            Some(entry) => entry.access[nth.min(1)],
             None => Access::BOTH,
         }
     }

@@ -157,6 +157,12 @@ impl Access {
         Self { reads, writes }
     }
 
+    /// The access to a command's first key and to its others, if they differ.
+    pub(crate) fn of_transfer(name: &str) -> Option<[Self; 2]> {
+        let has_it = |(_, names): &&(_, &str)| names.split(' ').any(|known| known == name);
+        TRANSFERS.iter().find(has_it).map(|(access, _)| *access)
+    }
+
     /// The access of a Redis command, where it does not follow from whether the command writes.
     #[must_use]
     pub fn of_command(name: &str) -> Option<Self> {
@@ -173,11 +179,25 @@ impl Access {
 
 /// Commands that don't tell what a key holds.
 const WRITES_ONLY: &str = "append del expire expireat mset msetnx persist pexpire pexpireat psetex set \
-    setex setnx setrange unlink";
+    setex setnx setrange unlink geoadd hdel hmset hset hsetnx linsert lpush lpushx lrem lset ltrim \
+    pfadd restore rpush rpushx sadd srem xack xadd xautoclaim xclaim xdel xgroup|create \
+    xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid xsetid xtrim zadd zrem \
+    zremrangebylex zremrangebyrank zremrangebyscore";
 
 /// Commands that tell less than what a key holds.
 const LOOKS_ONLY: &str = "exists memory|usage object|encoding object|freq object|idletime object|refcount \
-    strlen touch type watch";
+    strlen touch type watch hexists hlen hstrlen llen scard sismember xlen zcard";
+
+/// Commands whose first key needs another access than the others.
+#[rustfmt::skip]
+const TRANSFERS: &[([Access; 2], &str)] = &[
+    ([Access::BOTH, Access::WRITE], "blmove brpoplpush lmove rename renamenx rpoplpush smove"),
+    ([Access::BOTH, Access::READ], "pfmerge"),
+    ([Access::READ, Access::WRITE], "copy georadius georadiusbymember sort"),
+    ([Access::WRITE, Access::READ],
+     "bitop geosearchstore sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore \
+      zunionstore"),
+];
 
 #[rustfmt::skip]
 const COMMANDS: &[(Categories, &str)] = &[

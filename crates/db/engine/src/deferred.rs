@@ -6,6 +6,7 @@
 use core::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::opcode::Found;
 use kv_core::view::{self, key_only};
 use kv_core::{
     Batch, Command, KeyPattern, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError, SlotSet,
@@ -127,6 +128,10 @@ impl<V: View> View for Deferring<'_, V> {
     fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, V::Error> {
         self.patterns.borrow_mut().push(pattern);
         Ok(Vec::new())
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+        self.view.borrow_page(key)
     }
 
     fn machine(&self) -> &StateMachine {

@@ -98,6 +98,7 @@ impl Store {
             let Some((meta, value)) = self.listed(&key, query.keys_only, &prefetched)? else {
                 continue;
             };
+            let value = value.slice_ref(meta.kind.visible(&value));
             bytes += value.len();
             let key = Bytes::from(key);
             page.items.push(ListItem { key, meta, value });

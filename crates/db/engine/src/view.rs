@@ -125,7 +125,7 @@ impl ReadView<'_> {
         delegate!(self, source => source.get(key))
     }
 
-    /// A hidden record of a collection.
+    /// The record of a key even if it is hidden, as the pages of collections are.
     ///
     /// # Errors
     ///

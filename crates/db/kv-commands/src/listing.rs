@@ -4,8 +4,12 @@
 //! through the router, and feeds the reply back. One node and a sharded cluster run the same walk.
 
 use bytes::Bytes;
+use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX};
 use kv_core::slot::{cursor_of_slot, slot_of_cursor};
-use kv_core::{Command, Reply, SLOT_COUNT, ShardRead, SlotSet, glob_match, hash_slot};
+use kv_core::{
+    Command, KeyPattern, Kind, ListPage, ListQuery, Reply, SLOT_COUNT, ShardRead, SlotSet,
+    Transaction, glob_match, hash_slot,
+};
 use resp::Encoder;
 
 use crate::arguments::is_key;
@@ -34,8 +38,8 @@ pub(crate) enum Goal {
     Page {
         cursor: u64,
         count: u64,
-        /// False if `TYPE` names another type. Every key is a string.
-        wants_strings: bool,
+        /// The type that `TYPE` selects.
+        kind: Option<Kind>,
     },
     RandomKey,
     CountInSlot {
@@ -74,6 +78,8 @@ pub struct Walk {
     may_wrap: bool,
     is_done: bool,
     keys: Vec<Bytes>,
+    /// Scanned keys whose type has yet to be read.
+    untyped: Vec<Bytes>,
     key_bytes: usize,
     count: usize,
 }
@@ -132,6 +138,7 @@ impl Listing {
             step,
             is_done: false,
             keys: Vec::new(),
+            untyped: Vec::new(),
             key_bytes: 0,
             count: 0,
         };
@@ -147,6 +154,14 @@ impl Walk {
     #[must_use]
     pub fn next_read(&self) -> Option<Command<'_>> {
         let Listing { goal, pattern } = &self.listing;
+        if !self.untyped.is_empty() {
+            let keys = self.untyped.iter().rev().take(LIST_ITEMS_MAX);
+            let with_value = false;
+            return Some(Command::Transaction(Box::new(Transaction {
+                then: keys.map(|key| Command::Look { key, with_value }).collect(),
+                ..Transaction::default()
+            })));
+        }
         if self.is_done {
             return None;
         }
@@ -161,6 +176,15 @@ impl Walk {
         }
         let read = match goal {
             Goal::Count => Command::Count,
+            // Of the reads that fit a transaction, only this one returns types.
+            Goal::Page { kind: Some(_), .. } => {
+                let literal = KeyPattern::new(pattern, None).prefix().len();
+                let prefix = &pattern[..literal.min(KEY_BYTES_MAX)];
+                Command::List(ListQuery {
+                    keys_only: true,
+                    ..ListQuery::new(prefix, None, LIST_ITEMS_MAX)
+                })
+            }
             _ => Command::Keys { pattern },
         };
         let is_partial = self.slots.len() < usize::from(SLOT_COUNT);
@@ -189,6 +213,9 @@ impl Walk {
             Reply::Transaction(done) => &done.replies[..],
             reply => core::slice::from_ref(reply),
         };
+        if !self.untyped.is_empty() {
+            return self.select_by_type(parts);
+        }
         let (next, page) = match parts {
             [Reply::Version(next), Reply::Listing(page)] => (*next, page),
             [Reply::Listing(page)] => (0, page),
@@ -200,9 +227,7 @@ impl Walk {
             [Reply::Error(error)] => return Err(CommandError::of_reply(*error, "scan")),
             _ => return Err(CommandError::NO_REPLY),
         };
-        for item in &page.items {
-            self.add(&item.key, is_visible)?;
-        }
+        self.add_page(page, is_visible)?;
         self.step = self.step.saturating_mul(2).min(STEP_MAX);
         self.may_wrap &= self.is_scanning;
         self.seek((next != 0).then_some(next));
@@ -241,10 +266,58 @@ impl Walk {
         self.keys.iter().for_each(|key| out.bulk(key));
     }
 
+    const fn kind(&self) -> Option<Kind> {
+        match self.listing.goal {
+            Goal::Page { kind, .. } => kind,
+            _ => None,
+        }
+    }
+
+    fn add_page(
+        &mut self,
+        page: &ListPage,
+        is_visible: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), CommandError> {
+        let listed = self.kind().filter(|_| !self.is_scanning);
+        if listed.is_some() && page.more {
+            return Err(CommandError::fixed(
+                "ERR SCAN with TYPE examines at most 1000 keys in this transaction; run it outside",
+            ));
+        }
+        for item in &page.items {
+            if listed.is_none_or(|kind| kind == item.meta.kind) {
+                self.add(&item.key, is_visible)?;
+            }
+        }
+        if self.is_scanning && self.kind().is_some() {
+            self.untyped = core::mem::take(&mut self.keys);
+        }
+        Ok(())
+    }
+
+    /// Takes the records of the last of the untyped keys.
+    fn select_by_type(&mut self, replies: &[Reply]) -> Result<(), CommandError> {
+        if replies.is_empty() {
+            return Err(CommandError::NO_REPLY);
+        }
+        for reply in replies {
+            match (reply, self.untyped.pop()) {
+                (Reply::Seen(seen), Some(key)) => {
+                    let kind = seen.record.as_ref().map(|(meta, _)| meta.kind);
+                    self.keys.extend((kind == self.kind()).then_some(key));
+                }
+                (Reply::Error(error), _) => return Err(CommandError::of_reply(*error, "scan")),
+                _ => return Err(CommandError::NO_REPLY),
+            }
+        }
+        Ok(())
+    }
+
     fn add(&mut self, key: &Bytes, is_visible: &dyn Fn(&[u8]) -> bool) -> Result<(), CommandError> {
         let slot = hash_slot(key);
         let pattern = &*self.listing.pattern;
-        let is_match = !self.is_scanning || pattern == b"*" || glob_match(pattern, key);
+        let is_matched = !self.is_scanning && self.kind().is_none();
+        let is_match = is_matched || pattern == b"*" || glob_match(pattern, key);
         if !is_match || !self.slots.contains(slot) {
             return Ok(());
         }
@@ -252,11 +325,7 @@ impl Walk {
         let is_wanted = match self.listing.goal {
             Goal::Count | Goal::CountInSlot { .. } => false,
             Goal::Keys | Goal::RandomKey => true,
-            Goal::Page {
-                cursor,
-                wants_strings,
-                ..
-            } => wants_strings && slot_of_cursor(cursor).is_some_and(|first| slot >= first),
+            Goal::Page { cursor, .. } => slot_of_cursor(cursor).is_some_and(|first| slot >= first),
             Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
         };
         if is_wanted && is_visible(key) {

@@ -18,6 +18,8 @@ mod op;
 mod output;
 mod pages;
 mod reclaim;
+#[cfg(test)]
+mod tests;
 mod tree;
 
 mod generic;

@@ -65,7 +65,7 @@ impl pb::kv_server::Kv for KvService {
                 let freshness = freshness(body.consistency, body.max_staleness_ms)?;
                 let read = |view: &ReadView<'_>| get(view, &body.key);
                 if let Some(found) = self.read(freshness, scope, read).await? {
-                    return Ok(found);
+                    return found;
                 }
             }
             match self.one(Operation::Get(body)).await? {
@@ -330,7 +330,7 @@ impl KvService {
         let keys: Vec<&[u8]> = requests.iter().map(|request| &*request.key).collect();
         match self.read(freshness, Scope::Keys(&keys), read).await {
             Ok(Some(found)) => {
-                results.extend(found.into_iter().map(|get| Ok(OperationResult::Get(get))));
+                results.extend(found.into_iter().map(|get| get.map(OperationResult::Get)));
             }
             Ok(None) => self.run_writes(segment, results).await,
             Err(status) => results.extend(segment.iter().map(|_| Err(status.clone()))),
@@ -417,9 +417,15 @@ fn freshness(consistency: i32, max_staleness_ms: u64) -> Result<Freshness, Statu
     })
 }
 
-fn get(view: &ReadView<'_>, key: &[u8]) -> Result<pb::GetResponse, EngineError> {
+fn get(view: &ReadView<'_>, key: &[u8]) -> Result<Result<pb::GetResponse, Status>, EngineError> {
     let found = view.get(key)?;
-    Ok(pb::GetResponse {
+    if found
+        .as_ref()
+        .is_some_and(|it| it.meta.kind.is_collection())
+    {
+        return Ok(Err(status::of_reply(kv_core::ReplyError::WrongType)));
+    }
+    Ok(Ok(pb::GetResponse {
         value: found.map(|found| {
             value(
                 view.time(),
@@ -427,7 +433,7 @@ fn get(view: &ReadView<'_>, key: &[u8]) -> Result<pb::GetResponse, EngineError> 
                 found.meta,
             )
         }),
-    })
+    }))
 }
 
 fn list(view: &ReadView<'_>, request: &pb::ListRequest) -> Result<pb::ListResponse, EngineError> {

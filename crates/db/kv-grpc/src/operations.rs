@@ -253,6 +253,14 @@ pub(super) fn decode(operation: &Operation, reply: &Reply) -> Result<OperationRe
         (Operation::Increment(_), Reply::Integer(sum)) => {
             OperationResult::Increment(pb::IncrementResponse { value: *sum })
         }
+        (Operation::Get(_), Reply::Seen(seen))
+            if seen
+                .record
+                .as_ref()
+                .is_some_and(|it| it.0.kind.is_collection()) =>
+        {
+            return Err(status::of_reply(ReplyError::WrongType));
+        }
         (Operation::Get(_), Reply::Seen(seen)) => OperationResult::Get(pb::GetResponse {
             value: seen
                 .record

@@ -212,8 +212,13 @@ async function showKey(key, button) {
   try {
     const value = await (await request(`/console/key?name=${key.id}`)).json();
     const expiry = value.ttl_ms == null ? "no expiry" : `expires in ${duration(value.ttl_ms / 1000)}`;
-    const facts = `${size(value.bytes)}${value.truncated ? ", shown truncated" : ""}; version ${value.version}; ${expiry}`;
-    content = [element("p", { className: "muted" }, facts), element("pre", { tabIndex: 0 }, value.text)];
+    const isString = value.type == "string";
+    const extent = isString
+      ? `${size(value.bytes)}${value.truncated ? ", shown truncated" : ""}`
+      : `${value.type} of length ${value.length}`;
+    const facts = `${extent}; version ${value.version}; ${expiry}`;
+    content = [element("p", { className: "muted" }, facts)];
+    if (isString) content.push(element("pre", { tabIndex: 0 }, value.text));
   } catch (error) {
     content = [element("p", { className: "bad" }, error.message)];
   }

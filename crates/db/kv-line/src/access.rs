@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::EngineError;
 use kv_core::limits::VALUE_BYTES_MAX;
-use kv_core::{Batch, Command, Condition, Expiry, Put, Reply, ReplyError};
+use kv_core::{Batch, Command, Condition, Expiry, Meta, Put, Reply, ReplyError};
 use kv_node::accounts::{Busy, Forbidden};
 use kv_node::node::{ExecuteError, Handle, ReadError};
 use thiserror::Error;
@@ -70,11 +70,18 @@ pub(super) fn look(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure>
     if !view.has_all_slots() {
         return Err(ReplyError::Elsewhere.into());
     }
-    let found = view.get(key)?;
-    Ok(found.map_or_else(
-        || (0, Bytes::new()),
-        |found| (found.meta.version, Bytes::from(found.value.into_owned())),
-    ))
+    string(
+        view.get(key)?
+            .map(|it| (it.meta, it.value.into_owned().into())),
+    )
+}
+
+fn string(record: Option<(Meta, Bytes)>) -> Result<(u64, Bytes), Failure> {
+    match record {
+        None => Ok((0, Bytes::new())),
+        Some((meta, _)) if meta.kind.is_collection() => Err(ReplyError::WrongType.into()),
+        Some((meta, value)) => Ok((meta.version, value)),
+    }
 }
 
 /// The same as it certainly is, wherever it is.
@@ -87,9 +94,7 @@ async fn present(handle: &Handle, key: &[u8]) -> Result<(u64, Bytes), Failure> {
     let with_value = true;
     batch.push(&Command::Look { key, with_value });
     match handle.database().execute(batch).await?.pop() {
-        Some(Reply::Seen(seen)) => Ok(seen
-            .record
-            .map_or_else(|| (0, Bytes::new()), |(meta, value)| (meta.version, value))),
+        Some(Reply::Seen(seen)) => string(seen.record),
         Some(Reply::Error(error)) => Err(error.into()),
         other => Err(Failure::Internal(other)),
     }

@@ -1,6 +1,6 @@
 //! Commands on keys of any type, and on the whole keyspace.
 
-use kv_core::{Batch, Command, SLOT_COUNT};
+use kv_core::{Batch, Command, Kind, SLOT_COUNT};
 use resp::{Encoder, Request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
@@ -45,7 +45,7 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
     let cursor = str::from_utf8(&request[1]).ok();
     let cursor = cursor.and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::INVALID_CURSOR)?;
-    let (mut count, mut pattern, mut wants_strings) = (SCAN_COUNT, &b"*"[..], true);
+    let (mut count, mut pattern, mut kind) = (SCAN_COUNT, &b"*"[..], None);
     let mut words = from(request, 2);
     while let Some(word) = words.next() {
         let value = words.next().ok_or(CommandError::SYNTAX)?;
@@ -57,7 +57,13 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
         } else if is(word, "MATCH") {
             pattern = value;
         } else if is(word, "TYPE") {
-            wants_strings = is(value, "string");
+            // An unknown name selects a type that no key has.
+            let mut kinds = (1..).map_while(Kind::from_u8);
+            kind = Some(
+                kinds
+                    .find(|it| is(value, it.name()))
+                    .unwrap_or(Kind::Answer),
+            );
         } else {
             return Err(CommandError::SYNTAX);
         }
@@ -65,7 +71,7 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
     let goal = Goal::Page {
         cursor,
         count: count.min(SCAN_COUNT_MAX).unsigned_abs(),
-        wants_strings,
+        kind,
     };
     Ok(Listing::new(goal, pattern))
 }

@@ -6,7 +6,10 @@ use bytes::{Bytes, BytesMut};
 use kv_commands::{Handler, Method};
 use kv_core::slot::cursor_of_slot;
 use kv_core::view::key_only;
-use kv_core::{Command, ListPage, Reply, SlotSet, TransactionReply, glob_match, hash_slot};
+use kv_core::{
+    ClusterTime, Command, Kind, ListPage, Meta, Reply, Seen, SlotSet, TransactionReply, glob_match,
+    hash_slot,
+};
 use resp::{Encoder, Protocol, Value, ValueDecoder};
 
 use crate::with_request;
@@ -19,6 +22,19 @@ struct Keyspace(Vec<(u64, Bytes)>);
 /// A user who may not list the keys that end in 7.
 fn is_visible(key: &[u8]) -> bool {
     !key.ends_with(b"7")
+}
+
+/// The keys that contain a 2 are hashes.
+fn meta_of(key: &[u8]) -> Meta {
+    let kind = if key.contains(&b'2') {
+        Kind::Hash
+    } else {
+        Kind::String
+    };
+    Meta {
+        kind,
+        ..key_only(Bytes::new()).meta
+    }
 }
 
 impl Keyspace {
@@ -60,6 +76,18 @@ impl Keyspace {
                 let step = page(step.collect());
                 vec![Reply::Version(rest.next().map_or(0, |it| it.0)), step]
             }
+            Command::List(query) => {
+                let keys = self.keys(|_| true);
+                let records = keys.iter().map(|key| (&key[..], meta_of(key), &b""[..]));
+                return Reply::Listing(Box::new(ListPage::new(query, records)));
+            }
+            Command::Transaction(looks) => (looks.then.iter())
+                .map(|look| {
+                    let record = look.first_key().map(|key| (meta_of(key), Bytes::new()));
+                    let time = ClusterTime::default();
+                    Reply::Seen(Box::new(Seen { time, record }))
+                })
+                .collect(),
             other => unreachable!("{other:?} is no listing"),
         };
         let succeeded = true;
@@ -74,7 +102,7 @@ impl Keyspace {
         });
         let (mut walk, mut reads) = (listing.walk(slots.clone(), method, random), 0);
         while let Some(command) = walk.next_read() {
-            let is_scan = matches!(command, Command::Scan { .. });
+            let is_scan = matches!(command, Command::Scan { .. } | Command::Transaction(_));
             assert!(method == Method::Any || is_scan == (method == Method::Scans));
             let reply = self.run(&command, &SlotSet::all());
             walk.feed(&reply, &is_visible).expect("the reply fits");
@@ -116,7 +144,12 @@ fn keys_scan_and_dbsize_cover_exactly_their_slots() {
         let expected = keyspace.keys(|key| is_here(key) && is_visible(key) && key.contains(&b'1'));
         assert_eq!(set_of(&list("KEYS *1*")), expected, "{method:?}");
 
-        for (options, expected) in [("MATCH *1*", expected), ("TYPE hash", BTreeSet::new())] {
+        let hashes = expected.iter().filter(|key| key.contains(&b'2')).cloned();
+        for (options, expected) in [
+            ("MATCH *1* TYPE hash", hashes.collect()),
+            ("MATCH *1*", expected),
+            ("TYPE unknown", BTreeSet::new()),
+        ] {
             let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
             for _ in 0..100 {
                 let Value::Array(page) = list(&format!("SCAN {cursor} {options} COUNT 20")) else {

@@ -121,7 +121,7 @@ impl Shards {
             // They would see what comes and goes.
             return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
         }
-        if command.reads_unnamed_keys() {
+        if command.reads_unnamed_keys() && self.here.len() < usize::from(SLOT_COUNT) {
             return Some(ReplyError::AcrossGroups);
         }
         let mut refusal = None;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use axum::extract::{ConnectInfo, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use kv_core::collections::{Call, Op};
 use kv_core::limits::KEY_BYTES_MAX;
-use kv_core::{Batch, Command, ListQuery, Reply};
+use kv_core::{Batch, Command, Kind, ListQuery, Reply};
 use kv_node::accounts::Bounds;
 use kv_node::node::HOME_GROUP;
 use listen::is_here;
@@ -66,14 +67,36 @@ pub(super) async fn show(
     let Some((meta, value)) = &seen.record else {
         return Err((StatusCode::NOT_FOUND, "the key no longer exists\n").into_response());
     };
+    let mut length = None;
+    if let Some(op) = length_command(meta.kind) {
+        let call = Command::Call(Call::new(op, [&key[..]], 0));
+        if let Reply::Integer(count) = read(&page, &peer, &headers, &call).await? {
+            length = Some(count);
+        }
+    }
     let now_ms = page.sources.handle.database().now_ms();
     Ok(super::json(&json!({
+        "type": meta.kind.name(),
+        "length": length,
         "version": meta.version,
         "ttl_ms": (meta.expires_ms != 0).then(|| meta.expires_ms.saturating_sub(now_ms)),
         "bytes": value.len(),
         "truncated": value.len() > VALUE_BYTES_SHOWN,
         "text": shown(&value[..value.len().min(VALUE_BYTES_SHOWN)]),
     })))
+}
+
+/// The command that counts the elements of a collection.
+fn length_command(kind: Kind) -> Option<&'static Op> {
+    let name = match kind {
+        Kind::Hash => "hlen",
+        Kind::List => "llen",
+        Kind::Set => "scard",
+        Kind::SortedSet => "zcard",
+        Kind::Stream => "xlen",
+        Kind::String | Kind::Answer | Kind::Page => return None,
+    };
+    Op::all().find(|op| op.name == name)
 }
 
 /// Runs one linearizable read with the client's permissions.

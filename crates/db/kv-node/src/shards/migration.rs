@@ -141,7 +141,7 @@ impl Hands for Hand<'_> {
         // A value can be as long as an entry: one at a time then.
         let few = keys.iter().take_while(|key| {
             let before = bytes;
-            let value = view.get(key).ok().flatten();
+            let value = view.get_page(key).ok().flatten();
             bytes += key.len() + value.map_or(0, |found| found.value.len());
             before == 0 || bytes <= PIECE_BYTES
         });

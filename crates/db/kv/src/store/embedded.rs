@@ -84,12 +84,20 @@ impl Embedded {
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Found>, StoreError> {
         check(key, &[])?;
         self.read(|view| {
-            Ok(view.get(key)?.map(|found| Found {
-                value: Bytes::copy_from_slice(&found.value),
-                version: found.meta.version,
-            }))
+            Ok(view
+                .get(key)?
+                .map(|found| match found.meta.kind.is_collection() {
+                    true => Err(StoreError::Invalid {
+                        what: kv_core::ReplyError::WrongType.to_string().into(),
+                    }),
+                    false => Ok(Found {
+                        value: Bytes::copy_from_slice(&found.value),
+                        version: found.meta.version,
+                    }),
+                }))
         })
-        .await
+        .await?
+        .transpose()
     }
 
     pub(super) async fn put(&self, key: &[u8], value: &[u8]) -> Result<u64, StoreError> {

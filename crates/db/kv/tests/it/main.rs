@@ -6,6 +6,7 @@
 mod clerks;
 mod clocks;
 mod cluster;
+mod collections;
 mod differential;
 mod doors;
 mod faults;

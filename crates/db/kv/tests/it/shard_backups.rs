@@ -21,15 +21,15 @@ use crate::watch::{done, open};
 const ACCOUNTS: i64 = 12;
 
 /// A cluster, its gRPC doors, and a client of one of them.
-struct Served {
+pub(crate) struct Served {
     cluster: TestCluster,
     _doors: Vec<JoinSet<()>>,
-    client: Client,
+    pub(crate) client: Client,
 }
 
 impl Served {
     /// `at`: the node that the client asks.
-    async fn start(size: u64, at: u64) -> Self {
+    pub(crate) async fn start(size: u64, at: u64) -> Self {
         let mut cluster = TestCluster::started(size).await;
         cluster.leader().await;
         let doors = cluster.nodes.values_mut().map(open).collect();
@@ -45,22 +45,22 @@ impl Served {
         }
     }
 
-    fn handle(&self) -> Handle {
+    pub(crate) fn handle(&self) -> Handle {
         self.cluster.handle(n(1))
     }
 }
 
 /// What a backup holds.
-struct Backup {
+pub(crate) struct Backup {
     state: Bytes,
     /// Pieces for the steps of a restore.
     records: Vec<Bytes>,
-    count: u64,
+    pub(crate) count: u64,
     /// What users see.
     values: BTreeMap<String, String>,
 }
 
-async fn back_up(client: &Client) -> Backup {
+pub(crate) async fn back_up(client: &Client) -> Backup {
     let mut source = within("a backup", client.backup(false)).await.unwrap();
     let mut stream = Vec::new();
     while let Some(piece) = within("a piece", source.next()).await.unwrap() {
@@ -75,7 +75,7 @@ async fn back_up(client: &Client) -> Backup {
         records.push(Bytes::copy_from_slice(rest));
         while let Some((key, stored)) = take_record(&mut rest) {
             let (meta, value) = split_value(stored).unwrap();
-            if meta.kind != Kind::Answer {
+            if meta.kind == Kind::String {
                 let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
                 assert_eq!(
                     values.insert(text(key), text(value)),
@@ -103,7 +103,7 @@ impl Backup {
             .sum()
     }
 
-    async fn begin(&self, client: &Client, id: u64) {
+    pub(crate) async fn begin(&self, client: &Client, id: u64) {
         let begin = RestoreStep::Begin(self.state.clone());
         assert_eq!(step(client, id, begin).await, (RestoreOutcome::Done, 0));
         for records in &self.records {
@@ -113,7 +113,7 @@ impl Backup {
     }
 }
 
-async fn step(client: &Client, id: u64, step: RestoreStep) -> (RestoreOutcome, u64) {
+pub(crate) async fn step(client: &Client, id: u64, step: RestoreStep) -> (RestoreOutcome, u64) {
     let answer = done(within("a step", client.restore(id, step)).await);
     (answer.outcome(), answer.count)
 }

@@ -9,6 +9,7 @@
 //! `KONTIKI_TOPOLOGY_SEEDS=100..200` runs these seeds instead of one, and every limit everywhere.
 
 mod checker;
+mod collections;
 mod commands;
 mod deployment;
 mod expect;

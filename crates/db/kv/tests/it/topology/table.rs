@@ -114,14 +114,16 @@ impl CommandTable {
         }
     }
 
-    /// The commands without a template. A data command needs one that the model runs.
+    /// The commands without a template. A data command needs one that the model or an oracle runs.
     pub(super) fn uncovered(&self) -> Vec<&str> {
         let named = |lists: &[&str]| {
             let templates = lists.iter().flat_map(|list| list.split('|'));
             let commands = templates.filter_map(|it| self.find(&words(it)));
             commands.map(|it| &it.name).collect::<BTreeSet<_>>()
         };
-        let data = named(&[PORTABLE, EXTENDED, "KONTIKI.LOCK"]);
+        let mut data = vec![PORTABLE, EXTENDED, "KONTIKI.LOCK"];
+        data.extend(super::collections::templates().map(|it| it.1));
+        let data = named(&data);
         let other = named(&[SERVER, FAILING, UNQUEUED, STRUCTURAL]);
         let commands = self.0.values().filter(|it| !it.has_subcommands);
         let missing =

@@ -1,0 +1,252 @@
+//! Collection commands on every topology. The oracles are a real Redis and a single Kontiki node.
+//!
+//! The files in `collections/` have one template per line: a command with placeholders (see
+//! `fill`), optionally behind a word of these marks:
+//!
+//! | Mark | Meaning |
+//! | --- | --- |
+//! | `~` | the order of the reply's elements is unspecified |
+//! | `?` | only success or failure is compared. The command's effect must still be deterministic |
+//! | `!` | Redis 7.0 lacks it or differs. It runs on separate keys, which only such lines write |
+
+use bytes::Bytes;
+use resp::Value;
+use stdx::Prng;
+use testkit::Redis;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::deployment::{Connection, Deployment, Shape, Transport};
+use super::expect::{brief, is_error};
+use super::table::{CommandTable, Request, words};
+use super::{SHARDED, contend, long_run, migrate};
+use crate::cluster::n;
+
+const FILES: &[&str] = &[
+    include_str!("collections/generic.txt"),
+    include_str!("collections/types.txt"),
+    include_str!("collections/streams.txt"),
+];
+
+/// Whether a command whose keys are in several groups may be refused.
+const ALLOWS_CROSSSLOT: bool = true;
+
+/// The placeholders for keys. Each has a key in each of [`TAGS`], whose slots `migrate` moves.
+const TYPES: [&str; 9] = [
+    "$hash", "$list", "$set", "$zset", "$stream", "$geo", "$hll", "$bitmap", "$string",
+];
+const TAGS: [&str; 2] = ["a", "b"];
+
+/// Elections that one run tolerates. After each it starts again with an empty keyspace.
+const INTERRUPTIONS_MAX: usize = 8;
+
+/// A line's marks and its command.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Template(&'static str, pub(super) &'static str);
+
+pub(super) fn templates() -> impl Iterator<Item = Template> {
+    let lines = FILES.iter().flat_map(|file| file.lines());
+    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    lines.map(|line| match line.split_once(' ') {
+        Some((marks, rest)) if line.starts_with(['~', '?', '!']) => Template(marks, rest),
+        _ => Template("", line),
+    })
+}
+
+impl Template {
+    fn is_portable(self) -> bool {
+        !self.0.contains('!')
+    }
+
+    fn fill(self, prng: &mut Prng) -> Request {
+        let field = |prng: &mut Prng| format!("f{}", prng.below(8));
+        let score = |prng: &mut Prng| format!("{}{}", prng.below(9), pick(prng, &["", ".5"]));
+        let mut request = Vec::new();
+        for word in self.1.split(' ') {
+            // Enough of them make a collection span several pages.
+            let many = (0..prng.below(150) + 1).map(|at| format!("m{at:03}-{}", "x".repeat(20)));
+            match word {
+                "$field" => request.push(field(prng)),
+                "$value" => request.push(pick(prng, &["", "1", "-7", "v", "1.5"]).to_owned()),
+                "$index" => request.push((prng.below(14).cast_signed() - 7).to_string()),
+                "$count" => request.push(prng.below(5).to_string()),
+                "$score" => request.push(score(prng)),
+                "$members" => request.extend(many),
+                "$pairs" => request.extend(many.flat_map(|it| [it, field(prng)])),
+                "$scored" => request.extend(many.flat_map(|it| [score(prng), it])),
+                _ if word == "$any" || TYPES.contains(&word) => {
+                    let is_any = word == "$any" || prng.chance(1, 20);
+                    let kind = if is_any { pick(prng, &TYPES) } else { word };
+                    let space = if self.is_portable() { "" } else { "!" };
+                    request.push(format!("{space}{{{}}}{}", pick(prng, &TAGS), &kind[1..]));
+                }
+                // `LEFT/RIGHT` is either.
+                _ => request.push(pick(prng, &word.split('/').collect::<Vec<_>>()).to_owned()),
+            }
+        }
+        request.into_iter().map(Bytes::from).collect()
+    }
+
+    fn assert_same(self, request: &Request, expected: &Value, found: &Value, oracle: &str) {
+        let normal = |value: &Value| match value {
+            Value::Error(_) if self.0.contains('?') => vec!["failure".to_owned()],
+            _ if self.0.contains('?') => Vec::new(),
+            Value::Array(items) | Value::Set(items) if self.0.contains('~') => sorted(items),
+            Value::Map(pairs) if self.0.contains('~') => sorted(pairs),
+            _ => vec![format!("{value:?}")],
+        };
+        assert!(
+            normal(expected) == normal(found),
+            "{}\n{oracle}: {}\nfound: {}",
+            brief(request),
+            brief(expected),
+            brief(found)
+        );
+    }
+}
+
+fn pick<'w>(prng: &mut Prng, choices: &[&'w str]) -> &'w str {
+    prng.choose(choices).unwrap()
+}
+
+fn sorted(items: &[impl std::fmt::Debug]) -> Vec<String> {
+    let mut items: Vec<_> = items.iter().map(|it| format!("{it:?}")).collect();
+    items.sort();
+    items
+}
+
+/// Connections to one server or cluster: to each node with RESP2, then with RESP3.
+struct Server(Vec<Connection>);
+
+impl Server {
+    async fn connect(addresses: impl Iterator<Item = std::net::SocketAddr>) -> Self {
+        let mut connections = Vec::new();
+        for address in addresses {
+            for hello in ["HELLO 2", "HELLO 3"] {
+                let mut connection = Connection::open(address, None).await;
+                connection.pipeline(&[words(hello)]).await;
+                connections.push(connection);
+            }
+        }
+        Self(connections)
+    }
+
+    async fn of(deployment: &Deployment) -> Self {
+        Self::connect(deployment.frontends.iter().map(|it| it.resp.local_addr())).await
+    }
+
+    async fn run(&mut self, connection: usize, requests: &[Request]) -> Vec<Value> {
+        let at = connection % self.0.len();
+        self.0[at].pipeline(requests).await
+    }
+}
+
+/// Runs a few commands as a pipeline, as a transaction, or each with an idempotency token and
+/// twice. Returns one reply for each; `None` after an election.
+async fn run_wrapped(
+    (server, connection): (&mut Server, usize),
+    (table, prng): (&CommandTable, &mut Prng),
+    requests: &[Request],
+) -> Option<Vec<Value>> {
+    let is_write = |request: &Request| table.find(request).is_some_and(|it| it.is_write);
+    // A listing cannot run in a transaction that writes.
+    let has_listing = requests.iter().any(|it| it[0] == "KEYS");
+    let (mode, mut sent, mut answers) = (prng.below(4), Vec::new(), Vec::new());
+    let is_transaction = mode == 0 && !has_listing;
+    sent.extend(is_transaction.then(|| words("MULTI")));
+    for request in requests {
+        if mode == 1 && is_write(request) {
+            let once = words(&format!("KONTIKI.ONCE {}", prng.below(u64::MAX)));
+            sent.extend(std::iter::repeat_n([once, request.clone()].concat(), 2));
+        } else {
+            sent.push(request.clone());
+        }
+        answers.push(sent.len() - 1);
+    }
+    sent.extend(is_transaction.then(|| words("EXEC")));
+    let mut replies = server.run(connection, &sent).await;
+    let is_lost = |it: &Value| is_error(it, "UNKNOWN") || is_error(it, "CLUSTERDOWN");
+    if replies.iter().any(is_lost) {
+        return None;
+    }
+    Some(match replies.pop_if(|_| is_transaction) {
+        Some(Value::Array(replies)) => replies,
+        Some(error) => vec![error; requests.len()],
+        None => answers.iter().map(|at| replies[*at].clone()).collect(),
+    })
+}
+
+/// Redis lacks the keys of the other templates, so it does not get listings either.
+fn suits_redis(template: Template, request: &Request) -> bool {
+    template.is_portable() && request[0] != "DBSIZE" && request[0] != "KEYS"
+}
+
+async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::Sender<usize>) {
+    let reference = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let redis = Redis::start();
+    let mut oracles = vec![("one node", Server::of(&reference).await)];
+    if let Some(redis) = &redis {
+        oracles.push((
+            "Redis",
+            Server::connect([redis.address()].into_iter()).await,
+        ));
+    }
+    let (mut server, mut prng) = (Server::of(deployment).await, Prng::from_seed(seed));
+    let table = CommandTable::new(&oracles[0].1.run(0, &[words("COMMAND")]).await[0]);
+    let mut left: Vec<_> = (0..rounds).flat_map(|_| templates()).collect();
+    prng.shuffle(&mut left);
+    let (mut interruptions, mut is_reset) = (0, false);
+    while !left.is_empty() {
+        steps.send_modify(|count| *count += 1);
+        let chosen = match is_reset {
+            true => left.split_off(left.len().saturating_sub(1 + prng.index(6))),
+            false => vec![Template("", "FLUSHALL")],
+        };
+        let requests: Vec<_> = chosen.iter().map(|it| it.fill(&mut prng)).collect();
+        let connection = prng.index(6);
+        let found = run_wrapped((&mut server, connection), (&table, &mut prng), &requests).await;
+        is_reset = found.is_some();
+        interruptions += usize::from(found.is_none());
+        assert!(interruptions <= INTERRUPTIONS_MAX, "too many elections");
+        let done = chosen.iter().zip(&requests).zip(found.iter().flatten());
+        for ((template, request), found) in done {
+            if ALLOWS_CROSSSLOT && deployment.shape == SHARDED && is_error(found, "CROSSSLOT") {
+                continue;
+            }
+            for (name, oracle) in &mut oracles {
+                if *name != "Redis" || suits_redis(*template, request) {
+                    let expected = oracle.run(connection, std::slice::from_ref(request)).await;
+                    let oracle = format!("seed {seed}, {name}");
+                    template.assert_same(request, &expected[0], found, &oracle);
+                }
+            }
+        }
+    }
+}
+
+/// Sends every template so many times.
+async fn assert_collections(shape: Shape, seed: u64, rounds: usize) {
+    let deployment = Deployment::start(shape, Transport::Plain).await;
+    for seed in long_run().unwrap_or(seed..seed + 1) {
+        let (steps, mut background) = (watch::Sender::new(0), JoinSet::new());
+        if shape == SHARDED {
+            let handle = |id| deployment.cluster.handle(n(id));
+            background.spawn(contend(handle(2), steps.subscribe()));
+            background.spawn(migrate(handle(1), steps.subscribe()));
+        }
+        check(&deployment, seed, rounds, steps).await;
+        for count in background.join_all().await {
+            assert!(count > 0, "nothing ran beside the generator");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn collections_match_redis_on_three_nodes() {
+    assert_collections(Shape::ThreeNodes, 1, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn collections_match_redis_on_three_groups() {
+    assert_collections(SHARDED, 2, 4).await;
+}
