@@ -32,7 +32,7 @@ impl Catalogue {
                 name,
                 categories,
                 access: Access::of_transfer(name)
-                    .unwrap_or([Access::of_command(name).unwrap_or(usual); 2]),
+                    .unwrap_or_else(|| [Access::of_command(name).unwrap_or(usual); 2]),
             }
         });
         Self {

@@ -30,7 +30,7 @@ impl Redis {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)));
         let child = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
-            .args(["--save", "", "--databases", "1", "--dir"])
+            .args(["--save", "", "--dir"])
             .arg(dir.path())
             .args(options)
             .stdout(Stdio::null())

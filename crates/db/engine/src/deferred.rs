@@ -6,6 +6,7 @@
 use core::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::database::Counts;
 use kv_core::opcode::Found;
 use kv_core::view::{self, key_only};
 use kv_core::{
@@ -132,6 +133,10 @@ impl<V: View> View for Deferring<'_, V> {
 
     fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
         self.view.borrow_page(key)
+    }
+
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, V::Error> {
+        self.view.count_databases(excluded)
     }
 
     fn machine(&self) -> &StateMachine {

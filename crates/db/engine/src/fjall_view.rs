@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kv_core::collections::is_reserved;
+use kv_core::database::Counts;
 use kv_core::layout::split_key;
 use kv_core::value::may_be_hidden;
 use kv_core::{Command, ListPage, ListQuery, SLOT_COUNT, SlotSet, StateMachine};
@@ -245,6 +246,10 @@ impl<'a> FjallView<'a> {
             })?;
         }
         Ok(keys)
+    }
+
+    pub(crate) fn count_databases(&self, excluded: &SlotSet) -> Counts {
+        self.store().counts.of_databases(self.len(), excluded)
     }
 
     pub(crate) fn count_in_slot(&self, slot: u16) -> u64 {

@@ -15,7 +15,7 @@ use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
 use crate::disk::{Disk, Saved};
 use crate::entry::{Entry, ON_DISK};
 use crate::error::EngineError;
-use crate::key_counts::KeyCounts;
+use crate::key_counts::{KeyCounts, QualifiedCounts};
 use crate::options::Options;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
@@ -28,6 +28,7 @@ struct Loaded {
     slots: Vec<Slot>,
     /// The number of user keys in each of them.
     counts: Vec<u64>,
+    qualified: QualifiedCounts,
     deadlines: Vec<(u64, Box<[u8]>)>,
     keys: u64,
     data_bytes: u64,
@@ -67,7 +68,9 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
         pages: parts.iter().map(|part| part.answers.pages).sum(),
     };
     let (mut slots, mut counts, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
+    let mut qualified = QualifiedCounts::default();
     for part in parts {
+        qualified.add(part.qualified);
         slots.extend(part.slots);
         counts.extend(part.counts);
         deadlines.extend(part.deadlines);
@@ -76,6 +79,7 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
     store.deadlines = deadlines.into_iter().collect();
     store.answers = answers;
     store.counts = KeyCounts::new(counts);
+    store.counts.qualified = qualified;
     Ok((store, saved))
 }
 
@@ -91,6 +95,7 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
     let mut loaded = Loaded {
         slots: Vec::with_capacity(range.len()),
         counts: vec![0; range.len()],
+        qualified: QualifiedCounts::default(),
         deadlines: Vec::new(),
         keys: 0,
         data_bytes: 0,
@@ -113,6 +118,9 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
         let (meta, value) =
             split_value(&stored).ok_or_else(|| disk.corrupt("a record's header"))?;
         loaded.keys += 1;
+        if !meta.kind.is_hidden() {
+            loaded.qualified.record(slot, key, true);
+        }
         loaded.counts[usize::from(slot - first_slot)] += u64::from(!meta.kind.is_hidden());
         loaded.data_bytes += (key.len() + value.len()) as u64;
         loaded.answers.add(meta, key.len() + value.len());

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kv_core::database::Counts;
 use kv_core::layout::split_value;
 use kv_core::{Kind, ListPage, ListQuery, Meta, Record, SlotSet, Table};
 
@@ -439,6 +440,7 @@ impl Store {
     #[inline]
     fn record_key(&mut self, key: Located<'_>, exists: bool) {
         self.counts.record(key.slot, exists);
+        self.counts.qualified.record(key.slot, key.bytes, exists);
         self.index.record(key.bytes, exists);
     }
 
@@ -511,6 +513,10 @@ impl Table for Store {
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, EngineError> {
         Ok(slots.iter().map(|slot| self.counts.of_slot(slot)).sum())
+    }
+
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, EngineError> {
+        Ok(self.counts.of_databases(self.count(), excluded))
     }
 
     /// Every answer has a deadline, so none has to be looked for on disk.

@@ -4,7 +4,9 @@ use core::borrow::Borrow;
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use kv_core::database::{self, Counts};
 use kv_core::shards::{HeldPart, Underway};
+use kv_core::types::databases::{DatabaseCommand, count_reply};
 use kv_core::{
     Batch, ClusterTime, Command, HeldLock, ListPage, ListQuery, Meta, Reply, ReplyError,
     SLOT_COUNT, SlotSet, StateMachine, SystemRecords, TransactionReply, Turn, View, glob_match,
@@ -260,12 +262,17 @@ impl ReadView<'_> {
                 Reply::Error(ReplyError::Elsewhere)
             }
             // They cover all slots, and no group would show those that are migrating.
-            Command::List(_) | Command::Count if self.machine().is_handing_over() => {
+            Command::List(_) | Command::Count | Command::Database(DatabaseCommand::Count(_))
+                if self.machine().is_handing_over() =>
+            {
                 Reply::Error(ReplyError::Elsewhere)
             }
             Command::List(query) => {
                 let page = ListPage::excluding(query, &self.migrating(), |it| self.list(it))?;
                 Reply::Listing(Box::new(ListPage { time, ..page }))
+            }
+            Command::Database(DatabaseCommand::Count(database)) => {
+                count_reply(&self.count_databases(&self.migrating())?, *database)
             }
             Command::Count => {
                 let count = self.count_outside(&self.migrating())?;
@@ -481,6 +488,16 @@ impl View for ReadView<'_> {
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, EngineError> {
         let mut counts = excluded.iter().map(|slot| self.count_in_slot(slot));
         counts.try_fold(self.len(), |left, count| Ok(left - count?))
+    }
+
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, EngineError> {
+        match &self.0 {
+            Source::Fjall(view) if !self.is_restoring() => Ok(view.count_databases(excluded)),
+            _ => {
+                let keys = self.matching(&|key| !excluded.contains(kv_core::hash_slot(key)))?;
+                Ok(database::count(keys.iter().map(|key| &key[..])))
+            }
+        }
     }
 
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, EngineError> {

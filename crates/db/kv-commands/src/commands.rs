@@ -22,6 +22,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     strings_write::SPECS,
     numbers::SPECS,
     keys::SPECS,
+    crate::databases::SPECS,
     expiry::SPECS,
     object::SPECS,
     hashes::SPECS,

@@ -16,6 +16,7 @@
 pub mod arguments;
 mod call;
 mod commands;
+pub mod databases;
 mod error;
 mod flags;
 mod listing;

@@ -4,11 +4,12 @@
 //! through the router, and feeds the reply back. One node and a sharded cluster run the same walk.
 
 use bytes::Bytes;
+use kv_core::database::{qualify_pattern, split};
 use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX};
 use kv_core::slot::{cursor_of_slot, slot_of_cursor};
 use kv_core::{
-    Command, KeyPattern, Kind, ListPage, ListQuery, Reply, SLOT_COUNT, ShardRead, SlotSet,
-    Transaction, glob_match, hash_slot,
+    Command, DatabaseCommand, KeyPattern, Kind, ListPage, ListQuery, Reply, SLOT_COUNT, ShardRead,
+    SlotSet, Transaction, glob_match, hash_slot,
 };
 use resp::Encoder;
 
@@ -28,6 +29,8 @@ const FRAMING_BYTES: usize = 16;
 pub struct Listing {
     goal: Goal,
     pattern: Box<[u8]>,
+    /// `None` until the cluster has databases.
+    database: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -87,7 +90,21 @@ pub struct Walk {
 impl Listing {
     pub(crate) fn new(goal: Goal, pattern: &[u8]) -> Self {
         let pattern = pattern.into();
-        Self { goal, pattern }
+        Self {
+            goal,
+            pattern,
+            database: None,
+        }
+    }
+
+    /// Restricts it to the keys of one database. Needs feature level 4.
+    #[must_use]
+    pub fn in_database(self, database: u8) -> Self {
+        Self {
+            goal: self.goal,
+            pattern: qualify_pattern(database, &self.pattern).into(),
+            database: Some(database),
+        }
     }
 
     /// The cursor of a `SCAN`.
@@ -153,7 +170,11 @@ impl Walk {
     /// The next read to run; `None` once the reply is complete.
     #[must_use]
     pub fn next_read(&self) -> Option<Command<'_>> {
-        let Listing { goal, pattern } = &self.listing;
+        let Listing {
+            goal,
+            pattern,
+            database,
+        } = &self.listing;
         if !self.untyped.is_empty() {
             let keys = self.untyped.iter().rev().take(LIST_ITEMS_MAX);
             let with_value = false;
@@ -175,7 +196,9 @@ impl Walk {
             });
         }
         let read = match goal {
-            Goal::Count => Command::Count,
+            Goal::Count => database.map_or(Command::Count, |it| {
+                Command::Database(DatabaseCommand::Count(it))
+            }),
             // Of the reads that fit a transaction, only this one returns types.
             Goal::Page { kind: Some(_), .. } => {
                 let literal = KeyPattern::new(pattern, None).prefix().len();
@@ -254,7 +277,7 @@ impl Walk {
                 // The low bits chose the slot.
                 let at = (self.random >> 16).checked_rem(self.keys.len() as u64);
                 let key = at.and_then(|at| self.keys.get(usize::try_from(at).ok()?));
-                return out.optional_bulk(key.map(|key| &key[..]));
+                return out.optional_bulk(key.map(|key| split(key).1));
             }
             Goal::Page { .. } => {
                 out.array(2);
@@ -263,7 +286,7 @@ impl Walk {
             Goal::Keys | Goal::KeysInSlot { .. } => {}
         }
         out.array(self.keys.len());
-        self.keys.iter().for_each(|key| out.bulk(key));
+        self.keys.iter().for_each(|key| out.bulk(split(key).1));
     }
 
     const fn kind(&self) -> Option<Kind> {
@@ -318,7 +341,9 @@ impl Walk {
         let pattern = &*self.listing.pattern;
         let is_matched = !self.is_scanning && self.kind().is_none();
         let is_match = is_matched || pattern == b"*" || glob_match(pattern, key);
-        if !is_match || !self.slots.contains(slot) {
+        let (database, bare) = split(key);
+        let is_selected = database == self.listing.database.unwrap_or(0);
+        if !is_match || !is_selected || !self.slots.contains(slot) {
             return Ok(());
         }
         self.count += 1;
@@ -328,7 +353,7 @@ impl Walk {
             Goal::Page { cursor, .. } => slot_of_cursor(cursor).is_some_and(|first| slot >= first),
             Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
         };
-        if is_wanted && is_visible(key) {
+        if is_wanted && is_visible(bare) {
             self.key_bytes += key.len() + FRAMING_BYTES;
             if self.key_bytes > REPLY_BYTES_MAX {
                 return Err(CommandError::REPLY_TOO_LARGE);

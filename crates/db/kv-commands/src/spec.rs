@@ -105,6 +105,10 @@ pub struct Spec {
     pub handler: Handler,
     /// The collection command that it is, if any.
     pub op: Option<&'static Op>,
+    /// It needs feature level 4 although it has no `op`.
+    is_level_4: bool,
+    /// The row to use instead until feature level 4 is enabled.
+    pub fallback: Option<&'static Self>,
     /// Returns true if the options of a write make it reveal the old value.
     reveals_value: fn(&Request<'_>) -> bool,
 }
@@ -122,6 +126,8 @@ impl Spec {
             summary: "",
             handler,
             op: None,
+            is_level_4: false,
+            fallback: None,
             reveals_value: |_| false,
         }
     }
@@ -189,6 +195,12 @@ impl Spec {
         self
     }
 
+    pub(crate) const fn since_level_4(mut self, fallback: Option<&'static Self>) -> Self {
+        self.is_level_4 = true;
+        self.fallback = fallback;
+        self
+    }
+
     pub(crate) const fn growth(mut self, growth: Growth) -> Self {
         self.growth = growth;
         self
@@ -223,12 +235,13 @@ impl Spec {
         }
     }
 
-    /// Returns true if the command must be refused until feature level 4 is enabled. Commands that
+    /// Returns true if the command cannot run until feature level 4 is enabled. Reads that
     /// older releases have are computed from the fetched record until then.
     #[inline]
     #[must_use]
     pub fn needs_collections(&self) -> bool {
-        (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+        self.is_level_4
+            || (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 use stdx::LogIndex;
 
+use crate::database::Counts;
 use crate::effects::{Effect, Effects};
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
@@ -377,6 +378,10 @@ impl<T: Table> Table for Recorded<'_, T> {
 
     fn count_slots(&mut self, slots: &SlotSet) -> Result<u64, Self::Error> {
         self.table.count_slots(slots)
+    }
+
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        self.table.count_databases(excluded)
     }
 
     fn answer_keys(&mut self) -> Result<Vec<Box<[u8]>>, Self::Error> {

@@ -17,6 +17,7 @@ use crate::shards::{Part, Shift};
 use crate::slot_set::SlotSet;
 use crate::system::SystemChange;
 use crate::transaction::Transaction;
+use crate::types::databases::DatabaseCommand;
 use crate::types::strings::StringCommand;
 
 /// One operation, applied at one position of the log.
@@ -36,7 +37,7 @@ pub enum Command<'a> {
     },
     /// Lists records by prefix. Reply: `Listing`.
     List(ListQuery<'a>),
-    /// Counts all keys. Reply: `Integer`.
+    /// Counts the keys of all databases. Reply: `Integer`.
     Count,
     /// One step of a scan in slot order; answered only from a view. Reply: `Transaction` of
     /// `Version`, the next cursor (0 at the end), and `Listing`, keys only.
@@ -178,6 +179,8 @@ pub enum Command<'a> {
     String(StringCommand<'a>),
     /// A collection command. Reply: see [`Call`].
     Call(Call<'a>),
+    /// A command on whole databases. Reply: see [`DatabaseCommand`].
+    Database(DatabaseCommand),
 }
 
 /// One group's share of a read that spans groups.

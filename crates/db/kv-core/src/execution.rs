@@ -40,7 +40,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(0);
         }
         if current.is_some_and(|meta| meta.kind.is_collection()) {
-            self.release(key)?;
+            self.free_pages(key)?;
         }
         let next = Meta {
             kind: Kind::String,
@@ -92,7 +92,7 @@ impl<T: Table> Execution<'_, T> {
 
     pub(crate) fn overwrite(&mut self, key: T::Key<'_>, value: &[u8]) -> Result<(), T::Error> {
         if self.table.has_pages() {
-            self.release(key)?;
+            self.free_pages(key)?;
         }
         overwrite(self.table, self.versions, key, value)
     }
@@ -100,7 +100,7 @@ impl<T: Table> Execution<'_, T> {
     /// Removes a key; whether it existed.
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
         if self.table.has_pages() {
-            self.release(key)?;
+            self.free_pages(key)?;
         }
         self.remove_record(key)
     }

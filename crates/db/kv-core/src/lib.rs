@@ -13,6 +13,7 @@
 //! | [`command`], [`reply`] | requests and results |
 //! | [`types`], [`opcode`] | the opcodes of each data type: codec, keys, permission, text, execution |
 //! | [`collections`] | hashes, lists, sets, sorted sets and streams |
+//! | [`database`] | numbered databases |
 //! | [`machine`] | applying log entries |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
@@ -43,6 +44,7 @@ mod changes;
 pub mod codec;
 pub mod collections;
 pub mod command;
+pub mod database;
 pub mod effects;
 mod execution;
 mod extended;
@@ -104,6 +106,7 @@ pub use table::{Record, Table};
 pub use time::{ClusterTime, Stamp};
 pub use timekeeper::{ClockReport, Timekeeper};
 pub use transaction::{Compare, Operand, Relation, Transaction};
+pub use types::databases::DatabaseCommand;
 pub use types::strings::StringCommand;
 pub use value::{Kind, Meta};
 pub use view::{ShardRead, View};

@@ -7,6 +7,7 @@ use crate::command::{Changes, Command};
 use crate::opcode::{Description, Effect, Keys};
 use crate::shards::{PartStep, ShiftStep};
 use crate::system::SHARDS;
+use crate::types::databases::DatabaseCommand;
 
 impl<'a> Command<'a> {
     /// The first key that the command names.
@@ -50,6 +51,15 @@ impl<'a> Command<'a> {
             Some(description) => matches!(description.effect, Effect::Reads),
             None => matches!(self, Self::Read(_)),
         }
+    }
+
+    /// Returns true if the command counts the keys of one database or of all.
+    #[must_use]
+    pub const fn is_count(&self) -> bool {
+        matches!(
+            self,
+            Self::Count | Self::Database(DatabaseCommand::Count(_))
+        )
     }
 
     /// Returns true if a view can answer the command: it is a read, or a transaction of reads.

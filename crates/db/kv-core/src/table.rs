@@ -5,6 +5,7 @@
 //! calls that first for every entry, so commands never see one.
 
 use crate::changes::Change;
+use crate::database::{self, Counts};
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
@@ -83,6 +84,22 @@ pub trait Table {
         Ok(items
             .filter(|it| slots.contains(hash_slot(&it.key)))
             .count() as u64)
+    }
+
+    /// The number of keys in each database, outside some slots.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let page = self.list(&ListQuery {
+            keys_only: true,
+            ..ListQuery::new(b"", None, usize::MAX)
+        })?;
+        let keys = page.items.iter().map(|item| &item.key[..]);
+        Ok(database::count(
+            keys.filter(|key| !excluded.contains(hash_slot(key))),
+        ))
     }
 
     /// The keys of all answers, and perhaps other keys. A table that returns none loses the

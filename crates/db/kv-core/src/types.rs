@@ -2,6 +2,7 @@
 //!
 //! This file dispatches to those tables; a new data type is added to each function here.
 
+pub mod databases;
 pub(crate) mod keys;
 pub mod locks;
 pub(crate) mod strings;
@@ -32,6 +33,9 @@ impl<'a> Command<'a> {
         if let Some(description) = keys::describe(self) {
             return Some(description);
         }
+        if let Some(description) = databases::describe(self) {
+            return Some(description);
+        }
         locks::describe(self)
     }
 
@@ -50,6 +54,7 @@ pub(crate) fn encode(command: &Command<'_>, buf: &mut BytesMut) {
     }
     strings::encode(command, buf)
         .or_else(|| keys::encode(command, buf))
+        .or_else(|| databases::encode(command, buf))
         .or_else(|| locks::encode(command, buf))
         .expect(HAS_A_ROW);
 }
@@ -68,6 +73,9 @@ pub(crate) fn decode<'a>(
     if let Some(command) = keys::decode(opcode, input)? {
         return Ok(Some(command));
     }
+    if let Some(command) = databases::decode(opcode, input)? {
+        return Ok(Some(command));
+    }
     locks::decode(opcode, input)
 }
 
@@ -80,6 +88,7 @@ pub(crate) fn execute<T: Table>(
     }
     strings::execute(command, execution)
         .or_else(|| keys::execute(command, execution))
+        .or_else(|| databases::execute(command, execution))
         .or_else(|| locks::execute(command, execution))
         .or_else(|| command.read(execution))
         .expect(HAS_A_ROW)
@@ -107,6 +116,7 @@ mod tests {
             let decoded = [
                 strings::decode(opcode, &mut &[][..]),
                 keys::decode(opcode, &mut &[][..]),
+                databases::decode(opcode, &mut &[][..]),
                 locks::decode(opcode, &mut &[][..]),
             ];
             let rows = decoded.iter().filter(|it| **it != Ok(None)).count();

@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::Command;
 pub use crate::command::ShardRead;
+use crate::database::{self, Counts};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::listing::{KeyPattern, ListItem, ListPage, ListQuery};
 use crate::machine::StateMachine;
@@ -31,6 +32,7 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::transaction::{Operand, Transaction};
+use crate::types::databases::{DatabaseCommand, count_reply};
 use crate::value::{Kind, Meta};
 
 /// A replica's applied state, which does not change while the view is borrowed.
@@ -67,6 +69,12 @@ pub trait View {
 
     /// The number of keys outside the slots `excluded`.
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Self::Error>;
+
+    /// The same for each database.
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let keys = self.matching(&|key| !excluded.contains(hash_slot(key)))?;
+        Ok(database::count(keys.iter().map(|key| &key[..])))
+    }
 
     /// The keys that pass a filter, in any order.
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Self::Error>;
@@ -135,7 +143,8 @@ fn read_all<V: View>(
     for command in reads {
         let reply = match command {
             // The frontend bounds the size of this reply itself.
-            Command::Keys { .. } | Command::Count => read(view, command, foreign)?,
+            _ if command.is_count() => read(view, command, foreign)?,
+            Command::Keys { .. } => read(view, command, foreign)?,
             _ if bytes > ANSWER_BYTES_MAX => too_large.clone(),
             _ => {
                 let reply = read(view, command, foreign)?;
@@ -169,6 +178,10 @@ fn read<V: View>(
         Command::Count => {
             let count = view.count_outside(&foreign.cloned().unwrap_or_else(none))?;
             Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+        }
+        Command::Database(DatabaseCommand::Count(database)) => {
+            let counts = view.count_databases(&foreign.cloned().unwrap_or_else(none))?;
+            count_reply(&counts, *database)
         }
         Command::Keys { pattern } => {
             let keys = view.matching_pattern(KeyPattern::new(pattern, foreign))?;

@@ -1,6 +1,6 @@
 //! The connected clients: for `CLIENT LIST`, `CLIENT KILL`, the limit and the shutdown.
 
-use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use core::task::{Poll, Waker};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -40,6 +40,7 @@ pub(super) struct Client {
     pub(super) no_touch: AtomicBool,
     /// Reads may be as stale as the frontend's options allow.
     pub(super) read_only: AtomicBool,
+    database: AtomicU8,
     /// The last command, by its index in the table.
     pub(super) last_command: AtomicU16,
     /// Milliseconds after `since` when it was last heard.
@@ -49,6 +50,16 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// The selected database.
+    #[inline]
+    pub(crate) fn database(&self) -> u8 {
+        self.database.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn select(&self, database: u8) {
+        self.database.store(database, Ordering::Relaxed);
+    }
+
     /// Whether the connection was told to end; if not, `waker` is called when it is.
     #[inline]
     pub(super) fn poll_stopped(&self, waker: &Waker) -> Poll<()> {
@@ -144,6 +155,7 @@ impl Clients {
             resp3: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
+            database: AtomicU8::new(0),
             read_only: AtomicBool::new(read_only),
             last_command: AtomicU16::new(u16::MAX),
             heard_ms: AtomicU64::new(0),

@@ -10,6 +10,7 @@
 
 mod auth;
 mod batch;
+mod database;
 mod exec;
 mod listing;
 mod lock;
@@ -31,6 +32,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
 use kv_core::Batch;
+use kv_node::node::Feature;
 use listen::{Held, Stream};
 use resp::{Decoder, Encoder, Protocol, Request};
 
@@ -101,6 +103,8 @@ pub(super) struct Connection {
     input: BytesMut,
     /// How much of the input is answered.
     done: usize,
+    /// How much of the input has qualified keys, if a database other than 0 is selected.
+    qualified: usize,
     /// How much the next read asks for.
     read_bytes: usize,
     /// When the last input arrived. One clock reading serves several purposes: at this speed
@@ -141,6 +145,7 @@ impl Connection {
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),
             done: 0,
+            qualified: 0,
             read_bytes: limits::READ_BYTES,
             arrived: Instant::now(),
             output: BytesMut::new(),
@@ -235,6 +240,9 @@ impl Connection {
             }
             return None;
         }
+        if self.client.database() != 0 && self.done >= self.qualified {
+            return self.qualify_input();
+        }
         let command = match redirect::admit_here(&self.frontend, &self.client, &self.auth, &request)
         {
             Ok(command) => command,
@@ -277,6 +285,14 @@ impl Connection {
                 }
                 None
             }
+            _ => self.dispatch(command),
+        }
+    }
+
+    /// Runs the command that the input begins with, unless it is a plain write.
+    fn dispatch(&mut self, command: Command) -> Option<Next> {
+        let waiting = !self.pending.is_empty();
+        match command.spec.handler {
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
             Handler::Read(read) if waiting || self.reads_remotely() => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
@@ -285,7 +301,7 @@ impl Connection {
             Handler::Local => self.run_local(command),
             Handler::Control(control) => self.control(command, control),
             // Answered by `check`: a container without subcommand has the wrong arity.
-            Handler::Container(_) => None,
+            Handler::Container(_) | Handler::Write(_) => None,
         }
     }
 
@@ -316,6 +332,7 @@ impl Connection {
             Ok(Flow::Reset) => {
                 self.transaction = None;
                 self.watched = watched::Watched::default();
+                self.client.select(0);
                 self.forget_caller();
                 None
             }
@@ -369,7 +386,12 @@ enum Rejected {
 #[inline]
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {
-        Lookup::Known(command) if command.spec.accepts(request.len()) => Ok(command),
+        Lookup::Known(command) if command.spec.accepts(request.len()) => {
+            if command.spec.needs_collections() {
+                return check_level(frontend, command);
+            }
+            Ok(command)
+        }
         Lookup::Known(command) => Err(Rejected::Error(CommandError::wrong_arity(
             command.spec.name,
         ))),
@@ -380,6 +402,25 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
             request,
         ))),
     }
+}
+
+/// Refuses or replaces a command that some node of the cluster could not decode.
+fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejected> {
+    if frontend.handle.database().supports(Feature::Collections) {
+        return Ok(command);
+    }
+    let fallback = command
+        .spec
+        .fallback
+        .map(|spec| Command { spec, ..command });
+    fallback.ok_or_else(|| Rejected::Error(not_upgraded(command.spec.name)))
+}
+
+/// The error of a command that needs a newer feature level.
+pub(crate) fn not_upgraded(name: &str) -> CommandError {
+    CommandError::new(format!(
+        "ERR '{name}' is not available until every node of the cluster is upgraded"
+    ))
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.

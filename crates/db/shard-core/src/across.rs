@@ -174,8 +174,8 @@ pub async fn run_across<C: Coordinator>(
             }
             (rewrite.transaction(), Shape::Rewritten(rewrite))
         }
-        Command::Clear => (
-            only_if(Vec::new(), vec![Command::Clear]),
+        Command::Clear | Command::Database(_) if !command.is_read() => (
+            only_if(Vec::new(), vec![command.clone()]),
             Shape::Foreseen(Reply::Ok),
         ),
         Command::Read(_) | Command::Keys { .. } => return Ok(UNSUPPORTED),
@@ -183,13 +183,7 @@ pub async fn run_across<C: Coordinator>(
         Command::MultiPut {
             pairs,
             only_if_none_exists: true,
-        } => {
-            let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
-            let puts = pairs
-                .iter()
-                .map(|(key, value)| Command::Put(Put::new(key, value)));
-            (only_if(absent.collect(), puts.collect()), Shape::Succeeded)
-        }
+        } => (put_if_none_exists(pairs), Shape::Succeeded),
         Command::Rename {
             source,
             target,
@@ -347,6 +341,12 @@ async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> 
     let mut batch = Batch::new();
     batch.push(&Command::Look { key, with_value });
     ask_slot(coordinator, hash_slot(key), &batch).await
+}
+
+fn put_if_none_exists<'a>(pairs: &[(&'a [u8], &'a [u8])]) -> Transaction<'a> {
+    let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
+    let puts = pairs.iter().map(|(key, value)| Put::new(key, value));
+    only_if(absent.collect(), puts.map(Command::Put).collect())
 }
 
 /// A rename as a transaction that commits only if the source is unchanged.

@@ -4,7 +4,6 @@ use kv_core::{Batch, Command, Kind, SLOT_COUNT};
 use resp::{Encoder, Request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
-use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
@@ -104,18 +103,6 @@ fn renamenx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandEr
     Ok(Shape::Plain)
 }
 
-fn flush(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    match request.get(1) {
-        Some(word) if request.len() > 2 || !(is(word, "ASYNC") || is(word, "SYNC")) => {
-            Err(CommandError::SYNTAX)
-        }
-        _ => {
-            batch.push(&Command::Clear);
-            Ok(Shape::Plain)
-        }
-    }
-}
-
 fn cluster_slot(text: &[u8]) -> Result<u16, CommandError> {
     parse_i64(text)
         .and_then(|slot| u16::try_from(slot).ok())
@@ -194,7 +181,4 @@ pub(crate) const SPECS: &[Spec] = &[
             "1.0.0",
             "Gives a key another name if nothing has it.",
         ),
-    call!("copy").docs("generic", "6.2.0", "Copies a value to another key."),
-    Spec::write("flushdb", -1, flush).docs("server", "1.0.0", "Deletes every key."),
-    Spec::write("flushall", -1, flush).docs("server", "1.0.0", "Deletes every key."),
 ];

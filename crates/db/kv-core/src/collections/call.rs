@@ -6,6 +6,7 @@ use super::failure::Failure;
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, Op};
 use super::output::Output;
+use crate::database::split;
 use crate::execution::Execution;
 use crate::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
 use crate::opcode::{CALL, Description, Effect, Found, KeyAccess, Keys, Records};
@@ -124,6 +125,18 @@ impl<'a> Call<'a> {
         Ok(reply)
     }
 
+    /// The arguments as the client sent them, since replies and errors may quote keys.
+    fn bare_args(&self, database: u8) -> Vec<&'a [u8]> {
+        let mut args = self.args.clone();
+        self.op.key_positions(&self.args, |at| {
+            let (found, bare) = split(args[at]);
+            if found == database {
+                args[at] = bare;
+            }
+        });
+        args
+    }
+
     fn evaluate<R: Records + ?Sized>(
         &self,
         records: &mut R,
@@ -134,7 +147,14 @@ impl<'a> Call<'a> {
             if !self.op.accepts(self.args.len()) {
                 return Err(Failure::wrong_arity(self.op.name));
             }
-            (self.op.run)(keyspace, &self.args, &mut out)?;
+            let first = self.keys.first().filter(|_| !self.op.spans_databases);
+            keyspace.database = first.map_or(0, |key| split(key).0);
+            if keyspace.database == 0 {
+                (self.op.run)(keyspace, &self.args, &mut out)?;
+            } else {
+                let args = self.bare_args(keyspace.database);
+                (self.op.run)(keyspace, &args, &mut out)?;
+            }
             out.check()
         })?;
         Ok(match outcome {

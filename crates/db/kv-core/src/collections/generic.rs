@@ -8,9 +8,14 @@ use crate::types::strings;
 use crate::value::Kind;
 
 pub(super) const OPS: &[Op] = &[
-    Op::write(0, "copy", -3, copy).keys(KeySpec::Range(1, 2)),
+    Op::write(0, "copy", -3, copy)
+        .keys(KeySpec::Range(1, 2))
+        .across_databases(),
     Op::read(1, "object|encoding", 3, object_encoding).keys(KeySpec::Range(2, 2)),
     Op::read(2, "memory|usage", -3, memory_usage).keys(KeySpec::Range(2, 2)),
+    Op::write(3, "move", 3, move_key)
+        .keys(KeySpec::Range(1, 2))
+        .across_databases(),
 ];
 
 /// An estimate of the bytes that a key takes besides its own and its value's, and an element.
@@ -20,24 +25,32 @@ const ELEMENT_BYTES: u64 = 4;
 /// The elements of each map from which its size is estimated.
 const SAMPLES: u64 = 64;
 
+const SAME: Failure = Failure::fixed("ERR source and destination objects are the same");
+
+/// The frontend has replaced the number of the database by the target key.
+fn move_key(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let (source, target) = (args[1], args[2]);
+    if source == target {
+        return Err(SAME);
+    }
+    let moves = keyspace.kind(source)?.is_some() && keyspace.kind(target)?.is_none();
+    if moves {
+        keyspace.rename(source, target)?;
+        keyspace.notify(b'g', "move_from", source);
+        keyspace.notify(b'g', "move_to", target);
+    }
+    out.integer(moves.into());
+    Ok(())
+}
+
+/// The frontend has applied the option `DB` to the target key.
 fn copy(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let (source, target, mut replaces) = (args[1], args[2], false);
-    let mut options = args[3..].iter();
-    while let Some(option) = options.next() {
-        if is(option, "REPLACE") {
-            replaces = true;
-        } else if let Some(database) = options.next().filter(|_| is(option, "DB")) {
-            if integer(database)? != 0 {
-                return Err(Failure::fixed("ERR DB index is out of range"));
-            }
-        } else {
-            return Err(Failure::SYNTAX);
-        }
+    let (source, target, replaces) = (args[1], args[2], args.len() > 3);
+    if !args[3..].iter().all(|option| is(option, "REPLACE")) {
+        return Err(Failure::SYNTAX);
     }
     if source == target {
-        return Err(Failure::fixed(
-            "ERR source and destination objects are the same",
-        ));
+        return Err(SAME);
     }
     let copies = keyspace.kind(source)?.is_some() && (replaces || keyspace.kind(target)?.is_none());
     if copies {
@@ -68,7 +81,11 @@ fn object_encoding(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
 }
 
 /// The name of the encoding that Redis would choose.
-#[expect(clippy::unnecessary_wraps, reason = "some types have to read elements")]
+#[expect(
+    clippy::unnecessary_wraps,
+    clippy::needless_pass_by_ref_mut,
+    reason = "some types have to read elements"
+)]
 fn encoding(
     keyspace: &mut Keyspace<'_>,
     kind: Kind,

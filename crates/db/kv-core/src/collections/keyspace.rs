@@ -14,6 +14,7 @@ use super::failure::{Done, Failure};
 use super::head::Head;
 use super::pages::{Pages, is_reserved};
 use super::tree::Tree;
+use crate::database::qualify;
 use crate::limits::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::opcode::Records;
 use crate::reply::ReplyError;
@@ -65,6 +66,8 @@ pub struct Keyspace<'k> {
     /// Their positions by key, once there are too many for a linear search.
     index: std::collections::BTreeMap<Vec<u8>, usize>,
     events: SmallVec<[Event; 1]>,
+    /// The database of the keys that the command names, unless they are qualified.
+    pub(super) database: u8,
     seed: u64,
     prng: Option<Prng>,
 }
@@ -108,6 +111,7 @@ impl<'k> Keyspace<'k> {
             entries: SmallVec::new(),
             index: std::collections::BTreeMap::new(),
             events: SmallVec::new(),
+            database: 0,
             seed,
             prng: None,
         }
@@ -129,7 +133,7 @@ impl<'k> Keyspace<'k> {
     /// Emits a keyspace event if the command succeeds. `class` is its letter in Redis's
     /// `notify-keyspace-events`, such as `b'h'`.
     pub fn notify(&mut self, class: u8, name: &'static str, key: &[u8]) {
-        self.events.push((class, name, Key::from_slice(key)));
+        self.events.push((class, name, qualify(self.database, key)));
     }
 
     /// The type of a key's value, if it exists.
@@ -181,7 +185,8 @@ impl<'k> Keyspace<'k> {
         let Entry { expires_ms, .. } = self.entries[from];
         let mut value = self.entries[from].value.clone();
         if let Value::Collection(head) = &mut value {
-            self.pages.duplicate(head, target)?;
+            self.pages
+                .duplicate(head, &qualify(self.database, target))?;
         }
         let at = self.replace(target, value)?;
         self.entries[at].expires_ms = expires_ms;
@@ -201,6 +206,17 @@ impl<'k> Keyspace<'k> {
         let expires_ms = core::mem::take(&mut entry.expires_ms);
         let at = self.replace(target, value)?;
         self.entries[at].expires_ms = expires_ms;
+        Ok(())
+    }
+
+    /// Exchanges the values and deadlines of two different keys of one hash slot.
+    pub(crate) fn swap(&mut self, first: &[u8], second: &[u8]) -> Done {
+        let positions = [self.load(first)?, self.load(second)?];
+        if let Ok([a, b]) = self.entries.get_disjoint_mut(positions) {
+            core::mem::swap(&mut a.value, &mut b.value);
+            core::mem::swap(&mut a.expires_ms, &mut b.expires_ms);
+            (a.is_dirty, b.is_dirty) = (true, true);
+        }
         Ok(())
     }
 
@@ -228,6 +244,7 @@ impl<'k> Keyspace<'k> {
         key: &[u8],
         read: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Result<T, Failure> {
+        let key = &qualify(self.database, key)[..];
         if let Some(at) = self.position(key) {
             return match &self.entries[at].value {
                 Value::Absent => Ok(read(None)),
@@ -400,6 +417,7 @@ impl<'k> Keyspace<'k> {
 
     /// Replaces a key's value and clears its deadline.
     fn replace(&mut self, key: &[u8], value: Value) -> Result<usize, Failure> {
+        let key = &qualify(self.database, key)[..];
         if key.len() > KEY_BYTES_MAX {
             return Err(Failure::fixed("ERR key is longer than 65472 bytes"));
         }
@@ -422,6 +440,8 @@ impl<'k> Keyspace<'k> {
     }
 
     fn load(&mut self, key: &[u8]) -> Result<usize, Failure> {
+        let qualified = qualify(self.database, key);
+        let key = &qualified[..];
         if let Some(at) = self.position(key) {
             return Ok(at);
         }
@@ -440,7 +460,7 @@ impl<'k> Keyspace<'k> {
             self.index.insert(key.to_vec(), at);
         }
         self.entries.push(Entry {
-            key: Key::from_slice(key),
+            key: qualified,
             stored,
             stored_alarm_ms: match &value {
                 Value::Collection(head) => head.alarm_ms,

@@ -45,6 +45,8 @@ pub struct Op {
     pub is_random: bool,
     /// Returns true if these arguments make it read keys that it does not name.
     pub reads_unnamed_keys: fn(&Args<'_>) -> bool,
+    /// Its keys may be in different databases, so it gets them qualified.
+    pub(super) spans_databases: bool,
     pub(super) run: Run,
 }
 
@@ -59,6 +61,7 @@ impl Op {
             keys: KeySpec::Range(1, 1),
             is_random: false,
             reads_unnamed_keys: |_| false,
+            spans_databases: false,
             run,
         }
     }
@@ -97,6 +100,13 @@ impl Op {
     pub const fn unnamed_keys(self, reads_unnamed_keys: fn(&Args<'_>) -> bool) -> Self {
         Self {
             reads_unnamed_keys,
+            ..self
+        }
+    }
+
+    pub(super) const fn across_databases(self) -> Self {
+        Self {
+            spans_databases: true,
             ..self
         }
     }

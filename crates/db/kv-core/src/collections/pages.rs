@@ -1,8 +1,8 @@
 //! The hidden records of collections: their keys, and one command's buffered writes to them.
 //!
 //! ```text
-//! page    RESERVED | {tag} | 16 bytes of the collection's id | page number
-//! alarm   RESERVED | {tag} | 16 bytes of the hash of the collection's key
+//! page    MAGIC | 0 | {tag} | 16 bytes of the collection's id | page number
+//! alarm   MAGIC | 0 | {tag} | 16 bytes of the hash of the collection's key
 //! ```
 //!
 //! The tag puts them in the collection's hash slot, so they migrate with it.
@@ -16,15 +16,12 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::failure::{Done, Failure};
 use super::head::Head;
 use super::node::{Child, Node, NodeRef};
+use crate::database::MAGIC;
 use crate::layout::put_varint;
 use crate::limits::COPY_BYTES_MAX;
 use crate::opcode::{Found, Records};
 use crate::slot::{hash_slot, tag_of};
 use crate::value::Kind;
-
-/// The prefix of these keys. Commands that name such a key are refused. It is random so that no key
-/// of an older release has it. Its last byte selects the key space; only 0 is in use.
-const RESERVED: &[u8; 10] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4\0";
 
 /// The rate at which the pages of discarded subtrees are freed, in elements per millisecond.
 const FREED_ELEMENTS_PER_MS: u64 = 2_048;
@@ -37,11 +34,12 @@ pub(super) type PageKey = SmallVec<[u8; 40]>;
 /// A page to write, with its deadline, or `None` to remove it.
 pub(super) type Written = BTreeMap<(Id, u64), Option<(Node, u64)>>;
 
-/// Returns true for a key that only the hidden records of collections may have.
+/// Returns true for a key that only the hidden records of collections may have. Commands
+/// that name one are refused.
 #[inline]
 #[must_use]
 pub fn is_reserved(key: &[u8]) -> bool {
-    key.first() == Some(&0) && key.starts_with(&RESERVED[..RESERVED.len() - 1])
+    key.first() == Some(&0) && matches!(key.strip_prefix(MAGIC), Some([0, ..]))
 }
 
 fn id_of(key: &[u8], hash: u128) -> Id {
@@ -52,8 +50,8 @@ fn id_of(key: &[u8], hash: u128) -> Id {
 }
 
 fn prefix_of(id: &Id) -> PageKey {
-    let mut key = PageKey::from_slice(RESERVED);
-    key.extend_from_slice(&[b'{', id[0], id[1], b'}']);
+    let mut key = PageKey::from_slice(MAGIC);
+    key.extend_from_slice(&[0, b'{', id[0], id[1], b'}']);
     key.extend_from_slice(&id[2..]);
     key
 }
@@ -74,7 +72,7 @@ pub(super) fn alarm_key(key: &[u8]) -> PageKey {
 
 /// The id in the key of a page; `None` for the key of an alarm.
 pub(super) fn id_in(key: &[u8]) -> Option<Id> {
-    let [b'{', high, low, b'}', rest @ ..] = key.strip_prefix(RESERVED)? else {
+    let [0, b'{', high, low, b'}', rest @ ..] = key.strip_prefix(MAGIC)? else {
         return None;
     };
     let (hash, [_, ..]) = rest.split_first_chunk::<16>()? else {
@@ -129,12 +127,11 @@ impl<'k> Pages<'k> {
 
     /// A page that must exist and have this level. Levels descend, so no cycle is followed.
     pub(super) fn read(&mut self, id: &Id, page: u64, level: u8) -> Result<Cow<'_, [u8]>, Failure> {
-        let found = match self.written.get(&(*id, page)) {
-            Some(written) => written.as_ref().map(|it| Cow::Borrowed(it.0.view().0)),
-            None => {
-                let found = self.records.page(&page_key(id, page))?;
-                found.and_then(|(meta, value)| (meta.kind == Kind::Page).then_some(value))
-            }
+        let found = if let Some(written) = self.written.get(&(*id, page)) {
+            written.as_ref().map(|it| Cow::Borrowed(it.0.view().0))
+        } else {
+            let found = self.records.page(&page_key(id, page))?;
+            found.and_then(|(meta, value)| (meta.kind == Kind::Page).then_some(value))
         };
         let found = found.filter(|bytes| NodeRef(bytes).level() == level);
         found.ok_or(Failure::CORRUPT)

@@ -18,7 +18,7 @@ const POSTPONED_MS: u64 = 50;
 impl<T: Table> Execution<'_, T> {
     /// Frees the pages of the collection under a key, if any, before the caller replaces it.
     #[cold]
-    pub(crate) fn release(&mut self, key: T::Key<'_>) -> Result<(), T::Error> {
+    pub(crate) fn free_pages(&mut self, key: T::Key<'_>) -> Result<(), T::Error> {
         let record = self.table.get(key)?;
         let record = record.filter(|it| it.meta.kind.is_collection());
         let record = record.filter(|it| Head::may_have_pages(it.value));
@@ -56,7 +56,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(true);
         }
         if meta.kind != Kind::Page {
-            self.release(located)?;
+            self.free_pages(located)?;
             return Ok(false);
         }
         self.table.remove(located)?;

@@ -117,7 +117,10 @@ impl Shards {
         if self.has_slot_locks() && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
         }
-        if matches!(command, Command::List(_) | Command::Count) {
+        if matches!(
+            command,
+            Command::List(_) | Command::Count | Command::Database(_)
+        ) {
             // They would see what comes and goes.
             return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
         }

@@ -178,7 +178,7 @@ impl<T: Table> Execution<'_, T> {
         Reply::Integer(count.expect("the number of keys fits 63 bits"))
     }
 
-    fn clear(&mut self) -> Result<Reply, T::Error> {
+    pub(super) fn clear(&mut self) -> Result<Reply, T::Error> {
         self.table.clear()?;
         if let Some(versions) = self.versions {
             versions.cleared();

@@ -100,10 +100,10 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     if flags.is_empty() {
         flags.push('N');
     }
-    let mut line = String::new();
+    let (mut line, database) = (String::new(), client.database());
     let written = write!(
         line,
-        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db=0 sub=0 psub=0 ssub=0 \
+        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} sub=0 psub=0 ssub=0 \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
          tot-mem=0 events=r cmd={command} user={user} redir=-1 resp={} lib-name={} lib-ver={}",
         client.id,

@@ -26,7 +26,7 @@ const FIXED: &[(&str, &str)] = &[
     ),
     ("cluster-enabled", "no"),
     ("cluster-require-full-coverage", "yes"),
-    ("databases", "1"),
+    ("databases", "16"),
     ("enable-debug-command", "no"),
     ("latency-monitor-threshold", "0"),
     ("maxmemory", "0"),

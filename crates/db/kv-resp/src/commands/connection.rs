@@ -2,7 +2,8 @@
 
 use core::sync::atomic::Ordering;
 
-use kv_commands::arguments::{integer, is, text};
+use kv_commands::arguments::{is, text};
+use kv_node::node::Feature;
 use resp::{Encoder, Protocol, Request, parse_i64};
 
 use super::info::version;
@@ -48,11 +49,19 @@ fn reset(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
     Ok(Flow::Reset)
 }
 
-fn select(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    match integer(&request[1])? {
-        0 => out.ok(),
-        _ => return Err(CommandError::fixed("ERR DB index is out of range")),
+fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let database = kv_commands::databases::number(&request[1])?;
+    if database != 0
+        && !session
+            .frontend
+            .handle
+            .database()
+            .supports(Feature::Collections)
+    {
+        return Err(crate::connection::not_upgraded("select"));
     }
+    session.client.select(database);
+    out.ok();
     Ok(Flow::Continue)
 }
 

@@ -7,8 +7,8 @@ use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
 use kv_commands::{Command, Control, Flags, Handler, Spec};
+use kv_core::database::split;
 use kv_node::accounts::{Caller, Known, Scope, UserError, users};
-use kv_node::node::Feature;
 use resp::{Encoder, Request};
 
 use super::transaction::NOT_IN_TRANSACTION;
@@ -135,7 +135,7 @@ pub(crate) fn allows(
     let keys: Vec<_> = positions
         .filter_map(|(nth, at)| {
             let access = by_options.unwrap_or_else(|| catalogue.access(index, nth));
-            Some((at, request.get(at)?, access))
+            Some((at, split(request.get(at)?).1, access))
         })
         .collect();
     // Behind the subcommand, if it is one.
@@ -167,7 +167,7 @@ pub(crate) fn explain(
         Denied::Key(at) => (
             "No permissions to access a key".to_owned(),
             Reason::Key,
-            request.get(at).unwrap_or_default().to_vec(),
+            split(request.get(at).unwrap_or_default()).1.to_vec(),
         ),
     }
 }
@@ -180,14 +180,6 @@ pub(super) fn admit(
     request: &Request<'_>,
 ) -> Result<Command, Rejected> {
     let command = check(frontend, request)?;
-    if command.spec.needs_collections()
-        && !frontend.handle.database().supports(Feature::Collections)
-    {
-        return Err(Rejected::Error(CommandError::new(format!(
-            "ERR '{}' is not available until every node of the cluster is upgraded",
-            command.spec.name
-        ))));
-    }
     if !auth.is_unrestricted {
         let allowed = auth.allows(frontend, command, request);
         allowed.map_err(|denial| Rejected::Denied(Box::new(denial)))?;

@@ -36,6 +36,7 @@ struct Plan {
     listing: Option<&'static str>,
     /// It contains `KEYS`, which must not run under a view: that would block writes.
     has_keys: bool,
+    database: u8,
 }
 
 enum Part {
@@ -60,8 +61,11 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(frontend: &Frontend, queue: &Queue) -> Self {
-        let mut plan = Self::default();
+    fn of(frontend: &Frontend, database: u8, queue: &Queue) -> Self {
+        let mut plan = Self {
+            database,
+            ..Self::default()
+        };
         queue.for_each(|request| {
             let part = plan.add(frontend, request);
             plan.parts.push(part.unwrap_or_else(Part::Refused));
@@ -84,11 +88,11 @@ impl Plan {
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
-                let listing = parse(request)?;
+                let listing = super::database::scoped(frontend, self.database, parse(request)?);
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
-                if read != kv_core::Command::Count {
+                if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
                 self.has_keys |= listing.is_keys();
@@ -113,7 +117,7 @@ impl Connection {
     ) -> Result<(), CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let plan = Plan::of(&frontend, queue);
+        let plan = Plan::of(&frontend, self.client.database(), queue);
         let writes = plan.writes || terms.has_fence();
         let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {

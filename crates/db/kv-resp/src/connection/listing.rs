@@ -37,7 +37,7 @@ impl Connection {
         self.done += request.consumed();
         self.count(command);
         let job = listing.map(|listing| Job {
-            listing,
+            listing: super::database::scoped(&self.frontend, self.client.database(), listing),
             name: command.spec.name,
             protocol: self.protocol,
             tolerance: self.tolerance(),

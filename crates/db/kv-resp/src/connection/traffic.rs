@@ -86,6 +86,7 @@ impl Connection {
     /// Waits for input; 0 at its end.
     pub(super) async fn fill(&mut self) -> io::Result<usize> {
         self.input.advance(self.done);
+        self.qualified = self.qualified.saturating_sub(self.done);
         self.done = 0;
         // What was answered is gone.
         let _less = self.hold(self.input.len());

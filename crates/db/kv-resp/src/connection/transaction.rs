@@ -5,6 +5,7 @@ use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
+use super::database::check_queued;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::error::CommandError;
@@ -44,6 +45,9 @@ impl Connection {
             return;
         };
         self.done += request.consumed();
+        if let Err(error) = check_queued(&request, self.client.database()) {
+            return self.refuse(error);
+        }
         let Some(queue) = &mut self.transaction else {
             return;
         };

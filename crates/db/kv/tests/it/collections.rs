@@ -133,7 +133,11 @@ async fn a_collection_larger_than_memory_survives_a_snapshot_and_a_restart_and_i
     batch.put(KEY, b"string");
     execute(&handle, &batch).await;
     // The leader's own ticks free the pages.
-    let is_freed = |_: &[_]| handle.monitor().engine_stats().data_bytes < 100;
+    let is_freed = |_: &[_]| {
+        let view = handle.database().view();
+        let exported = view.export(&SlotSet::all(), &engine::Bookmark::default(), 1 << 20);
+        exported.unwrap().data_bytes < 100
+    };
     cluster.until("the removal of the pages", is_freed).await;
 }
 
@@ -185,6 +189,10 @@ async fn collection_commands_are_refused_until_every_node_supports_them() {
     for (request, expected) in [
         ("HSET h f v", refusal("hset")),
         ("HGET h f", refusal("hget")),
+        ("SELECT 1", refusal("select")),
+        ("SWAPDB 0 1", refusal("swapdb")),
+        ("FLUSHDB", "+OK".to_owned()),
+        ("DBSIZE", ":0".to_owned()),
         ("KONTIKI.ONCE token HSET h f v", refusal("hset")),
         ("SET s abc\r\nMEMORY USAGE s", "+OK".to_owned()),
         ("", ":60".to_owned()),

@@ -217,7 +217,7 @@ async fn connections_and_operators() {
         PING a b => -ERR wrong number of arguments for 'ping' command
         ECHO "a b" => $3 a b
         SELECT 0 => +OK
-        SELECT 1 => -ERR DB index is out of range
+        SELECT 16 => -ERR DB index is out of range
         SELECT x => -ERR value is not an integer or out of range
         AUTH x => -ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?
         AUTH somebody x => -WRONGPASS invalid username-password pair or user is disabled.

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::{
-    Command, Compare, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen, StateMachine,
-    Transaction, TransactionReply,
+    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen,
+    StateMachine, Transaction, TransactionReply,
 };
 
 use super::{Coordinator, look, only_if};
@@ -93,7 +93,8 @@ impl<'a> Rewrite<'a> {
         let involves_collections = seen.values().any(holds_collection)
             || transaction.commands().any(|command| {
                 let is_seen = |key: &&[u8]| seen.contains_key(key);
-                matches!(command, Command::Call(call) if call.keys().iter().any(is_seen))
+                matches!(command, Command::Database(DatabaseCommand::Swap(..)))
+                    || matches!(command, Command::Call(call) if call.keys().iter().any(is_seen))
             });
         let mut model = Model::of(&seen)?;
         let commands = transaction.branch(succeeded).iter();
@@ -178,7 +179,7 @@ impl Model {
     }
 
     fn step<'a>(&mut self, command: &Command<'a>, seen: &BTreeMap<&[u8], Seen>) -> Step<'a> {
-        let mut matters = matches!(command, Command::Clear);
+        let mut matters = matches!(command, Command::Clear | Command::Database(_));
         command.for_each_key(&mut |key| matters |= seen.contains_key(key));
         if !matters {
             return Step::Same(command.clone());

@@ -223,7 +223,7 @@ pub(super) fn merge_replies(
 pub(super) fn limit_replies(commands: &[Command<'_>], replies: &mut [Reply]) {
     let mut bytes_left = ANSWER_BYTES_MAX;
     for (command, reply) in commands.iter().zip(replies) {
-        if matches!(command, Command::Keys { .. } | Command::Count) {
+        if command.is_count() || matches!(command, Command::Keys { .. }) {
             continue;
         }
         let bytes = reply.payload_bytes();
@@ -241,7 +241,7 @@ pub fn merge(command: &Command<'_>, mut pieces: Vec<Reply>) -> Reply {
         return pieces.swap_remove(at);
     }
     match command {
-        Command::Count | Command::Delete { .. } => {
+        _ if command.is_count() || matches!(command, Command::Delete { .. }) => {
             let counts = pieces.iter().map(|piece| match piece {
                 Reply::Integer(count) => *count,
                 _ => 0,

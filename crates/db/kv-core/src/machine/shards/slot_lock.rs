@@ -9,6 +9,7 @@ use bytes::BytesMut;
 
 use super::{CLEAR_CHUNK, Shards};
 use crate::command::{Command, ShardRead};
+use crate::database::Counts;
 use crate::effects::Effect;
 use crate::limits::{PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::listing::{ListPage, ListQuery};
@@ -154,6 +155,12 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn count(&self) -> u64 {
         self.table.count().saturating_sub(self.foreign_keys)
+    }
+
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let mut excluded = excluded.clone();
+        excluded.add(&self.foreign);
+        self.table.count_databases(&excluded)
     }
 
     /// Keeps the records of two-phase commit: without its decision, a participant that has not

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::deployment::{Connection, Deployment, Shape, Transport};
-use super::expect::{brief, is_error};
+use super::expect::{Expect, brief, is_error};
 use super::table::{CommandTable, Request, words};
 use super::{SHARDED, contend, long_run, migrate};
 use crate::cluster::n;
@@ -202,6 +202,14 @@ async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::
             true => left.split_off(left.len().saturating_sub(1 + prng.index(6))),
             false => vec![Template("", "FLUSHALL")],
         };
+        if prng.chance(1, 25) {
+            let select = [words(pick(&mut prng, &["SELECT 0", "SELECT 1"]))];
+            for server in oracles.iter_mut().map(|it| &mut it.1).chain([&mut server]) {
+                for connection in &mut server.0 {
+                    assert!(Expect::OK.allows(&connection.pipeline(&select).await[0]));
+                }
+            }
+        }
         let requests: Vec<_> = chosen.iter().map(|it| it.fill(&mut prng)).collect();
         let connection = prng.index(6);
         let found = run_wrapped((&mut server, connection), (&table, &mut prng), &requests).await;

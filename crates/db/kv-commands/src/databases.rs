@@ -1,0 +1,163 @@
+//! Numbered databases: the qualification of a request's keys, and the commands that name a database.
+//!
+//! A frontend qualifies each request of a client that has selected a database other than 0. All
+//! later stages see ordinary keys. See [`kv_core::database`].
+
+use std::borrow::Cow;
+
+use kv_core::collections::{Call, Op};
+use kv_core::database::{self, DATABASES, split};
+use kv_core::{Batch, Command, DatabaseCommand};
+use resp::{Request, parse_i64};
+
+use crate::arguments::{from, integer, is, is_key, key};
+use crate::error::CommandError;
+use crate::flags::{Flags, Keys};
+use crate::reply::Shape;
+use crate::spec::{Control, Handler, Spec};
+use crate::table::{CommandTable, Lookup};
+
+const OUT_OF_RANGE: CommandError = CommandError::fixed("ERR DB index is out of range");
+
+const COPY: &Op = Op::named("copy");
+const MOVE: &Op = Op::named("move");
+
+/// Parses the number of a database.
+///
+/// # Errors
+///
+/// When it is not one.
+pub fn number(text: &[u8]) -> Result<u8, CommandError> {
+    in_range(integer(text)?)
+}
+
+fn in_range(number: i64) -> Result<u8, CommandError> {
+    let number = u8::try_from(number).ok();
+    number.filter(|it| *it < DATABASES).ok_or(OUT_OF_RANGE)
+}
+
+/// The arguments of a request in a database; `None` if they stay as they are. Qualifying them again
+/// changes nothing.
+///
+/// Locks and channels belong to no database, and a script's calls are qualified one by one.
+#[must_use]
+pub fn qualify<'a>(
+    database: u8,
+    table: &CommandTable,
+    request: &Request<'a>,
+) -> Option<Vec<Cow<'a, [u8]>>> {
+    let mut skipped = 0;
+    let (spec, inner) = loop {
+        let inner = Some(request.skip(skipped)).filter(|it| database != 0 && !it.is_empty())?;
+        let Lookup::Known(command) = table.lookup(&inner) else {
+            return None;
+        };
+        skipped += match command.spec.handler {
+            Handler::Control(Control::Once) => 2,
+            Handler::Control(Control::Fence) => 3,
+            _ => break (command.spec, inner),
+        };
+    };
+    let is_global =
+        matches!(spec.group, "scripting" | "pubsub") || spec.name.starts_with("kontiki.");
+    if is_global || !spec.accepts(inner.len()) {
+        return None;
+    }
+    let mut arguments: Vec<_> = request.iter().map(Cow::Borrowed).collect();
+    for at in spec.key_positions(&inner) {
+        arguments[skipped + at] = database::qualify(database, &inner[at]).into_vec().into();
+    }
+    // It names no key, so an empty one tells its database.
+    if spec.name == "flushdb" && split(&inner[inner.len() - 1]).0 == 0 {
+        arguments.push(database::qualify(database, b"").into_vec().into());
+    }
+    Some(arguments)
+}
+
+fn check_flush_options(request: &Request<'_>, count: usize) -> Result<(), CommandError> {
+    let is_valid =
+        count == 1 || count == 2 && (is(&request[1], "ASYNC") || is(&request[1], "SYNC"));
+    is_valid.then_some(()).ok_or(CommandError::SYNTAX)
+}
+
+fn flushall(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    check_flush_options(request, request.len())?;
+    batch.push(&Command::Clear);
+    Ok(Shape::Plain)
+}
+
+fn flushdb(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let (database, _) = split(&request[request.len() - 1]);
+    check_flush_options(request, request.len() - usize::from(database != 0))?;
+    batch.push(&Command::Database(DatabaseCommand::Flush(database)));
+    Ok(Shape::Plain)
+}
+
+fn swapdb(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let parse = |at, which| {
+        let number = parse_i64(&request[at]).filter(|it| i32::try_from(*it).is_ok());
+        number.ok_or_else(|| CommandError::new(format!("ERR invalid {which} DB index")))
+    };
+    let (first, second) = (parse(1, "first")?, parse(2, "second")?);
+    let swap = DatabaseCommand::Swap(in_range(first)?, in_range(second)?);
+    batch.push(&Command::Database(swap));
+    Ok(Shape::Plain)
+}
+
+/// Adds a call whose second key is `name` in a database.
+fn push_transfer(
+    (op, source): (&'static Op, &[u8]),
+    (database, name): (u8, &[u8]),
+    option: Option<&[u8]>,
+    batch: &mut Batch,
+) -> Result<Shape, CommandError> {
+    let target = database::qualify(database, name);
+    if !is_key(&target) {
+        return Err(CommandError::KEY_TOO_LONG);
+    }
+    let arguments = [source, &target].into_iter().chain(option);
+    batch.push(&Command::Call(Call::new(op, arguments, 0)));
+    Ok(Shape::Plain)
+}
+
+fn move_key(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let (source, database) = (key(request, 1)?, number(&request[2])?);
+    push_transfer((MOVE, source), (database, split(source).1), None, batch)
+}
+
+fn copy(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    let (mut target, mut replace) = (split(&request[2]), None);
+    let mut options = from(request, 3);
+    while let Some(option) = options.next() {
+        if is(option, "REPLACE") {
+            replace = Some(option);
+        } else {
+            let database = options.next().filter(|_| is(option, "DB"));
+            target.0 = number(database.ok_or(CommandError::SYNTAX)?)?;
+        }
+    }
+    push_transfer((COPY, key(request, 1)?), target, replace, batch)
+}
+
+/// Below feature level 4 there is only database 0.
+const ONLY_FLUSHDB: Spec = Spec::write("flushdb", -1, flushall);
+
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::call(COPY, copy).docs("generic", "6.2.0", "Copies a value to another key."),
+    Spec::call(MOVE, move_key)
+        .only_flags(Flags::WRITE.with(Flags::FAST))
+        .keys(Keys::ONE)
+        .docs("generic", "1.0.0", "Moves a key to another database."),
+    Spec::write("swapdb", 3, swapdb)
+        .flags(Flags::FAST)
+        .since_level_4(None)
+        .docs("server", "4.0.0", "Exchanges the keys of two databases."),
+    Spec::write("flushdb", -1, flushdb)
+        .since_level_4(Some(&ONLY_FLUSHDB))
+        .docs(
+            "server",
+            "1.0.0",
+            "Deletes every key of the selected database.",
+        ),
+    Spec::write("flushall", -1, flushall).docs("server", "1.0.0", "Deletes every key."),
+];

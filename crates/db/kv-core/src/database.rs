@@ -1,0 +1,95 @@
+//! Redis's numbered databases.
+//!
+//! A key of database 0 is stored as it is. A key of another database is *qualified*:
+//!
+//! ```text
+//! nine fixed bytes | database u8 | {tag} | key
+//! ```
+//!
+//! The tag keeps the key in its hash slot, so a key has the same slot in every database. Only the
+//! commands on whole databases tell qualified keys from others.
+
+use smallvec::SmallVec;
+
+use crate::slot::{hash_slot, tag_of};
+
+/// The number of databases.
+pub const DATABASES: u8 = 16;
+
+/// The number of keys in each database.
+pub type Counts = [u64; DATABASES as usize];
+
+/// A qualified key.
+pub type Qualified = SmallVec<[u8; 48]>;
+
+/// The beginning of qualified keys and, followed by 0, of the hidden records of collections. It is
+/// random so that no key of an older release has it, and has no byte that is special in a pattern.
+pub(crate) const MAGIC: &[u8; 9] = b"\0\xff\xc1\x9e\x5d\xf8\x13\xa7\xe4";
+
+/// The prefix of all keys of a database; empty for database 0.
+#[must_use]
+pub fn prefix(database: u8) -> Qualified {
+    match database {
+        0 => Qualified::new(),
+        _ => MAGIC.iter().copied().chain([database]).collect(),
+    }
+}
+
+/// The stored form of a key. A key that is already qualified stays as it is.
+#[must_use]
+pub fn qualify(database: u8, key: &[u8]) -> Qualified {
+    if database == 0 || split(key).0 != 0 {
+        return Qualified::from_slice(key);
+    }
+    let (mut qualified, [high, low]) = (prefix(database), tag_of(hash_slot(key)));
+    qualified.extend_from_slice(&[b'{', high, low, b'}']);
+    qualified.extend_from_slice(key);
+    qualified
+}
+
+/// The database of a stored key, and the key as its client names it.
+#[inline]
+#[must_use]
+pub fn split(key: &[u8]) -> (u8, &[u8]) {
+    match key.strip_prefix(MAGIC) {
+        Some([database @ 1..DATABASES, b'{', _, _, b'}', bare @ ..]) => (*database, bare),
+        _ => (0, key),
+    }
+}
+
+/// The pattern that matches the stored forms of the keys that `pattern` matches. In database 0 it
+/// may also match qualified keys.
+#[must_use]
+pub fn qualify_pattern(database: u8, pattern: &[u8]) -> Vec<u8> {
+    let tag: &[u8] = if database == 0 { b"" } else { b"????" };
+    [&prefix(database), tag, pattern].concat()
+}
+
+/// Counts keys by database.
+pub fn count<'k>(keys: impl IntoIterator<Item = &'k [u8]>) -> Counts {
+    let mut counts = Counts::default();
+    for key in keys {
+        counts[usize::from(split(key).0)] += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::glob_match;
+
+    #[test]
+    fn a_key_keeps_its_slot_and_its_patterns_in_every_database() {
+        for database in 0..DATABASES {
+            for key in [&b"k"[..], b"k{tag}", b"k{}", b"k}{"] {
+                let stored = qualify(database, key);
+                assert_eq!(split(&stored), (database, key));
+                assert_eq!(hash_slot(&stored), hash_slot(key));
+                assert_eq!(qualify(database, &stored), stored);
+                assert!(glob_match(&qualify_pattern(database, b"k*"), &stored));
+                assert!(!crate::collections::is_reserved(&stored));
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Commands on whole databases: their opcodes, and what each one does.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::collections::{refusal, transact};
+use crate::command::Command;
+use crate::database::{Counts, DATABASES, prefix, qualify, split};
+use crate::execution::Execution;
+use crate::limits::KEY_BYTES_MAX;
+use crate::listing::ListQuery;
+use crate::opcode::{Description, KeyAccess, Keys, opcodes};
+use crate::reply::Reply;
+use crate::slot_set::SlotSet;
+use crate::table::Table;
+use crate::wire::{DecodeError, Field, take_u8, unknown};
+
+/// A command on one or two [databases](crate::database). Nodes below feature level 4 cannot decode
+/// it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum DatabaseCommand {
+    /// Counts its keys. Reply: `Integer`.
+    Count(u8),
+    /// Removes its keys, in linear time unless no other database has any. Reply: `Ok`.
+    Flush(u8),
+    /// Exchanges their keys, in linear time. Reply: `Ok`.
+    Swap(u8, u8),
+}
+
+opcodes! {
+    on execution {
+        52 => [Command::Database(DatabaseCommand::Count(database))] (database: DatabaseField),
+            Description::reads("DBSIZE", "count-database")
+                .keys(Keys::All)
+                .number(*database as i64)
+                .needs("dbsize", KeyAccess::Metadata),
+            (execution.table.count_databases(&SlotSet::default()))
+                .map(|counts| count_reply(&counts, *database));
+
+        53 => [Command::Database(DatabaseCommand::Flush(database))] (database: DatabaseField),
+            Description::frees("FLUSHDB", "flush-database")
+                .keys(Keys::All)
+                .number(*database as i64)
+                .needs("flushdb", KeyAccess::Write),
+            execution.flush(*database);
+
+        54 => [Command::Database(DatabaseCommand::Swap(first, second))]
+            (first: DatabaseField, second: DatabaseField),
+            Description::writes("SWAPDB", "swap-databases")
+                .keys(Keys::All)
+                .needs("swapdb", KeyAccess::Write),
+            execution.swap(*first, *second);
+    }
+}
+
+struct DatabaseField;
+
+impl Field<'_> for DatabaseField {
+    type Value = u8;
+
+    fn put(&self, buf: &mut BytesMut, database: &u8) {
+        buf.put_u8(*database);
+    }
+
+    fn take(&self, input: &mut &[u8]) -> Result<u8, DecodeError> {
+        match take_u8(input, "a database")? {
+            database @ ..DATABASES => Ok(database),
+            other => Err(unknown("database", other)),
+        }
+    }
+}
+
+/// The reply to [`DatabaseCommand::Count`].
+#[must_use]
+pub fn count_reply(counts: &Counts, database: u8) -> Reply {
+    let count = counts.get(usize::from(database)).copied().unwrap_or(0);
+    Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+}
+
+impl<T: Table> Execution<'_, T> {
+    fn flush(&mut self, database: u8) -> Result<Reply, T::Error> {
+        let counts = self.table.count_databases(&SlotSet::default())?;
+        if counts[usize::from(database)] == counts.iter().sum() {
+            return self.clear();
+        }
+        for key in self.keys_of(&counts, database)? {
+            self.remove(self.table.key(&key))?;
+        }
+        Ok(Reply::Ok)
+    }
+
+    fn swap(&mut self, first: u8, second: u8) -> Result<Reply, T::Error> {
+        if first == second {
+            return Ok(Reply::Ok);
+        }
+        let counts = self.table.count_databases(&SlotSet::default())?;
+        let keys = [
+            self.keys_of(&counts, first)?,
+            self.keys_of(&counts, second)?,
+        ];
+        let names: BTreeSet<_> = keys.iter().flatten().map(|key| split(key).1).collect();
+        for name in names {
+            let (a, b) = (qualify(first, name), qualify(second, name));
+            // A key that is too long to be qualified stays in database 0.
+            if a.len().max(b.len()) > KEY_BYTES_MAX {
+                continue;
+            }
+            match transact(self, 0, &mut |keyspace| keyspace.swap(&a, &b))? {
+                Ok(writes) => writes.apply(self)?,
+                Err(failure) => return Ok(refusal(failure)),
+            }
+        }
+        Ok(Reply::Ok)
+    }
+
+    fn keys_of(&mut self, counts: &Counts, database: u8) -> Result<Vec<Bytes>, T::Error> {
+        let listed = match (database, counts[usize::from(database)]) {
+            (_, 0) => return Ok(Vec::new()),
+            // Its keys have no common prefix.
+            (0, _) => counts.iter().sum(),
+            (_, count) => count,
+        };
+        let (prefix, limit) = (
+            prefix(database),
+            usize::try_from(listed).unwrap_or(usize::MAX),
+        );
+        let page = self.table.list(&ListQuery {
+            keys_only: true,
+            ..ListQuery::new(&prefix, None, limit)
+        })?;
+        let keys = page.items.into_iter().map(|item| item.key);
+        Ok(keys.filter(|key| split(key).0 == database).collect())
+    }
+}

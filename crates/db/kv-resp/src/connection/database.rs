@@ -1,0 +1,60 @@
+//! The selected database. The keys of its requests are qualified in the input buffer, so that no
+//! other part of a connection needs to know it.
+
+use bytes::BytesMut;
+use kv_commands::Listing;
+use kv_commands::arguments::is;
+use kv_commands::databases::{number, qualify};
+use kv_node::node::Feature;
+use resp::{Decoder, Request, encode_request};
+
+use super::{Connection, Next};
+use crate::error::CommandError;
+use crate::limits;
+use crate::session::Frontend;
+
+impl Connection {
+    /// Qualifies the complete requests of the input, up to one that may select another database.
+    /// The input must begin with a complete request that is not empty.
+    pub(super) fn qualify_input(&mut self) -> Option<Next> {
+        let (database, mut decoder) = (self.client.database(), Decoder::new(limits::REQUEST));
+        let (mut end, mut qualified) = (self.done, BytesMut::new());
+        while let Ok(Some(request)) = decoder.decode(&self.input[end..])
+            && !request.is_empty()
+        {
+            let bytes = &self.input[end..end + request.consumed()];
+            end += bytes.len();
+            match qualify(database, &self.frontend.commands, &request) {
+                Some(arguments) => encode_request(&mut qualified, &arguments),
+                None => qualified.extend_from_slice(bytes),
+            }
+            if is(&request[0], "SELECT") || is(&request[0], "RESET") {
+                break;
+            }
+        }
+        self.qualified = self.done + qualified.len();
+        qualified.extend_from_slice(&self.input[end..]);
+        self.input.truncate(self.done);
+        self.input.extend_from_slice(&qualified);
+        self.decoder.restart();
+        None
+    }
+}
+
+/// Refuses to queue a change of the database: the commands behind it are qualified before it runs.
+pub(super) fn check_queued(request: &Request<'_>, database: u8) -> Result<(), CommandError> {
+    if is(&request[0], "SELECT") && number(&request[1]).is_ok_and(|it| it != database) {
+        return Err(CommandError::fixed(
+            "ERR SELECT of another database is not allowed inside a transaction",
+        ));
+    }
+    Ok(())
+}
+
+/// Restricts a listing to a client's database.
+pub(super) fn scoped(frontend: &Frontend, database: u8, listing: Listing) -> Listing {
+    match frontend.handle.database().supports(Feature::Collections) {
+        true => listing.in_database(database),
+        false => listing,
+    }
+}
