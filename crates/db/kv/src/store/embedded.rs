@@ -88,7 +88,7 @@ impl Embedded {
                 .get(key)?
                 .map(|found| match found.meta.kind.is_collection() {
                     true => Err(StoreError::Invalid {
-                        what: kv_core::ReplyError::WrongType.to_string().into(),
+                        what: ReplyError::WrongType.to_string().into(),
                     }),
                     false => Ok(Found {
                         value: Bytes::copy_from_slice(&found.value),
