@@ -42,7 +42,7 @@ mod request;
 mod value;
 
 pub use limits::Limits;
-pub use number::{U64_DIGITS_MAX, format_u64, parse_i64};
+pub use number::{U64_DIGITS_MAX, format_f64, format_u64, parse_i64};
 pub use reply::{Encoder, Protocol};
 pub use request::{Decoder, ProtocolError, Refused, Request};
 pub use value::{Value, ValueDecoder, ValueError, encode_request};

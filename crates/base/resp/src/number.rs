@@ -1,4 +1,4 @@
-//! Whole numbers as the protocol writes them.
+//! Numbers as the protocol writes them.
 
 /// Reads a decimal number as strictly as Redis: no sign but `-`, no leading zero, no
 /// spaces, nothing that doesn't fit.
@@ -48,6 +48,37 @@ pub fn format_u64(mut number: u64, buffer: &mut [u8; U64_DIGITS_MAX]) -> &[u8] {
         if number == 0 {
             return &buffer[start..];
         }
+    }
+}
+
+/// Formats a double as Redis 7.2 does: the shortest digits that read back as the same number, in
+/// scientific notation if the plain form would need many zeros or decimals.
+#[must_use]
+pub fn format_f64(number: f64) -> String {
+    const PLAIN_INTEGER_MAX: f64 = (1_u64 << 62) as f64;
+    if number.is_nan() {
+        return "nan".to_owned();
+    }
+    if number.fract() == 0.0 && number.abs() <= PLAIN_INTEGER_MAX {
+        #[expect(clippy::cast_possible_truncation, reason = "it is whole, and in range")]
+        let integer = number as i64;
+        return match integer {
+            0 if number.is_sign_negative() => "-0".to_owned(),
+            _ => integer.to_string(),
+        };
+    }
+    let scientific = format!("{number:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else {
+        return scientific;
+    };
+    let exponent = parse_i64(exponent.as_bytes()).unwrap_or_default();
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit);
+    // The power of ten of the last digit.
+    let scale = digits.fold(exponent + 1, |scale, _| scale - 1);
+    if (-6..=7).contains(&scale) || (scale < 0 && exponent.abs() < 4) {
+        number.to_string()
+    } else {
+        format!("{mantissa}e{exponent:+}")
     }
 }
 

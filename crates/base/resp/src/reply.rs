@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 
-use crate::number::{U64_DIGITS_MAX, format_u64};
+use crate::number::{U64_DIGITS_MAX, format_f64, format_u64};
 use crate::value::Value;
 
 /// The version of the protocol that a client asked for with `HELLO`.
@@ -175,7 +175,7 @@ impl<'a> Encoder<'a> {
 
     /// A floating-point number.
     pub fn double(&mut self, number: f64) {
-        let text = double_text(number);
+        let text = format_f64(number);
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
             Protocol::Resp3 => self.line(b',', text.as_bytes()),
@@ -268,21 +268,5 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(kind);
         self.out.extend_from_slice(digits);
         self.out.extend_from_slice(b"\r\n");
-    }
-}
-
-/// A number as Redis prints doubles: the shortest text that reads back as the same number.
-fn double_text(number: f64) -> String {
-    if number.is_nan() {
-        return "nan".to_owned();
-    }
-    let magnitude = number.abs();
-    if magnitude == 0.0 || (1e-5..1e17).contains(&magnitude) {
-        return format!("{number}");
-    }
-    let text = format!("{number:e}");
-    match text.split_once('e') {
-        Some((digits, exponent)) if !exponent.starts_with('-') => format!("{digits}e+{exponent}"),
-        _ => text,
     }
 }

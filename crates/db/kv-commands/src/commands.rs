@@ -5,6 +5,7 @@ mod cluster;
 mod connection;
 mod expiry;
 mod keys;
+mod lcs;
 mod lock;
 mod numbers;
 mod object;

@@ -3,7 +3,8 @@
 use kv_core::{Command, StringCommand};
 use resp::{Encoder, Request};
 
-use crate::arguments::{from, integer, is};
+use super::lcs::lcs;
+use crate::arguments::{from, integer};
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::read::{Done, Queried, Results, plain, value, zero_if_absent};
@@ -39,59 +40,6 @@ fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(())
 }
 
-/// The longest common subsequence is computed in a table of the product of the lengths.
-const LCS_CELLS_MAX: usize = 1 << 24;
-
-fn lcs(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let length_only = match request.len() {
-        3 => false,
-        4 if is(&request[3], "LEN") => true,
-        4 if is(&request[3], "IDX") => {
-            return Err(CommandError::fixed("ERR LCS with IDX is not supported"));
-        }
-        _ => return Err(CommandError::SYNTAX),
-    };
-    let a = results.value(&request[1])?.unwrap_or_default().into_owned();
-    let b = results.value(&request[2])?.unwrap_or_default();
-    if (a.len() + 1).saturating_mul(b.len() + 1) > LCS_CELLS_MAX {
-        return Err(CommandError::fixed("ERR String too long for LCS"));
-    }
-    let common = common_subsequence(&a, &b);
-    if length_only {
-        out.count(common.len());
-    } else {
-        out.bulk(&common);
-    }
-    Ok(())
-}
-
-fn common_subsequence(a: &[u8], b: &[u8]) -> Vec<u8> {
-    let width = b.len() + 1;
-    let mut lengths = vec![0_u32; (a.len() + 1) * width];
-    for (row, &x) in a.iter().enumerate() {
-        for (column, &y) in b.iter().enumerate() {
-            lengths[(row + 1) * width + column + 1] = if x == y {
-                lengths[row * width + column] + 1
-            } else {
-                lengths[row * width + column + 1].max(lengths[(row + 1) * width + column])
-            };
-        }
-    }
-    let (mut row, mut column, mut common) = (a.len(), b.len(), Vec::new());
-    while row > 0 && column > 0 {
-        if a[row - 1] == b[column - 1] {
-            common.push(a[row - 1]);
-            (row, column) = (row - 1, column - 1);
-        } else if lengths[(row - 1) * width + column] > lengths[row * width + column - 1] {
-            row -= 1;
-        } else {
-            column -= 1;
-        }
-    }
-    common.reverse();
-    common
-}
-
 pub(crate) const SPECS: &[Spec] = &[
     Spec::read("get", 2, value, get)
         .flags(Flags::FAST)
@@ -124,17 +72,6 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::read("lcs", -3, value, lcs).keys(Keys::TWO).docs(
         "string",
         "7.0.0",
-        "The longest common subsequence of two values, or its length.",
+        "The longest common subsequence of two values, its length or its positions.",
     ),
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn common_subsequences_are_the_longest() {
-        assert_eq!(common_subsequence(b"ohmytext", b"mynewtext"), b"mytext");
-        assert_eq!(common_subsequence(b"", b"x"), b"");
-    }
-}
