@@ -20,6 +20,8 @@ pub(crate) const SHIFT: u8 = 31;
 pub(crate) const PART: u8 = 32;
 pub(crate) const READ: u8 = 35;
 pub(crate) const RESTORE: u8 = 40;
+/// All collection commands. 65 to 79 are for blocking and publishing, 80 to 95 for scripts.
+pub(crate) const CALL: u8 = 64;
 
 /// The properties of a data command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -140,6 +142,20 @@ pub trait Records {
     ///
     /// When storage cannot be read.
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error>;
+
+    /// A record of [`crate::Kind::Page`], which [`Self::get`] may hide.
+    ///
+    /// # Errors
+    ///
+    /// When storage cannot be read.
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        self.get(key)
+    }
+
+    /// A number that differs each time that an absent key is created. Only writes need it.
+    fn id_salt(&self, _key: &[u8]) -> u64 {
+        0
+    }
 }
 
 /// A fetched record can stand in for storage in a read of that one key.
