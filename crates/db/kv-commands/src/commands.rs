@@ -7,10 +7,14 @@ mod expiry;
 mod hashes;
 mod keys;
 mod lcs;
+mod lists;
 mod lock;
 mod numbers;
 mod object;
 mod server;
+mod sets;
+mod sort;
+mod sorted_sets;
 mod strings;
 mod strings_write;
 mod transaction;
@@ -26,6 +30,10 @@ pub(crate) const ALL: &[&[Spec]] = &[
     expiry::SPECS,
     object::SPECS,
     hashes::SPECS,
+    lists::SPECS,
+    sets::SPECS,
+    sorted_sets::SPECS,
+    sort::SPECS,
     transaction::SPECS,
     lock::SPECS,
     connection::SPECS,

@@ -20,8 +20,22 @@ mod pages;
 mod reclaim;
 mod tree;
 
+mod algebra;
+mod arguments;
+mod budget;
+mod cursor;
+mod dictionary;
 mod generic;
+mod hash;
+mod hash_expiry;
 mod hashes;
+mod lists;
+mod sample;
+mod sets;
+mod sort;
+mod sorted_ranges;
+mod sorted_set;
+mod sorted_sets;
 
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
@@ -47,10 +61,24 @@ use crate::value::Kind;
 /// | 800 to 899 | geo |
 /// | 900 to 999 | blocking and publishing |
 /// | 1000 to 1099 | scripts |
-const MODULES: &[&[Op]] = &[generic::OPS, hashes::OPS];
+const MODULES: &[&[Op]] = &[
+    generic::OPS,
+    hashes::OPS,
+    hash_expiry::OPS,
+    lists::OPS,
+    sets::OPS,
+    algebra::SET_OPS,
+    sorted_sets::OPS,
+    sorted_ranges::OPS,
+    algebra::SORTED_SET_OPS,
+    sort::OPS,
+];
 
 /// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
-fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, _key: &[u8]) -> Done {
-    let _ = (keyspace, collection, Kind::Hash);
-    Ok(())
+fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, key: &[u8]) -> Done {
+    match keyspace.kind(key)? {
+        Some(Kind::Hash) => hash::Hash::new(key, collection).expire(keyspace),
+        Some(Kind::SortedSet) => sorted_set::SortedSet(collection).reduce_backlog(keyspace),
+        _ => Ok(()),
+    }
 }

@@ -41,6 +41,25 @@ pub const COPY_BYTES_MAX: usize = 128 << 20;
 /// The largest reply of a collection command, counting nine bytes for each element besides its text.
 pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
+/// The most elements of a compact hash, set or sorted set, which is searched linearly.
+pub const COMPACT_ELEMENTS_MAX: u64 = 128;
+
+/// The longest field, value or member of a compact hash, set or sorted set.
+pub const COMPACT_ELEMENT_BYTES_MAX: usize = 64;
+
+/// The most expired fields, or removed members of a sorted set, that one log entry cleans up in one
+/// collection.
+pub const ALARM_ELEMENTS_MAX: u64 = 256;
+
+/// The most random elements that one command chooses.
+pub const SAMPLE_ELEMENTS_MAX: u64 = 1 << 20;
+
+/// The most elements that one command reads or looks up to compute a result in memory, as `SUNION`
+/// and `SORT` do, and their bytes.
+pub const WORKING_ELEMENTS_MAX: u64 = 1 << 22;
+/// See [`WORKING_ELEMENTS_MAX`].
+pub const WORKING_BYTES_MAX: usize = 256 << 20;
+
 /// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 

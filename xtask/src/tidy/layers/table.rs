@@ -28,7 +28,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-core",
-        uses: "bytes smallvec stdx thiserror xxhash-rust",
+        uses: "bytes resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },
@@ -61,7 +61,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-commands",
         uses: "accounts bytes kv-core resp",
-        tests_use: "stdx",
+        tests_use: "stdx testkit",
     },
     Layer {
         name: "raft-sim",

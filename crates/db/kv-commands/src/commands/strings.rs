@@ -11,7 +11,7 @@ use crate::read::{Done, Queried, Results, plain, value, zero_if_absent};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::spec::Spec;
 
-pub(super) fn length<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
+fn length<'a>(_: &Request<'a>, key: &'a [u8]) -> Queried<'a> {
     Ok(Command::String(StringCommand::Length { key }))
 }
 
@@ -32,7 +32,10 @@ fn mget(results: &mut Results<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     let before = out.len();
     out.array(request.len() - 1);
     for key in from(request, 1) {
-        results.write_value(key, out)?;
+        match results.write_value(key, out) {
+            Err(error) if error == CommandError::WRONG_TYPE => out.null(),
+            written => written?,
+        }
         if out.len() - before > REPLY_BYTES_MAX {
             return Err(CommandError::REPLY_TOO_LARGE);
         }

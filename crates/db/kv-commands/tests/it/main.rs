@@ -1,7 +1,13 @@
 //! A read gives the same reply wherever it runs, and a listing the same keys by every method.
+//! Collection commands reply as a real Redis does.
 
+mod collection_cases;
+mod collection_scale;
+mod collection_suites;
+mod differential;
 mod listings;
 mod reads;
+mod server;
 
 use bytes::BytesMut;
 use kv_commands::{CommandTable, Lookup, Spec};

@@ -1,9 +1,12 @@
 //! Commands on keys of any type that have to look inside a collection.
 
+use super::dictionary::Dictionary;
+use super::sorted_set::SortedSet;
 use super::{
     Args, Collection, Direction, Done, Failure, KeySpec, Keyspace, MAPS_MAX, Op, Output, integer,
-    is,
+    is, sets,
 };
+use crate::limits::COMPACT_ELEMENTS_MAX;
 use crate::types::strings;
 use crate::value::Kind;
 
@@ -68,7 +71,6 @@ fn object_encoding(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
 }
 
 /// The name of the encoding that Redis would choose.
-#[expect(clippy::unnecessary_wraps, reason = "some types have to read elements")]
 fn encoding(
     keyspace: &mut Keyspace<'_>,
     kind: Kind,
@@ -76,10 +78,11 @@ fn encoding(
 ) -> Result<&'static str, Failure> {
     Ok(match kind {
         Kind::Stream => "stream",
-        _ if keyspace.len(collection.map(0)) <= 128 => "listpack",
-        Kind::List => "quicklist",
-        Kind::SortedSet => "skiplist",
-        _ => "hashtable",
+        Kind::List if keyspace.len(collection.map(0)) > COMPACT_ELEMENTS_MAX => "quicklist",
+        Kind::SortedSet if !SortedSet(collection).is_compact(keyspace) => "skiplist",
+        Kind::Hash | Kind::Set if !Dictionary(collection).is_compact(keyspace) => "hashtable",
+        Kind::Set if sets::has_only_integers(keyspace, Dictionary(collection))? => "intset",
+        _ => "listpack",
     })
 }
 
