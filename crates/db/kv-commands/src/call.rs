@@ -55,6 +55,7 @@ pub(crate) fn answer(
     op: &'static Op,
     request: &Request<'_>,
     source: Source<'_>,
+    now_ms: &dyn Fn() -> u64,
     out: &mut Encoder<'_>,
 ) -> Result<(), CommandError> {
     let compute = |mut seen: &Seen| {
@@ -82,7 +83,41 @@ pub(crate) fn answer(
     if let Reply::Error(error) = reply {
         return Err(CommandError::of_reply(error, op.name));
     }
-    write_reply(&reply, op.name, Shape::Plain, out);
+    match op.name {
+        "httl" => write_times_left(&reply, 1_000, now_ms(), out)?,
+        "hpttl" => write_times_left(&reply, 1, now_ms(), out)?,
+        _ => write_reply(&reply, op.name, Shape::Plain, out),
+    }
+    Ok(())
+}
+
+/// Writes the reply to `HTTL` or `HPTTL`, less the time that has passed since the last log entry.
+fn write_times_left(
+    reply: &Reply,
+    unit_ms: u64,
+    now_ms: u64,
+    out: &mut Encoder<'_>,
+) -> Result<(), CommandError> {
+    let Reply::Output(output) = reply else {
+        return Err(CommandError::NO_REPLY);
+    };
+    let numbers = tokens(output).filter_map(|token| match token {
+        Token::Integer(number) => Some(number),
+        _ => None,
+    });
+    let numbers: Vec<_> = numbers.collect();
+    let (applied_ms, fields) = numbers.split_first().ok_or(CommandError::NO_REPLY)?;
+    let passed_ms = now_ms.saturating_sub(applied_ms.cast_unsigned());
+    out.array(fields.len());
+    for &left_ms in fields {
+        // A negative number is a status.
+        out.integer(u64::try_from(left_ms).map_or(left_ms, |left_ms| {
+            left_ms
+                .saturating_sub(passed_ms)
+                .div_ceil(unit_ms)
+                .cast_signed()
+        }));
+    }
     Ok(())
 }
 

@@ -26,6 +26,9 @@ fn fields_expire_and_take_the_key_with_them() {
          HINCRBY h a 1 => :2
          HINCRBYFLOAT h a 0.5 => 2.5",
     );
+    server.idle_ms = 3_000;
+    server.expect("HTTL h FIELDS 2 a absent => *2 :7 :-2");
+    server.idle_ms = 0;
     server.now_ms += 9_999;
     server.expect("HPTTL h FIELDS 1 a => *1 :1");
     server.now_ms += 1;

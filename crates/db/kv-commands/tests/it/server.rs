@@ -15,6 +15,8 @@ use resp::{Decoder, Encoder, Limits, Protocol, Request, encode_request};
 pub(crate) struct Server {
     /// The time of the next log entry.
     pub(crate) now_ms: u64,
+    /// The time by which the node's estimate is ahead of the log, as on an idle cluster.
+    pub(crate) idle_ms: u64,
     pub(crate) protocol: Protocol,
     pub(crate) storage: Observed,
     machine: StateMachine,
@@ -35,6 +37,7 @@ impl Default for Server {
     fn default() -> Self {
         Self {
             now_ms: 1_700_000_000_000,
+            idle_ms: 0,
             protocol: Protocol::Resp2,
             storage: Observed::default(),
             machine: StateMachine::default(),
@@ -100,7 +103,7 @@ impl Server {
             Handler::Read(read) => {
                 let commands = read.commands(spec, request, Placement::AtData)?;
                 commands.iter().for_each(|command| batch.push(command));
-                let (replies, now_ms) = (self.apply(&batch), || self.now_ms);
+                let (replies, now_ms) = (self.apply(&batch), || self.now_ms + self.idle_ms);
                 let source = Source::Replies(&replies);
                 read.answer(spec, request, source, &mut Context::new(&now_ms), out)
             }
