@@ -4,8 +4,13 @@
 //! through the router, and feeds the reply back. One node and a sharded cluster run the same walk.
 
 use bytes::Bytes;
+use kv_core::database::{qualify_pattern, split};
+use kv_core::limits::{KEY_BYTES_MAX, LIST_ITEMS_MAX};
 use kv_core::slot::{cursor_of_slot, slot_of_cursor};
-use kv_core::{Command, Reply, SLOT_COUNT, ShardRead, SlotSet, glob_match, hash_slot};
+use kv_core::{
+    Command, DatabaseCommand, KeyPattern, Kind, ListPage, ListQuery, Reply, SLOT_COUNT, ShardRead,
+    SlotSet, Transaction, glob_match, hash_slot,
+};
 use resp::Encoder;
 
 use crate::arguments::is_key;
@@ -24,6 +29,8 @@ const FRAMING_BYTES: usize = 16;
 pub struct Listing {
     goal: Goal,
     pattern: Box<[u8]>,
+    /// `None` until the cluster has databases.
+    database: Option<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -34,8 +41,8 @@ pub(crate) enum Goal {
     Page {
         cursor: u64,
         count: u64,
-        /// False if `TYPE` names another type. Every key is a string.
-        wants_strings: bool,
+        /// The type that `TYPE` selects.
+        kind: Option<Kind>,
     },
     RandomKey,
     CountInSlot {
@@ -74,6 +81,8 @@ pub struct Walk {
     may_wrap: bool,
     is_done: bool,
     keys: Vec<Bytes>,
+    /// Scanned keys whose type has yet to be read.
+    untyped: Vec<Bytes>,
     key_bytes: usize,
     count: usize,
 }
@@ -81,7 +90,21 @@ pub struct Walk {
 impl Listing {
     pub(crate) fn new(goal: Goal, pattern: &[u8]) -> Self {
         let pattern = pattern.into();
-        Self { goal, pattern }
+        Self {
+            goal,
+            pattern,
+            database: None,
+        }
+    }
+
+    /// Restricts it to the keys of one database. Needs feature level 4.
+    #[must_use]
+    pub fn in_database(self, database: u8) -> Self {
+        Self {
+            goal: self.goal,
+            pattern: qualify_pattern(database, &self.pattern).into(),
+            database: Some(database),
+        }
     }
 
     /// The cursor of a `SCAN`.
@@ -132,6 +155,7 @@ impl Listing {
             step,
             is_done: false,
             keys: Vec::new(),
+            untyped: Vec::new(),
             key_bytes: 0,
             count: 0,
         };
@@ -146,7 +170,19 @@ impl Walk {
     /// The next read to run; `None` once the reply is complete.
     #[must_use]
     pub fn next_read(&self) -> Option<Command<'_>> {
-        let Listing { goal, pattern } = &self.listing;
+        let Listing {
+            goal,
+            pattern,
+            database,
+        } = &self.listing;
+        if !self.untyped.is_empty() {
+            let keys = self.untyped.iter().rev().take(LIST_ITEMS_MAX);
+            let with_value = false;
+            return Some(Command::Transaction(Box::new(Transaction {
+                then: keys.map(|key| Command::Look { key, with_value }).collect(),
+                ..Transaction::default()
+            })));
+        }
         if self.is_done {
             return None;
         }
@@ -160,7 +196,18 @@ impl Walk {
             });
         }
         let read = match goal {
-            Goal::Count => Command::Count,
+            Goal::Count => database.map_or(Command::Count, |it| {
+                Command::Database(DatabaseCommand::Count(it))
+            }),
+            // Of the reads that fit a transaction, only this one returns types.
+            Goal::Page { kind: Some(_), .. } => {
+                let literal = KeyPattern::new(pattern, None).prefix().len();
+                let prefix = &pattern[..literal.min(KEY_BYTES_MAX)];
+                Command::List(ListQuery {
+                    keys_only: true,
+                    ..ListQuery::new(prefix, None, LIST_ITEMS_MAX)
+                })
+            }
             _ => Command::Keys { pattern },
         };
         let is_partial = self.slots.len() < usize::from(SLOT_COUNT);
@@ -189,6 +236,9 @@ impl Walk {
             Reply::Transaction(done) => &done.replies[..],
             reply => core::slice::from_ref(reply),
         };
+        if !self.untyped.is_empty() {
+            return self.select_by_type(parts);
+        }
         let (next, page) = match parts {
             [Reply::Version(next), Reply::Listing(page)] => (*next, page),
             [Reply::Listing(page)] => (0, page),
@@ -200,9 +250,7 @@ impl Walk {
             [Reply::Error(error)] => return Err(CommandError::of_reply(*error, "scan")),
             _ => return Err(CommandError::NO_REPLY),
         };
-        for item in &page.items {
-            self.add(&item.key, is_visible)?;
-        }
+        self.add_page(page, is_visible)?;
         self.step = self.step.saturating_mul(2).min(STEP_MAX);
         self.may_wrap &= self.is_scanning;
         self.seek((next != 0).then_some(next));
@@ -229,7 +277,7 @@ impl Walk {
                 // The low bits chose the slot.
                 let at = (self.random >> 16).checked_rem(self.keys.len() as u64);
                 let key = at.and_then(|at| self.keys.get(usize::try_from(at).ok()?));
-                return out.optional_bulk(key.map(|key| &key[..]));
+                return out.optional_bulk(key.map(|key| split(key).1));
             }
             Goal::Page { .. } => {
                 out.array(2);
@@ -238,28 +286,74 @@ impl Walk {
             Goal::Keys | Goal::KeysInSlot { .. } => {}
         }
         out.array(self.keys.len());
-        self.keys.iter().for_each(|key| out.bulk(key));
+        self.keys.iter().for_each(|key| out.bulk(split(key).1));
+    }
+
+    const fn kind(&self) -> Option<Kind> {
+        match self.listing.goal {
+            Goal::Page { kind, .. } => kind,
+            _ => None,
+        }
+    }
+
+    fn add_page(
+        &mut self,
+        page: &ListPage,
+        is_visible: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<(), CommandError> {
+        let listed = self.kind().filter(|_| !self.is_scanning);
+        if listed.is_some() && page.more {
+            return Err(CommandError::fixed(
+                "ERR SCAN with TYPE examines at most 1000 keys in this transaction; run it outside",
+            ));
+        }
+        for item in &page.items {
+            if listed.is_none_or(|kind| kind == item.meta.kind) {
+                self.add(&item.key, is_visible)?;
+            }
+        }
+        if self.is_scanning && self.kind().is_some() {
+            self.untyped = core::mem::take(&mut self.keys);
+        }
+        Ok(())
+    }
+
+    /// Takes the records of the last of the untyped keys.
+    fn select_by_type(&mut self, replies: &[Reply]) -> Result<(), CommandError> {
+        if replies.is_empty() {
+            return Err(CommandError::NO_REPLY);
+        }
+        for reply in replies {
+            match (reply, self.untyped.pop()) {
+                (Reply::Seen(seen), Some(key)) => {
+                    let kind = seen.record.as_ref().map(|(meta, _)| meta.kind);
+                    self.keys.extend((kind == self.kind()).then_some(key));
+                }
+                (Reply::Error(error), _) => return Err(CommandError::of_reply(*error, "scan")),
+                _ => return Err(CommandError::NO_REPLY),
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, key: &Bytes, is_visible: &dyn Fn(&[u8]) -> bool) -> Result<(), CommandError> {
         let slot = hash_slot(key);
         let pattern = &*self.listing.pattern;
-        let is_match = !self.is_scanning || pattern == b"*" || glob_match(pattern, key);
-        if !is_match || !self.slots.contains(slot) {
+        let is_matched = !self.is_scanning && self.kind().is_none();
+        let is_match = is_matched || pattern == b"*" || glob_match(pattern, key);
+        let (database, bare) = split(key);
+        let is_selected = database == self.listing.database.unwrap_or(0);
+        if !is_match || !is_selected || !self.slots.contains(slot) {
             return Ok(());
         }
         self.count += 1;
         let is_wanted = match self.listing.goal {
             Goal::Count | Goal::CountInSlot { .. } => false,
             Goal::Keys | Goal::RandomKey => true,
-            Goal::Page {
-                cursor,
-                wants_strings,
-                ..
-            } => wants_strings && slot_of_cursor(cursor).is_some_and(|first| slot >= first),
+            Goal::Page { cursor, .. } => slot_of_cursor(cursor).is_some_and(|first| slot >= first),
             Goal::KeysInSlot { count_max, .. } => self.keys.len() < count_max,
         };
-        if is_wanted && is_visible(key) {
+        if is_wanted && is_visible(bare) {
             self.key_bytes += key.len() + FRAMING_BYTES;
             if self.key_bytes > REPLY_BYTES_MAX {
                 return Err(CommandError::REPLY_TOO_LARGE);
