@@ -48,7 +48,7 @@ pub(super) fn at_least(min: u64, text: &[u8], refusal: &'static str) -> Result<u
     let number = parse_i64(text).and_then(|number| u64::try_from(number).ok());
     number
         .filter(|it| *it >= min)
-        .ok_or(Failure::fixed(refusal))
+        .ok_or_else(|| Failure::fixed(refusal))
 }
 
 pub(super) fn non_negative(text: &[u8]) -> Result<u64, Failure> {

@@ -169,13 +169,13 @@ fn write_all(
 
 fn hkeys(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     write_all(keyspace, args[1], Group::Array, out, |field, _, out| {
-        out.bulk(field)
+        out.bulk(field);
     })
 }
 
 fn hvals(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     write_all(keyspace, args[1], Group::Array, out, |_, value, out| {
-        out.bulk(value)
+        out.bulk(value);
     })
 }
 

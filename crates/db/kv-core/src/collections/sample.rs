@@ -117,5 +117,5 @@ fn repeating(keyspace: &mut Keyspace<'_>, len: u64, count: u64) -> Result<Ranks,
 fn bounded(count: u64) -> Result<u64, Failure> {
     let refusal = "ERR value is out of range, at most 1,048,576 random elements at a time";
     let count = Some(count).filter(|count| *count <= SAMPLE_ELEMENTS_MAX);
-    count.ok_or(Failure::fixed(refusal))
+    count.ok_or_else(|| Failure::fixed(refusal))
 }

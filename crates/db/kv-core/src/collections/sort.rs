@@ -250,5 +250,5 @@ fn number(text: &[u8]) -> Result<f64, Failure> {
         return Ok(0.0);
     }
     let refusal = "ERR One or more scores can't be converted into double";
-    parse_f64(text.trim_ascii_start()).ok_or(Failure::fixed(refusal))
+    parse_f64(text.trim_ascii_start()).ok_or_else(|| Failure::fixed(refusal))
 }

@@ -68,19 +68,7 @@ impl SortedSet {
         }
     }
 
-    /// Adds a member or changes its score. Returns true if it is new.
-    pub(super) fn insert(
-        self,
-        keyspace: &mut Keyspace<'_>,
-        member: &[u8],
-        score: f64,
-    ) -> Result<bool, Failure> {
-        let old = self.score(keyspace, member)?;
-        self.replace(keyspace, member, old, score)?;
-        Ok(old.is_none())
-    }
-
-    /// As [`Self::insert`], for a caller that knows the member's current score.
+    /// Adds a member, or changes its score from `old`, which must be its current [`Self::score`].
     pub(super) fn replace(
         self,
         keyspace: &mut Keyspace<'_>,

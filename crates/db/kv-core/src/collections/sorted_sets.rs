@@ -31,6 +31,9 @@ pub(super) const OPS: &[Op] = &[
     Op::read(412, "zscan", -3, zscan),
 ];
 
+/// The arguments for a score and its member.
+type Pair<'a> = [&'a [u8]; 2];
+
 /// The options of `ZADD`, one bit each.
 #[derive(Clone, Copy)]
 struct Options(u8);
@@ -45,7 +48,7 @@ impl Options {
     const INCR: u8 = 1 << 5;
 
     /// Also returns the scores and members.
-    fn parse<'a>(args: &'a Args<'a>) -> Result<(Self, &'a [[&'a [u8]; 2]]), Failure> {
+    fn parse<'a>(args: &'a Args<'a>) -> Result<(Self, &'a [Pair<'a>]), Failure> {
         let mut options = Self(if args[0] == b"zincrby" { Self::INCR } else { 0 });
         let mut rest = &args[2..];
         while let [word, tail @ ..] = rest
