@@ -1,11 +1,12 @@
 //! Commands, batches of them, replies, and what commands do.
 
 use bytes::{Bytes, BytesMut};
+use kv_core::collections::{Call, Op};
 use kv_core::{
-    AppendReturning, ApplyError, Batch, Claimant, Command, Compare, Condition, Deadline,
-    ExpireCondition, Expiry, Fence, Fenced, ListQuery, LockCommand, MapTable, Match, Once, Put,
-    Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead, StateMachine,
-    StringCommand, Transaction, begin_payload, decode_replies, encode_replies,
+    AppendReturning, ApplyError, Batch, Claimant, Command, Compare, Condition, DatabaseCommand,
+    Deadline, ExpireCondition, Expiry, Fence, Fenced, ListQuery, LockCommand, MapTable, Match,
+    Once, Put, Reply, ReplyError, RequestName, Restore, RestoreStep, Returning, ShardRead,
+    StateMachine, StringCommand, Transaction, begin_payload, decode_replies, encode_replies,
 };
 
 /// A forwarded batch: whatever reads writes as the same bytes, command by command too.
@@ -131,6 +132,9 @@ fn reads() -> Vec<Command<'static>> {
             key,
             with_value: true,
         },
+        Command::Call(Call::new(Op::named("hset"), [key, b"field", b"value"], 0)),
+        Command::Call(Call::new(Op::named("hgetall"), [key], 0)),
+        Command::Database(DatabaseCommand::Swap(0, 1)),
         Command::String(StringCommand::Length { key }),
         Command::String(StringCommand::Range {
             key,

@@ -154,7 +154,12 @@ impl Spec {
             Effect::Writes => Self::write(op.name, op.arity, push).flags(Flags::DENYOOM),
         };
         spec.op = Some(op);
-        spec.growth = Growth::Unbounded;
+        // Other commands take data from a second key, or write at an offset, or decompress.
+        let is_plain =
+            matches!(op.keys, KeySpec::Range(1, 1)) && matches!(op.number, 100..500 | 600..700);
+        if !is_plain {
+            spec.growth = Growth::Unbounded;
+        }
         match op.keys {
             KeySpec::Range(first, last) => spec.keys(Keys {
                 first,

@@ -42,6 +42,7 @@ mod sorted_sets;
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
 pub use self::failure::{Done, Failure, integer, is};
+pub use self::head::is_whole;
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, tokens};

@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use accounts::commands::ADMINISTRATION;
 use engine::EngineError;
+use kv_core::layout::{split_value, take_record};
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
 use kv_node::api::{BackupSource, Monitor, SupplyError};
+use kv_node::node::Feature;
 use kv_node::node::Handle;
 use kv_proto::admin::v1 as pb;
 use kv_proto::reason::failed;
@@ -239,6 +241,14 @@ pub(super) async fn restore(
         let text = format!("the backup can't be restored by this release: {error}");
         return Err(Status::invalid_argument(text));
     }
+    if let RestoreStep::Records { records } = step
+        && has_collections(records)
+        && !handle.database().supports(Feature::Collections)
+    {
+        return Err(Status::failed_precondition(
+            "the backup has collections: restore it once every node of the cluster is upgraded",
+        ));
+    }
     let reply = handle.admin().restore(id, step).await;
     let reply = reply.map_err(|error| status::of_execute(error, handle))?;
     let (outcome, count) = match &reply {
@@ -252,6 +262,12 @@ pub(super) async fn restore(
         outcome: outcome.into(),
         count: u64::try_from(count).unwrap_or(0),
     })
+}
+
+fn has_collections(mut records: &[u8]) -> bool {
+    let records = core::iter::from_fn(|| take_record(&mut records));
+    let mut kinds = records.filter_map(|(_, stored)| Some(split_value(stored)?.0.kind));
+    kinds.any(|kind| kind.is_collection() || kind == kv_core::Kind::Page)
 }
 
 #[cfg(test)]

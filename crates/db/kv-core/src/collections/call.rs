@@ -41,6 +41,10 @@ impl<'a> Call<'a> {
         op.key_positions(&args, |at| {
             keys.extend(Some(args[at]).filter(|key| key.len() <= KEY_BYTES_MAX));
         });
+        // A cross-shard read runs where its keys are, so one with invalid arguments needs a key too.
+        if keys.is_empty() && op.effect == Effect::Reads {
+            keys.push(b"");
+        }
         Self {
             op,
             seed,

@@ -98,6 +98,12 @@ impl Head {
     }
 }
 
+/// Returns true if a record holds all of its key's data: it is not the head of a large collection.
+#[must_use]
+pub fn is_whole(kind: Kind, value: &[u8]) -> bool {
+    !kind.is_collection() || !Head::may_have_pages(value)
+}
+
 fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (len, tail) = split_varint(rest)?;
     let (bytes, tail) = tail.split_at_checked(usize::try_from(len).ok()?)?;

@@ -6,6 +6,7 @@
 
 mod batch;
 mod bounds;
+mod calls;
 mod changes;
 mod codec;
 mod lock_world;

@@ -8,6 +8,7 @@ use std::time::Instant;
 use kv_commands::{
     Command, Context, Growth, Placement, Read, Source, Spec, returns_value, write_reply,
 };
+use kv_core::collections::{Call, is_whole};
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Reply, Transaction};
 use kv_node::api::Database;
@@ -18,6 +19,9 @@ use super::reads::Applied;
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
+
+/// The most bytes of a reply for one stored byte of a collection.
+const FRAMING_FACTOR: usize = 16;
 
 /// Bounds the reads of a batch, whose replies stay in memory until all of it is answered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,12 +50,10 @@ impl Budget {
     /// Counts the values that reads return, and returns false if they exceed the limit.
     fn add_values(&mut self, database: &Database, reads: &[kv_core::Command<'_>]) -> bool {
         let growth = self.replaced.saturating_add(self.added);
-        // A collection's head does not tell the size of a reply from it.
-        if reads
-            .iter()
-            .any(|it| matches!(it, kv_core::Command::Call(_)))
-        {
-            return false;
+        if let [kv_core::Command::Call(call)] = reads {
+            let bytes = reply_bytes_max(database, call, growth).unwrap_or(usize::MAX);
+            self.value_bytes = self.value_bytes.saturating_add(bytes);
+            return self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX;
         }
         let reads = reads.iter().filter(|read| returns_value(read));
         for key in reads.filter_map(kv_core::Command::first_key) {
@@ -64,6 +66,24 @@ impl Budget {
         }
         self.value_bytes <= limits::VALUE_BYTES_BEHIND_WRITES_MAX
     }
+}
+
+/// A bound on the reply of a collection command; `None` if the head of its key does not give one.
+fn reply_bytes_max(database: &Database, call: &Call<'_>, growth: usize) -> Option<usize> {
+    let ([key], false) = (
+        call.keys(),
+        call.op().is_random || call.reads_unnamed_keys(),
+    ) else {
+        return None;
+    };
+    let view = database.view();
+    let length = match view.get(key).ok()? {
+        Some(found) => is_whole(found.meta.kind, &found.value).then_some(found.value.len())?,
+        None => 0,
+    };
+    // Any argument may select every element, and a reply frames them more widely than a record.
+    let once = growth.checked_add(length)?.checked_mul(FRAMING_FACTOR)?;
+    once.checked_mul(call.args().len())
 }
 
 /// Reads are computed at the data once every node knows their opcodes.

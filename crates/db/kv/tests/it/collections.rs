@@ -205,3 +205,30 @@ async fn collection_commands_are_refused_until_every_node_supports_them() {
         assert!(reply.starts_with(&expected), "{request}: {reply}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_with_collections_is_refused_until_every_node_supports_them() {
+    let mut cluster = TestCluster::new(1);
+    cluster.tune = |config| config.feature_level_max = Feature::Collections.level() - 1;
+    cluster.start(n(1)).await;
+    cluster.leader().await;
+    let _server = crate::watch::open(cluster.nodes.get_mut(&n(1)).unwrap());
+    let options = kv::client::Options::new([cluster.address(n(1)).to_owned()]);
+    let client = kv::client::Client::new(&options).unwrap();
+    let (mut records, kind) = (Vec::new(), kv_core::Kind::Hash);
+    let meta = kv_core::Meta {
+        kind,
+        version: 1,
+        expires_ms: 0,
+    };
+    kv_core::layout::put_record(&mut records, KEY, meta, b"\0\0");
+    let outcome = within(
+        "a step",
+        client.restore(1, RestoreStep::Records(records.into())),
+    )
+    .await;
+    assert!(
+        format!("{outcome:?}").contains("is upgraded"),
+        "{outcome:?}"
+    );
+}

@@ -120,8 +120,8 @@ impl StateMachine {
         }
         for command in &read.reads {
             let prefix = match (command, command.first_key()) {
-                (_, Some(key)) => {
-                    shards.refusal_of(key).map_or(Ok(()), Err)?;
+                (_, Some(_)) => {
+                    shards.refusal(command).map_or(Ok(()), Err)?;
                     continue;
                 }
                 (Command::List(query), _) => query.prefix,

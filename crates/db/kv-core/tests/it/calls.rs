@@ -1,0 +1,176 @@
+//! Every collection command with arbitrary arguments. A panic here would stop every replica.
+
+use bytes::BytesMut;
+use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
+use kv_core::opcode::Effect;
+use kv_core::shards::{Shift, ShiftStep};
+use kv_core::view::{self, View};
+use kv_core::{
+    Command, ListPage, ListQuery, MapTable, Meta, Reply, ReplyError, ShardRead, SlotSet,
+    StateMachine, begin_payload, hash_slot,
+};
+use stdx::Prng;
+
+const KEYS: &str = "h l s z x b absent";
+
+const NUMBERS: &str = "0 1 1 1 2 2 3 -1 -2 70 500 1.5 inf -inf nan 4294967296 \
+    9223372036854775807 -9223372036854775808 1e308";
+
+const WORDS: &str = "m1 m2 m77 g c * - + $ > ( (1 [m 0-0 1-1 5-* i8 u63 #1 ~ = km NX XX GT LT CH \
+    INCR LEFT RIGHT MIN MAX COUNT LIMIT MATCH REV BYSCORE BYLEX WITHSCORES WITHVALUES WEIGHTS \
+    AGGREGATE BEFORE RANK MAXLEN MINID FIELDS EX PXAT KEEPTTL STORE BY GET ALPHA REPLACE STREAMS \
+    GROUP BIT AND NOT SET INCRBY MKSTREAM IDLE FORCE FULL FROMLONLAT FROMMEMBER BYRADIUS ANY";
+
+#[derive(Default, PartialEq)]
+struct Replica(StateMachine, MapTable);
+
+impl Replica {
+    fn apply(&mut self, command: &Command<'_>, wanted: bool) -> Option<Reply> {
+        let (mut entry, mut replies) = (BytesMut::new(), Vec::new());
+        begin_payload(&mut entry, self.0.now_ms() + 1);
+        command.encode(&mut entry);
+        let wanted = wanted.then_some(&mut replies);
+        self.0.apply_entry(&mut self.1, &entry, wanted).unwrap();
+        replies.pop()
+    }
+}
+
+fn call(line: &str) -> Command<'_> {
+    let mut words = line.split(' ');
+    let op = Op::named(words.next().unwrap());
+    Command::Call(Call::new(op, words.map(str::as_bytes), 7))
+}
+
+/// A collection of each type with so many elements.
+fn filled(len: usize) -> Replica {
+    let mut replica = Replica::default();
+    for at in 0..len {
+        let lines = format!(
+            "hset h m{at} {at}|rpush l m{at}|sadd s m{at}|zadd z {at} m{at}|xadd x * f m{at}|setbit b {at} 1"
+        );
+        let is_known = |line: &&str| Op::all().any(|op| line.split(' ').next() == Some(op.name));
+        for line in lines.split('|').filter(is_known) {
+            replica.apply(&call(line), false);
+        }
+    }
+    replica
+}
+
+fn random_line(prng: &mut Prng, op: &Op) -> String {
+    let mut words: Vec<_> = vec![op.name];
+    words.extend(op.name.split('|').nth(1));
+    let extra = if op.arity < 0 { prng.index(5) } else { 0 };
+    let first = words.len();
+    while words.len() < op.arity.unsigned_abs() as usize + extra {
+        let is_key = words.len() == first && prng.chance(3, 4);
+        let pool = *prng
+            .choose(&[KEYS, NUMBERS, NUMBERS, WORDS, WORDS])
+            .unwrap();
+        let pool: Vec<_> = if is_key { KEYS } else { pool }
+            .split_whitespace()
+            .collect();
+        words.push(prng.choose(&pool).unwrap());
+    }
+    words.join(" ")
+}
+
+/// Returns true if the tokens are exactly one reply.
+fn is_one_reply(output: &[u8]) -> bool {
+    let left = tokens(output).try_fold(1_usize, |left, token| match token {
+        Token::Group(_, count) => Some(left.checked_sub(1)? + count),
+        _ => left.checked_sub(1),
+    });
+    left == Some(0)
+}
+
+#[test]
+fn any_arguments_give_one_reply_and_equal_replicas_and_leak_nothing() {
+    let mut prng = Prng::from_seed(29);
+    for start in [filled(3), filled(200)] {
+        for op in Op::all() {
+            let mut leader = Replica(start.0.clone(), start.1.clone());
+            let mut follower = Replica(start.0.clone(), start.1.clone());
+            for _ in 0..100 {
+                let line = random_line(&mut prng, op);
+                if let Some(Reply::Output(output)) = leader.apply(&call(&line), true) {
+                    assert!(is_one_reply(&output), "{line}");
+                }
+                follower.apply(&call(&line), false);
+            }
+            assert!(leader == follower, "{}", op.name);
+            assert!(
+                op.effect != Effect::Reads || leader.1 == start.1,
+                "{}",
+                op.name
+            );
+            let keys: Vec<_> = leader.1.0.keys().cloned().collect();
+            let keys = keys.iter().map(|it| &it[..]).filter(|it| !is_reserved(it));
+            leader.apply(
+                &Command::Delete {
+                    keys: keys.collect(),
+                },
+                false,
+            );
+            for _ in 0..3 {
+                leader.apply(&Command::Tick, false);
+            }
+            assert_eq!(leader.1.0.len(), 0, "{}", op.name);
+        }
+    }
+}
+
+impl View for Replica {
+    type Error = std::convert::Infallible;
+
+    fn machine(&self) -> &StateMachine {
+        &self.0
+    }
+
+    fn applied(&self) -> Option<u64> {
+        Some(self.0.now_ms())
+    }
+
+    fn record(&self, key: &[u8], _: bool) -> Result<Option<(Meta, bytes::Bytes)>, Self::Error> {
+        Ok(self
+            .1
+            .0
+            .get(key)
+            .map(|(meta, value)| (*meta, value.clone().into())))
+    }
+
+    fn page(&self, _: &ListQuery<'_>) -> Result<ListPage, Self::Error> {
+        unreachable!("no read lists keys")
+    }
+
+    fn count_outside(&self, _: &SlotSet) -> Result<u64, Self::Error> {
+        unreachable!("no read counts keys")
+    }
+
+    fn matching(&self, _: &dyn Fn(&[u8]) -> bool) -> Result<Vec<bytes::Bytes>, Self::Error> {
+        unreachable!("no read lists keys")
+    }
+}
+
+#[test]
+fn a_cross_shard_read_covers_every_key_of_a_call() {
+    let mut replica = filled(3);
+    let read = Command::Read(Box::new(ShardRead {
+        // The second names no valid key.
+        reads: vec![call("sunion s other"), call("zunion 9 z")],
+        ..ShardRead::default()
+    }));
+    let mut encoded = BytesMut::new();
+    read.encode(&mut encoded);
+    assert_eq!(Command::decode(&mut &encoded[..]).as_ref(), Ok(&read));
+    let stamp = |replica: &Replica| match view::answer(replica, &read).unwrap().unwrap() {
+        Reply::Transaction(done) => done.replies[1].clone(),
+        refusal => refusal,
+    };
+    let before = stamp(&replica);
+    replica.apply(&call("sadd other m"), false);
+    assert_ne!(stamp(&replica), before);
+    let slots = [hash_slot(b"other")].into_iter().collect();
+    let step = ShiftStep::Freeze { slots };
+    replica.apply(&Command::Shift(Box::new(Shift { id: 1, step })), false);
+    assert_eq!(stamp(&replica), Reply::Error(ReplyError::Elsewhere));
+}
