@@ -28,6 +28,7 @@ use crate::batch_window::{BatchWindow, WindowTiming};
 use crate::config::Config;
 use crate::error::ReadError;
 use crate::host::Host;
+use crate::reservations::Reservations;
 
 /// One replica of a Raft group. The crate documentation gives the order of calls.
 pub struct Group<H: Host> {
@@ -41,6 +42,7 @@ pub struct Group<H: Host> {
     known: LastPublished,
     proposals: Proposals<Proposal<H::Writer>>,
     held: Queued<H::Writer>,
+    reservations: Reservations<H::Writer>,
     /// The open batch window, if any.
     window: Option<BatchWindow>,
     timing: WindowTiming,
@@ -82,6 +84,7 @@ impl<H: Host> Group<H> {
             known: LastPublished::default(),
             proposals: Proposals::default(),
             held: Queued::new(),
+            reservations: Reservations::default(),
             window: None,
             timing: WindowTiming::default(),
             reads: BTreeMap::new(),
@@ -172,6 +175,7 @@ impl<H: Host> Group<H> {
     pub fn end(&mut self) {
         self.proposals.give_up_while(|_| true);
         self.fail_unknown();
+        self.reservations.clear(&mut self.held.receiver());
         for (writer, batch) in self.held.take().submissions {
             self.host.give_back(writer, batch, None);
         }
@@ -187,6 +191,7 @@ impl<H: Host> Group<H> {
             self.raft.poll_timeout(),
             self.proposals.oldest().map(|proposal| proposal.deadline),
             self.held.due,
+            self.reservations.due(),
             self.saturation.map(|saturation| saturation.look_at),
             self.window.map(|window| window.next_check()),
             self.next_tick(now),
@@ -206,7 +211,9 @@ impl<H: Host> Group<H> {
 
     /// Whether a submission is waiting for its reply.
     pub fn has_proposals(&self) -> bool {
-        self.proposals.oldest().is_some() || !self.held.submissions.is_empty()
+        self.proposals.oldest().is_some()
+            || !self.held.submissions.is_empty()
+            || self.reservations.waiting().0 > 0
     }
 
     /// Bytes of all entries applied since the start.

@@ -30,6 +30,7 @@ mod error;
 mod group;
 mod host;
 mod limbo;
+mod reservations;
 mod slow_disk;
 
 pub use batch_window::GATHERED_BYTES_MAX;
@@ -40,3 +41,4 @@ pub use group::Group;
 pub use group::publish::{Leadership, Publication};
 pub use host::{Host, Notice, Outcome};
 pub use limbo::index_entry;
+pub use reservations::Reservations;

@@ -9,6 +9,7 @@ mod keys;
 mod lock;
 mod numbers;
 mod object;
+mod scripts;
 mod server;
 mod strings;
 mod strings_write;
@@ -26,6 +27,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     object::SPECS,
     hashes::SPECS,
     transaction::SPECS,
+    scripts::SPECS,
     lock::SPECS,
     connection::SPECS,
     acl::SPECS,

@@ -37,6 +37,8 @@ pub enum Control {
     Fence,
     /// `KONTIKI.LOCK`.
     Lock,
+    /// `EVAL`, `FCALL`, and the commands that manage their code.
+    Script,
     /// `AUTH`.
     Auth,
     /// `HELLO`.
@@ -229,6 +231,7 @@ impl Spec {
     #[must_use]
     pub fn needs_collections(&self) -> bool {
         (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+            || matches!(self.handler, Handler::Control(Control::Script))
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.
@@ -239,7 +242,36 @@ impl Spec {
             let args: Vec<_> = request.iter().collect();
             op.key_positions(&args, |at| found.push(at));
         }
+        if self.runs_script() {
+            let count = request.get(2).and_then(resp::parse_i64);
+            let count = count.and_then(|it| usize::try_from(it).ok());
+            found.extend(3..3 + count.filter(|it| *it < request.len() - 2).unwrap_or(0));
+        }
         fixed.positions(request.len()).chain(found)
+    }
+
+    /// Returns true for `EVAL`, `FCALL` and their variants.
+    #[must_use]
+    pub const fn runs_script(&self) -> bool {
+        matches!(self.handler, Handler::Control(Control::Script))
+            && self.flags.has(Flags::MOVABLE_KEYS)
+    }
+
+    /// Returns true if the request may need keys of several hash slots in one step, so that it
+    /// cannot be split by group.
+    #[inline]
+    #[must_use]
+    pub fn spans_slots(&self, request: &Request<'_>) -> bool {
+        let is_rename = self.keys == Keys::TWO && self.flags.has(Flags::WRITE);
+        let is_single = self.keys == Keys::ONE && !self.flags.has(Flags::MOVABLE_KEYS);
+        if is_single || self.op.is_none() && !is_rename {
+            return false;
+        }
+        let mut slots = self.keys_of(request).map(kv_core::hash_slot);
+        let first = slots.next();
+        let args = || request.iter().collect::<Vec<_>>();
+        slots.any(|slot| Some(slot) != first)
+            || self.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()))
     }
 
     /// The keys of a request.

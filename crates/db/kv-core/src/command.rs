@@ -17,6 +17,7 @@ use crate::shards::{Part, Shift};
 use crate::slot_set::SlotSet;
 use crate::system::SystemChange;
 use crate::transaction::Transaction;
+use crate::types::optimistic::OptimisticCommand;
 use crate::types::strings::StringCommand;
 
 /// One operation, applied at one position of the log.
@@ -178,6 +179,8 @@ pub enum Command<'a> {
     String(StringCommand<'a>),
     /// A collection command. Reply: see [`Call`].
     Call(Call<'a>),
+    /// A step of optimistic execution. Reply: see [`OptimisticCommand`].
+    Optimistic(OptimisticCommand<'a>),
 }
 
 /// One group's share of a read that spans groups.

@@ -14,6 +14,7 @@
 //! | [`types`], [`opcode`] | the opcodes of each data type: codec, keys, permission, text, execution |
 //! | [`collections`] | hashes, lists, sets, sorted sets and streams |
 //! | [`machine`] | applying log entries |
+//! | [`overlay`] | optimistic execution outside the log |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
 //! | [`effects`] | what waiting clients are notified of |
@@ -59,6 +60,7 @@ pub mod number;
 pub mod once;
 pub mod opcode;
 mod options;
+pub mod overlay;
 pub mod planted;
 mod properties;
 pub mod reply;

@@ -91,6 +91,14 @@ impl StateMachine {
         }
     }
 
+    /// A state machine without state at a time, for commands that run outside the log.
+    pub(crate) fn at(time: ClusterTime) -> Self {
+        Self {
+            time,
+            ..Self::default()
+        }
+    }
+
     /// Appends the binary form: version u8, count, calendar ahead of it i64, whether there are
     /// versions u8, versions; from version 2 on the system records, from 3 on the locks, in version
     /// 4 the restore in progress, in version 5 the group's slot state, in version 6 that and the

@@ -23,6 +23,9 @@ pub const DOORS: &[u8] = b"doors/";
 /// and what became of restores.
 pub const RESTORES: &[u8] = b"restores/";
 
+/// The prefix of loaded scripts and function libraries, which backups include.
+pub const SCRIPTS: &[u8] = b"scripts/";
+
 /// A change of several records, or of none.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct SystemChange<'a> {
@@ -98,20 +101,30 @@ impl SystemRecords {
         }))
     }
 
-    /// Takes over the records of a backup, unless there are such records here.
-    pub(crate) fn adopt(&mut self, backup: &Self) {
+    /// Takes over the scripts of a backup, and its other records unless there are such records
+    /// here. Without sharding, any record that is not a script rules those out.
+    pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool) {
+        let is_script = |name: &Bytes| name.starts_with(SCRIPTS);
+        let takes_all = if is_sharded {
+            self.portable().0.by_name.keys().all(is_script)
+        } else {
+            !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_script)
+        };
         let backup = backup.portable();
-        if backup.is_untouched() || !self.portable().is_untouched() {
+        let taken = backup.0.by_name.iter();
+        let taken: Vec<_> = taken.filter(|it| takes_all || is_script(it.0)).collect();
+        if taken.is_empty() {
             return;
         }
         let records = Arc::make_mut(&mut self.0);
         records.revision += 1;
         let version = records.revision;
-        for (name, record) in &backup.0.by_name {
+        for (name, record) in taken {
             let value = record.value.clone();
             records.bytes += name.len() + value.len();
             let record = SystemRecord { version, value };
-            records.by_name.insert(name.clone(), record);
+            let old = records.by_name.insert(name.clone(), record);
+            records.bytes -= old.map_or(0, |old| name.len() + old.value.len());
         }
     }
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod keys;
 pub mod locks;
+pub(crate) mod optimistic;
 pub(crate) mod strings;
 
 use bytes::BytesMut;
@@ -32,6 +33,9 @@ impl<'a> Command<'a> {
         if let Some(description) = keys::describe(self) {
             return Some(description);
         }
+        if let Some(description) = optimistic::describe(self) {
+            return Some(description);
+        }
         locks::describe(self)
     }
 
@@ -40,7 +44,9 @@ impl<'a> Command<'a> {
         if let Self::Call(call) = self {
             return self.is_read().then(|| call.read(records));
         }
-        strings::read(self, records).or_else(|| keys::read(self, records))
+        strings::read(self, records)
+            .or_else(|| keys::read(self, records))
+            .or_else(|| optimistic::read(self, records))
     }
 }
 
@@ -50,6 +56,7 @@ pub(crate) fn encode(command: &Command<'_>, buf: &mut BytesMut) {
     }
     strings::encode(command, buf)
         .or_else(|| keys::encode(command, buf))
+        .or_else(|| optimistic::encode(command, buf))
         .or_else(|| locks::encode(command, buf))
         .expect(HAS_A_ROW);
 }
@@ -68,6 +75,9 @@ pub(crate) fn decode<'a>(
     if let Some(command) = keys::decode(opcode, input)? {
         return Ok(Some(command));
     }
+    if let Some(command) = optimistic::decode(opcode, input)? {
+        return Ok(Some(command));
+    }
     locks::decode(opcode, input)
 }
 
@@ -80,6 +90,7 @@ pub(crate) fn execute<T: Table>(
     }
     strings::execute(command, execution)
         .or_else(|| keys::execute(command, execution))
+        .or_else(|| optimistic::execute(command, execution))
         .or_else(|| locks::execute(command, execution))
         .or_else(|| command.read(execution))
         .expect(HAS_A_ROW)
@@ -107,6 +118,7 @@ mod tests {
             let decoded = [
                 strings::decode(opcode, &mut &[][..]),
                 keys::decode(opcode, &mut &[][..]),
+                optimistic::decode(opcode, &mut &[][..]),
                 locks::decode(opcode, &mut &[][..]),
             ];
             let rows = decoded.iter().filter(|it| **it != Ok(None)).count();

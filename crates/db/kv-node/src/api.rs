@@ -8,6 +8,7 @@ pub(crate) mod admission;
 mod backup;
 pub(crate) mod database;
 pub(crate) mod monitor;
+mod reserve;
 
 use std::sync::Arc;
 

@@ -14,6 +14,7 @@ mod exec;
 mod listing;
 mod lock;
 mod once;
+mod optimistic;
 mod push;
 mod reads;
 mod redirect;
@@ -42,6 +43,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
+pub(super) use self::listing::read;
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -67,6 +69,10 @@ enum Next {
     Listing(Command, ListingHandler),
     /// What was queued must run.
     Transaction,
+    /// Scripts must run.
+    Scripts(Command),
+    /// A command whose keys may be in several groups must run by itself.
+    Alone(Command),
     /// The versions of some keys must be noted.
     Watch,
     /// A lock is wanted.
@@ -181,6 +187,8 @@ impl Connection {
                     let stats = self.frontend.stats.thread(self.thread);
                     stats.spend(exec, began.elapsed());
                 }
+                Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
+                Next::Alone(command) => Box::pin(self.run_alone(command)).await,
                 Next::Watch => self.watch().await,
                 Next::Lock => {
                     if !self.take_lock().await? {
@@ -256,6 +264,11 @@ impl Connection {
             return None;
         }
         match command.spec.handler {
+            _ if optimistic::runs_alone(&self.frontend, command, &request) => Some(if waiting {
+                Next::Execute
+            } else {
+                Next::Alone(command)
+            }),
             Handler::Write(write) => {
                 let bytes = request.consumed();
                 if is_batch_full(&self.pending, &self.batch, bytes) {

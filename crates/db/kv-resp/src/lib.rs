@@ -11,6 +11,7 @@ mod commands;
 mod connection;
 mod denials;
 mod error;
+mod executor;
 mod fuzz;
 mod limits;
 mod metrics;

@@ -13,6 +13,7 @@ use resp::{Encoder, Protocol, Request};
 
 use super::clients::{Client, Clients};
 use super::denials::Denials;
+use super::executor::Executor;
 use super::scans::Scans;
 use super::stats::Stats;
 
@@ -42,6 +43,7 @@ pub(crate) struct Frontend {
     /// See [`super::serve::Options::pipeline_order`].
     pub(super) order: Order,
     pub(super) scans: Scans,
+    pub(super) executor: Executor,
 }
 
 /// One request's access to its connection.

@@ -191,8 +191,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-resp",
-        uses: "accounts bytes engine kv-commands kv-core kv-node listen parking_lot resp \
-            stdx thiserror tokio tracing",
+        uses: "accounts bytes engine futures-util kv-commands kv-core kv-node kv-script listen \
+            parking_lot resp stdx thiserror tokio tracing",
         tests_use: "",
     },
     Layer {

@@ -32,6 +32,14 @@ impl<W> Queued<W> {
         core::mem::replace(self, Self::new())
     }
 
+    /// A function that appends to the queue.
+    pub(super) fn receiver(&mut self) -> impl FnMut(W, Batch) {
+        |writer, batch| {
+            self.bytes += batch.bytes().len();
+            self.submissions.push((writer, batch));
+        }
+    }
+
     /// Whether the queue is as long as the inbox may be.
     const fn is_full(&self, config: &Config) -> bool {
         self.submissions.len() >= config.submissions_max
@@ -57,10 +65,23 @@ impl<H: Host> Group<H> {
                 self.host.answer(writer, Err(ExecuteError::Overloaded));
                 continue;
             }
-            self.held.bytes += batch.bytes().len();
-            self.held.submissions.push((writer, batch));
+            if self.reservations.concern(&batch) {
+                self.queue_behind_reservations(now, writer, batch);
+            } else {
+                self.held.receiver()(writer, batch);
+            }
         }
         self.release(now);
+    }
+
+    #[cold]
+    fn queue_behind_reservations(&mut self, now: Instant, writer: H::Writer, batch: Batch) {
+        let (count, bytes) = self.reservations.waiting();
+        if count >= self.config.submissions_max || bytes >= self.config.submissions_bytes_max {
+            self.reservations.clear(&mut self.held.receiver());
+        }
+        let ready = &mut self.held.receiver();
+        self.reservations.submit(now, (writer, batch), ready);
     }
 
     /// Proposes the queued submissions unless they should wait. Returns whether it did anything.
@@ -68,6 +89,13 @@ impl<H: Host> Group<H> {
     /// While an entry is in flight, submissions accumulate until it is applied and its clients have
     /// sent their next requests. `batch_window.rs` has the details and the time limit.
     pub(super) fn release(&mut self, now: Instant) -> bool {
+        if self.reservations.due().is_some() {
+            if self.is_leader() && !self.transferring {
+                self.reservations.expire(now, &mut self.held.receiver());
+            } else {
+                self.reservations.clear(&mut self.held.receiver());
+            }
+        }
         let held = self.held.submissions.len();
         self.window = self.window.and_then(|window| window.check(now, held));
         if self.held.submissions.is_empty() {

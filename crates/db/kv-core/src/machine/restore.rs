@@ -294,8 +294,8 @@ impl StateMachine {
         } = *restoring;
         if self.system.is_untouched() {
             self.system = system;
-        } else if self.shards.is_some() {
-            self.system.adopt(&system);
+        } else {
+            self.system.adopt(&system, self.shards.is_some());
         }
         let before = self.versions.take().unwrap_or_default();
         self.versions = Some(before.restored(versions, above, peak));

@@ -12,6 +12,7 @@ mod lock_world;
 mod locks;
 mod once;
 mod opcodes;
+mod overlay;
 mod restore;
 mod semantics;
 mod several;

@@ -22,6 +22,7 @@ use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
 use super::{Connection, check, listing};
 use crate::error::{CommandError, FromNode as _};
+use crate::executor::needs_executor;
 use crate::random;
 use crate::session::{Frontend, Session};
 
@@ -36,6 +37,8 @@ struct Plan {
     listing: Option<&'static str>,
     /// It contains `KEYS`, which must not run under a view: that would block writes.
     has_keys: bool,
+    /// It contains a script, so the executor must run all of it.
+    has_script: bool,
 }
 
 enum Part {
@@ -96,6 +99,10 @@ impl Plan {
             }
             Handler::Local => Part::Local(command),
             Handler::Control(Control::Unwatch) => Part::Unwatch,
+            Handler::Control(Control::Script) => {
+                self.has_script = true;
+                return Err(NOT_IN_TRANSACTION);
+            }
             Handler::Control(_) | Handler::Container(_) => {
                 return Err(NOT_IN_TRANSACTION);
             }
@@ -114,6 +121,13 @@ impl Connection {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
         let plan = Plan::of(&frontend, queue);
+        if plan.has_script {
+            if !terms.is_empty() {
+                let text = "EXECABORT Transaction discarded: a script cannot have a token";
+                return Err(CommandError::fixed(text));
+            }
+            return Box::pin(self.execute_optimistically(queue, watched)).await;
+        }
         let writes = plan.writes || terms.has_fence();
         let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
@@ -148,6 +162,9 @@ impl Connection {
             }
             Some(Reply::Transaction(_)) => {
                 Encoder::new(&mut self.output, self.protocol).null_array();
+            }
+            Some(reply) if terms.is_empty() && needs_executor(database, &reply) => {
+                return Box::pin(self.execute_optimistically(queue, watched)).await;
             }
             Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
             _ => return Err(CommandError::NO_REPLY),

@@ -125,7 +125,7 @@ async fn complete(
 }
 
 /// Runs a read-only command outside the log: through the router, or against this node's view.
-pub(super) async fn read(
+pub(crate) async fn read(
     database: &Database,
     command: &kv_core::Command<'_>,
     tolerance: Option<Duration>,

@@ -93,6 +93,11 @@ impl KeptTerms {
         self.fence.is_some()
     }
 
+    /// Returns true if there is neither a token nor a lock.
+    pub(super) const fn is_empty(&self) -> bool {
+        self.token.is_none() && self.fence.is_none()
+    }
+
     /// Adds the transaction to a batch.
     pub(super) fn push(&self, transaction: &Batch, batch: &mut Batch) {
         let fence = self.fence.as_ref();
@@ -150,6 +155,7 @@ impl Connection {
                         (command, shape)
                     })
                 }
+                Handler::Control(Control::Script) => refused("ERR a script cannot have a token"),
                 _ => refused("ERR only commands that write need a token"),
             },
         };

@@ -18,7 +18,7 @@ pub(super) const NOT_IN_TRANSACTION: CommandError =
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// Encoded requests, as a client would send them.
-    requests: BytesMut,
+    pub(super) requests: BytesMut,
     count: usize,
     /// A command was refused when it was queued: nothing will run.
     refused: bool,
@@ -70,6 +70,7 @@ impl Connection {
     pub(super) fn control(&mut self, command: Command, control: Control) -> Option<Next> {
         match control {
             Control::Auth | Control::Hello => return Some(Next::SignIn(command, control)),
+            Control::Script => return Some(Next::Scripts(command)),
             Control::SetUser | Control::DeleteUser => return Some(Next::Users(command, control)),
             Control::MigrateSlots | Control::CancelMigrations | Control::Migration => {
                 return Some(Next::Slots(control));

@@ -12,7 +12,7 @@ use crate::limits;
 /// Keys that a transaction depends on, each with the version that it had; 0 if it didn't exist.
 #[derive(Debug, Default)]
 pub(super) struct Watched {
-    keys: Vec<(Vec<u8>, u64)>,
+    pub(super) keys: Vec<(Vec<u8>, u64)>,
     bytes: usize,
 }
 

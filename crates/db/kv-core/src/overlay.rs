@@ -1,0 +1,281 @@
+//! Optimistic concurrency control: runs commands outside the log, and commits their effects.
+//!
+//! An [`Overlay`] fetches records on demand, from any group, and keeps its writes in memory.
+//! [`Overlay::commits`] then turns them into transactions that compare the version of every key
+//! that was used, and store the changed records. Versions never repeat, so if all compares hold,
+//! the commands behaved as if they had run at the commit. Otherwise nothing is written, and the
+//! caller runs them again on a new overlay.
+//!
+//! Work is divided into *units*, such as one script. A unit sees the writes of earlier ones. Units
+//! that share a key commit in one transaction, and all others independently.
+//!
+//! Pages have no versions. They change only together with the version of their collection's key,
+//! which is compared again whenever a page is fetched, so a command never sees a torn tree.
+
+mod commit;
+mod table;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use stdx::Prng;
+
+pub use self::commit::Commit;
+use self::table::{OverlayTable, is_user_key};
+use crate::command::Command;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::machine::StateMachine;
+use crate::options::{Deadline, Expiry};
+use crate::reply::{Reply, Seen};
+use crate::slot::hash_slot;
+use crate::time::ClusterTime;
+pub use crate::types::optimistic::{OptimisticCommand, Stored};
+use crate::value::Meta;
+
+/// The bytes of all records that an overlay holds.
+pub const OVERLAY_BYTES_MAX: usize = 256 << 20;
+
+/// A bound on the encoding of one compare or write, besides its keys and value.
+const FRAMING_BYTES: usize = 48;
+
+/// The committed state. It may be stale, which at worst causes a conflict.
+pub trait Source {
+    /// Answers a read-only command wherever its keys are; `None` if that fails.
+    fn read(&mut self, command: &Command<'_>) -> Option<Reply>;
+}
+
+/// Why a command could not run. The overlay may hold some of its writes: roll them back.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Interrupt {
+    /// A key has changed since it was read, so the commit would fail.
+    Conflict,
+    /// The source failed.
+    Unavailable,
+    /// The commit would not fit a log entry, or the records exceed [`OVERLAY_BYTES_MAX`].
+    TooLarge,
+    /// The command needs more than the records of its keys: a lock, or the whole keyspace.
+    Unsupported,
+}
+
+/// Records that were read or written, on top of a [`Source`].
+#[derive(Debug)]
+pub struct Overlay {
+    entries: Vec<Entry>,
+    positions: BTreeMap<Bytes, usize>,
+    /// The date at which all commands run.
+    date_ms: u64,
+    /// That date by the clock of each slot's group.
+    clocks: BTreeMap<u16, ClusterTime>,
+    prng: Prng,
+    /// The number of units so far. The last one is running.
+    units: usize,
+    /// Pairs of units that share a key.
+    links: Vec<(usize, usize)>,
+    size: Size,
+    held_bytes: usize,
+    savepoint: Savepoint,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    key: Bytes,
+    /// For a page, the position of a user's key in the same slot.
+    anchor: Option<usize>,
+    /// The version of a user's key in the source; 0 if it is absent.
+    read_version: u64,
+    record: Option<(Meta, Bytes)>,
+    /// The first unit that used it.
+    unit: Option<usize>,
+    is_dirty: bool,
+    /// Its deadline was given as a duration.
+    is_relative: bool,
+}
+
+/// Upper bounds on the commits.
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    bytes: usize,
+    steps: usize,
+}
+
+#[derive(Debug, Default)]
+struct Savepoint {
+    /// The earlier state of the entries that have changed since.
+    entries: BTreeMap<usize, Entry>,
+    links: usize,
+    size: Size,
+}
+
+impl Overlay {
+    /// An empty overlay whose commands run at `date_ms`. The seed must be random.
+    #[must_use]
+    pub fn new(date_ms: u64, seed: u64) -> Self {
+        Self {
+            entries: Vec::new(),
+            positions: BTreeMap::new(),
+            date_ms,
+            clocks: BTreeMap::new(),
+            prng: Prng::from_seed(seed),
+            units: 0,
+            links: Vec::new(),
+            size: Size::default(),
+            held_bytes: 0,
+            savepoint: Savepoint::default(),
+        }
+    }
+
+    /// Begins a unit, with a savepoint. Units are numbered from 0.
+    pub fn begin_unit(&mut self) -> usize {
+        self.units += 1;
+        self.save();
+        self.units - 1
+    }
+
+    /// Sets the savepoint.
+    pub fn save(&mut self) {
+        self.savepoint = Savepoint {
+            entries: BTreeMap::new(),
+            links: self.links.len(),
+            size: self.size,
+        };
+    }
+
+    /// Forgets the reads and writes since the savepoint.
+    pub fn roll_back(&mut self) {
+        for (at, entry) in core::mem::take(&mut self.savepoint.entries) {
+            // A page may have been written without being read.
+            if entry.anchor.is_some() && !entry.is_dirty {
+                self.positions.remove(&entry.key);
+            }
+            self.entries[at] = entry;
+        }
+        self.links.truncate(self.savepoint.links);
+        self.size = self.savepoint.size;
+    }
+
+    /// An upper bound on the bytes of the commits.
+    #[must_use]
+    pub const fn commit_bytes(&self) -> usize {
+        self.size.bytes
+    }
+
+    /// The keys that were first used, or written, since the savepoint.
+    pub fn recent_keys(&self) -> impl Iterator<Item = Bytes> {
+        let entries = self.savepoint.entries.values();
+        let keys = entries.filter(|it| it.anchor.is_none());
+        keys.map(|it| it.key.clone())
+    }
+
+    /// The keys that were written, each with whether it exists now and existed before.
+    pub fn written_keys(&self) -> impl Iterator<Item = (&Bytes, bool, bool)> {
+        let entries = self.entries.iter();
+        let written = entries.filter(|it| it.is_dirty && it.anchor.is_none());
+        written.map(|it| (&it.key, it.record.is_some(), it.read_version != 0))
+    }
+
+    /// The read whose reply [`Self::preload`] takes.
+    #[must_use]
+    pub const fn fetch(key: &[u8]) -> Command<'_> {
+        Command::Optimistic(OptimisticCommand::Fetch { key, page: &[] })
+    }
+
+    /// Supplies a key's record before it is needed, so that many can be fetched at once.
+    pub fn preload(&mut self, key: &[u8], reply: Reply) {
+        if let Reply::Seen(seen) = reply
+            && is_user_key(key)
+            && !self.positions.contains_key(key)
+            && self.held_bytes < OVERLAY_BYTES_MAX / 2
+        {
+            self.insert(key, None, *seen);
+        }
+    }
+
+    /// Returns true if a key has this version in the source, and was not written here.
+    ///
+    /// # Errors
+    ///
+    /// When the key cannot be read.
+    pub fn has_version(
+        &mut self,
+        source: &mut dyn Source,
+        key: &[u8],
+        version: u64,
+    ) -> Result<bool, Interrupt> {
+        if !is_user_key(key) {
+            return Ok(version == 0);
+        }
+        let at = OverlayTable::new(self, source).open(key)?;
+        Ok(self.entries[at].read_version == version && !self.entries[at].is_dirty)
+    }
+
+    /// Runs a data command as the state machine would.
+    ///
+    /// # Errors
+    ///
+    /// See [`Interrupt`].
+    pub fn execute(
+        &mut self,
+        source: &mut dyn Source,
+        command: &Command<'_>,
+    ) -> Result<Reply, Interrupt> {
+        if command.is_keyspace_wide() || matches!(command, Command::Lock(_)) {
+            return Err(Interrupt::Unsupported);
+        }
+        let mut table = OverlayTable::new(self, source);
+        let time = table.begin(command.first_key(), has_duration(command))?;
+        let reply = StateMachine::at(time).execute(&mut table, command, true)?;
+        let is_too_large =
+            self.size.bytes > BATCH_BYTES_MAX || self.size.steps > BATCH_COMMANDS_MAX;
+        if is_too_large {
+            return Err(Interrupt::TooLarge);
+        }
+        Ok(reply)
+    }
+
+    fn insert(&mut self, key: &[u8], anchor: Option<usize>, seen: Seen) -> usize {
+        let Seen { time, record } = seen;
+        let date_ms = i64::try_from(self.date_ms).unwrap_or(i64::MAX);
+        let now_ms = u64::try_from(time.count_at(date_ms)).unwrap_or(0);
+        let clock = ClusterTime::new(now_ms.max(time.now_ms()), time.calendar_ahead_ms());
+        self.clocks.entry(hash_slot(key)).or_insert(clock);
+        let read_version = record.as_ref().map_or(0, |(meta, _)| meta.version);
+        let key = Bytes::copy_from_slice(key);
+        self.held_bytes += key.len() + value_bytes(record.as_ref()) + size_of::<Entry>();
+        self.positions.insert(key.clone(), self.entries.len());
+        self.entries.push(Entry {
+            key,
+            anchor,
+            read_version,
+            record,
+            unit: None,
+            is_dirty: false,
+            is_relative: false,
+        });
+        self.entries.len() - 1
+    }
+
+    /// An entry that is about to change.
+    fn change(&mut self, at: usize) -> &mut Entry {
+        let saved = self.savepoint.entries.entry(at);
+        saved.or_insert_with(|| self.entries[at].clone());
+        &mut self.entries[at]
+    }
+}
+
+fn value_bytes(record: Option<&(Meta, Bytes)>) -> usize {
+    record.map_or(0, |(_, value)| value.len())
+}
+
+/// Returns true if a command sets a deadline by a duration.
+const fn has_duration(command: &Command<'_>) -> bool {
+    let deadline = match command {
+        Command::Put(crate::Put { expiry, .. }) | Command::GetExpire { expiry, .. } => match expiry
+        {
+            Expiry::Set(deadline) => deadline,
+            Expiry::Keep | Expiry::Clear => return false,
+        },
+        Command::Expire { deadline, .. } => deadline,
+        _ => return false,
+    };
+    matches!(deadline, Deadline::After(_))
+}

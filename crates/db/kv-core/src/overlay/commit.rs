@@ -1,0 +1,92 @@
+//! Turns an overlay into transactions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::{Entry, OptimisticCommand, Overlay, Stored};
+use crate::batch::Batch;
+use crate::command::Command;
+use crate::slot::hash_slot;
+use crate::transaction::{Compare, Transaction};
+
+/// The transaction of some units that share keys.
+#[derive(Debug)]
+pub struct Commit {
+    /// The units, in order.
+    pub units: Vec<usize>,
+    /// The keys that they used.
+    pub keys: Vec<Bytes>,
+    /// One transaction, which succeeds unless there was a conflict. Empty if no key was used.
+    pub batch: Batch,
+}
+
+impl Overlay {
+    /// The transactions of all units. They may run in any order. Each releases those of its keys
+    /// that it finds in `reserved`, and removes them from that set.
+    #[must_use]
+    pub fn commits(&self, reserved: &mut BTreeSet<Bytes>) -> Vec<Commit> {
+        let roots = self.roots();
+        let mut parts = BTreeMap::<usize, (Vec<usize>, Vec<Bytes>, Transaction<'_>)>::new();
+        for (unit, root) in roots.iter().enumerate() {
+            parts.entry(*root).or_default().0.push(unit);
+        }
+        for entry in &self.entries {
+            let owner = entry.anchor.map_or(entry, |at| &self.entries[at]);
+            let Some(unit) = owner.unit else {
+                continue;
+            };
+            let (_, keys, transaction) = parts.entry(roots[unit]).or_default();
+            let key = &owner.key[..];
+            if entry.anchor.is_none() {
+                keys.push(entry.key.clone());
+                let compare = Compare::version(key, entry.read_version);
+                transaction.compares.push(compare);
+                if reserved.remove(key) {
+                    let release = Command::Optimistic(OptimisticCommand::Release { key });
+                    transaction.then.push(release);
+                }
+            }
+            if entry.is_dirty {
+                transaction.then.push(self.store(key, entry));
+            }
+        }
+        let commits = parts.into_values().map(|(units, keys, transaction)| {
+            let mut batch = Batch::new();
+            if !keys.is_empty() {
+                batch.push(&Command::Transaction(Box::new(transaction)));
+            }
+            Commit { units, keys, batch }
+        });
+        commits.collect()
+    }
+
+    fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
+        let now_ms = self.clocks[&hash_slot(key)].now_ms();
+        let record = entry.record.as_ref().map(|(meta, value)| Stored {
+            kind: meta.kind,
+            expires_ms: meta.expires_ms,
+            counted_from_ms: if entry.is_relative { now_ms } else { 0 },
+            value,
+        });
+        let page = entry.anchor.map_or(&[][..], |_| &entry.key);
+        let record = record.map(Box::new);
+        Command::Optimistic(OptimisticCommand::Store { key, page, record })
+    }
+
+    /// For each unit, the first one that it is linked to, directly or not (union-find).
+    fn roots(&self) -> Vec<usize> {
+        let mut parents: Vec<usize> = (0..self.units).collect();
+        let find = |parents: &[usize], mut unit: usize| {
+            while parents[unit] != unit {
+                unit = parents[unit];
+            }
+            unit
+        };
+        for (a, b) in &self.links {
+            let (a, b) = (find(&parents, *a), find(&parents, *b));
+            parents[a.max(b)] = a.min(b);
+        }
+        (0..self.units).map(|unit| find(&parents, unit)).collect()
+    }
+}

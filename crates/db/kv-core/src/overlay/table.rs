@@ -1,0 +1,274 @@
+//! An overlay as the table of one command.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{
+    FRAMING_BYTES, Interrupt, OVERLAY_BYTES_MAX, OptimisticCommand, Overlay, Source, value_bytes,
+};
+use crate::collections::is_reserved;
+use crate::command::Command;
+use crate::listing::{ListPage, ListQuery};
+use crate::reply::{Reply, Seen};
+use crate::slot::hash_slot;
+use crate::slot_set::SlotSet;
+use crate::table::{Record, Table};
+use crate::time::ClusterTime;
+use crate::transaction::{Compare, Transaction};
+use crate::value::{Kind, Meta};
+
+pub(super) struct OverlayTable<'o> {
+    overlay: &'o mut Overlay,
+    source: &'o mut dyn Source,
+    /// The positions of the users' keys that the command has used, by slot.
+    opened: BTreeSet<(u16, usize)>,
+    /// The clock that the command runs by. Each group counts its own time.
+    time: ClusterTime,
+    has_duration: bool,
+    salt: u64,
+}
+
+impl<'o> OverlayTable<'o> {
+    pub(super) fn new(overlay: &'o mut Overlay, source: &'o mut dyn Source) -> Self {
+        Self {
+            time: ClusterTime::new(overlay.date_ms, 0),
+            salt: overlay.prng.next_u64(),
+            overlay,
+            source,
+            opened: BTreeSet::new(),
+            has_duration: false,
+        }
+    }
+
+    /// Prepares a command, and returns its time: that of its first key's group.
+    pub(super) fn begin(
+        &mut self,
+        first_key: Option<&[u8]>,
+        has_duration: bool,
+    ) -> Result<ClusterTime, Interrupt> {
+        self.has_duration = has_duration;
+        if let Some(key) = first_key.filter(|key| is_user_key(key)) {
+            self.open(key)?;
+            self.time = self.overlay.clocks[&hash_slot(key)];
+        }
+        Ok(self.time)
+    }
+
+    /// Fetches a user's key unless it is here, and adds it to the running unit.
+    pub(super) fn open(&mut self, key: &[u8]) -> Result<usize, Interrupt> {
+        let at = if let Some(at) = self.overlay.positions.get(key) {
+            *at
+        } else {
+            let reply = self.read(&Overlay::fetch(key))?;
+            self.overlay.insert(key, None, seen(reply)?)
+        };
+        self.opened.insert((hash_slot(key), at));
+        let overlay = &mut *self.overlay;
+        let unit = overlay.units.saturating_sub(1);
+        match overlay.entries[at].unit {
+            None => {
+                overlay.change(at).unit = Some(unit);
+                // A compare, and perhaps a release.
+                overlay.size.bytes += 2 * key.len() + FRAMING_BYTES;
+                overlay.size.steps += 1;
+            }
+            Some(first) if first != unit && overlay.links.last() != Some(&(first, unit)) => {
+                overlay.links.push((first, unit));
+            }
+            Some(_) => {}
+        }
+        Ok(at)
+    }
+
+    fn open_page(&mut self, page: &[u8], wants_record: bool) -> Result<usize, Interrupt> {
+        let slot = hash_slot(page);
+        let owners = self.opened.range((slot, 0)..=(slot, usize::MAX));
+        let owners = owners.map(|(_, at)| *at);
+        let anchor = owners.clone().next().ok_or(Interrupt::Unsupported)?;
+        if let Some(&at) = self.overlay.positions.get(page) {
+            // The unit that fetched it may have been rolled back.
+            if !self.overlay.entries[at].is_dirty {
+                self.overlay.entries[at].anchor = Some(anchor);
+            }
+            return Ok(at);
+        }
+        let (time, record) = (self.time, None);
+        let mut found = Seen { time, record };
+        if wants_record {
+            let entries = owners.map(|at| &self.overlay.entries[at]);
+            let owners: Vec<_> = entries
+                .map(|it| (it.key.clone(), it.read_version))
+                .collect();
+            let (key, compares) = (&owners[0].0, owners.iter());
+            let read = Command::Transaction(Box::new(Transaction {
+                compares: compares.map(|it| Compare::version(&it.0, it.1)).collect(),
+                then: vec![Command::Optimistic(OptimisticCommand::Fetch { key, page })],
+                otherwise: Vec::new(),
+            }));
+            let Reply::Transaction(mut done) = self.read(&read)? else {
+                return Err(Interrupt::Unavailable);
+            };
+            found = seen(done.replies.pop().ok_or(Interrupt::Conflict)?)?;
+        }
+        Ok(self.overlay.insert(page, Some(anchor), found))
+    }
+
+    fn read(&mut self, command: &Command<'_>) -> Result<Reply, Interrupt> {
+        if self.overlay.held_bytes > OVERLAY_BYTES_MAX {
+            return Err(Interrupt::TooLarge);
+        }
+        self.source.read(command).ok_or(Interrupt::Unavailable)
+    }
+
+    /// Converts a deadline from the clock of a key's group to the command's (1) or back (-1).
+    fn convert(&self, key: &[u8], mut meta: Meta, direction: i64) -> Meta {
+        if meta.expires_ms != 0 {
+            let ahead_ms = self.overlay.clocks[&hash_slot(key)].calendar_ahead_ms();
+            let shift_ms = ahead_ms.saturating_sub(self.time.calendar_ahead_ms());
+            let shift_ms = shift_ms.saturating_mul(direction);
+            meta.expires_ms = meta.expires_ms.saturating_add_signed(shift_ms).max(1);
+        }
+        meta
+    }
+
+    fn write(&mut self, at: usize, record: Option<(Meta, Bytes)>) {
+        let overlay = &mut *self.overlay;
+        let (entry, bytes) = (&overlay.entries[at], value_bytes(record.as_ref()));
+        if entry.is_dirty {
+            overlay.size.bytes -= value_bytes(entry.record.as_ref());
+        } else {
+            let anchor = entry.anchor.map_or(0, |at| overlay.entries[at].key.len());
+            overlay.size.bytes += anchor + entry.key.len() + FRAMING_BYTES;
+            overlay.size.steps += 1;
+        }
+        overlay.size.bytes += bytes;
+        let deadline = |record: Option<&(Meta, Bytes)>| record.map_or(0, |it| it.0.expires_ms);
+        let (entry, expires_ms) = (overlay.change(at), deadline(record.as_ref()));
+        if self.has_duration || deadline(entry.record.as_ref()) != expires_ms {
+            entry.is_relative = self.has_duration && expires_ms != 0 && entry.anchor.is_none();
+        }
+        (entry.record, entry.is_dirty) = (record, true);
+    }
+}
+
+/// Returns true for a key that a client can have written.
+pub(super) fn is_user_key(key: &[u8]) -> bool {
+    key.len() <= crate::limits::KEY_BYTES_MAX && !is_reserved(key)
+}
+
+fn seen(reply: Reply) -> Result<Seen, Interrupt> {
+    match reply {
+        Reply::Seen(seen) => Ok(*seen),
+        _ => Err(Interrupt::Unavailable),
+    }
+}
+
+impl Table for OverlayTable<'_> {
+    type Key<'k> = &'k [u8];
+    type Error = Interrupt;
+
+    fn key<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        key
+    }
+
+    fn slot(key: &[u8]) -> u16 {
+        hash_slot(key)
+    }
+
+    fn bytes<'k>(key: Self::Key<'k>) -> &'k [u8] {
+        key
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Option<Record<'_>>, Interrupt> {
+        if key.len() > crate::limits::KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        let at = match is_reserved(key) {
+            true => self.open_page(key, true)?,
+            false => self.open(key)?,
+        };
+        let record = self.overlay.entries[at].record.as_ref();
+        Ok(record.map(|(meta, value)| Record {
+            meta: self.convert(key, *meta, 1),
+            value,
+        }))
+    }
+
+    fn put(&mut self, key: &[u8], meta: Meta, value: &[u8]) -> Result<(), Interrupt> {
+        let at = match is_reserved(key) {
+            true => self.open_page(key, false)?,
+            false => self.open(key)?,
+        };
+        let meta = self.convert(key, meta, -1);
+        self.write(at, Some((meta, Bytes::copy_from_slice(value))));
+        Ok(())
+    }
+
+    fn overwrite(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        first: impl FnOnce() -> u64,
+    ) -> Result<u64, Interrupt> {
+        let version = self.get(key)?.map_or_else(first, |it| it.meta.version + 1);
+        let meta = Meta {
+            kind: Kind::String,
+            version,
+            expires_ms: 0,
+        };
+        self.put(key, meta, value).map(|()| version)
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Result<Option<u64>, Interrupt> {
+        if is_reserved(key) {
+            let at = self.open_page(key, false)?;
+            self.write(at, None);
+            return Ok(Some(0));
+        }
+        let version = self.get(key)?.map(|it| it.meta.version);
+        if version.is_some() {
+            self.write(self.overlay.positions[key], None);
+        }
+        Ok(version)
+    }
+
+    fn id_salt(&self) -> u64 {
+        self.salt
+    }
+
+    // Only commands that `Overlay::execute` refuses, and the log itself, use the rest.
+
+    fn version_max(&self) -> Result<u64, Interrupt> {
+        Err(Interrupt::Unsupported)
+    }
+
+    fn list(&mut self, _: &ListQuery<'_>) -> Result<ListPage, Interrupt> {
+        Err(Interrupt::Unsupported)
+    }
+
+    fn count(&self) -> u64 {
+        0
+    }
+
+    fn answers(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
+    fn remove_slots(&mut self, _: &SlotSet, _: usize) -> Result<usize, Interrupt> {
+        Err(Interrupt::Unsupported)
+    }
+
+    fn clear(&mut self) -> Result<(), Interrupt> {
+        Err(Interrupt::Unsupported)
+    }
+
+    fn expire(
+        &mut self,
+        _: u64,
+        _: usize,
+        _: &mut dyn FnMut(&[u8], u16, u64),
+    ) -> Result<usize, Interrupt> {
+        Err(Interrupt::Unsupported)
+    }
+}

@@ -1,0 +1,179 @@
+//! The opcodes of optimistic execution: see [`crate::overlay`].
+//!
+//! `Fetch` and `Store` address a record by a user's `key` and a `page`. An empty `page` means the
+//! key's own record; otherwise it is a hidden record in the same slot, and `key` only routes it.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::command::Command;
+use crate::execution::Execution;
+use crate::opcode::{Description, Records, opcodes};
+use crate::reply::{Reply, Seen};
+use crate::table::Table;
+use crate::value::{Kind, Meta};
+use crate::wire::{
+    DecodeError, Field, KEY, List, Number, Text, put_number, put_string, take_number, take_u8,
+    unknown,
+};
+
+/// A step of optimistic execution.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum OptimisticCommand<'a> {
+    /// Reads a record as it is stored. Reply: `Seen`.
+    Fetch {
+        /// The user's key.
+        key: &'a [u8],
+        /// The hidden record, or nothing.
+        page: &'a [u8],
+    },
+    /// Writes or removes a record as it is given; no other record changes. Reply: `Ok`.
+    Store {
+        /// The user's key.
+        key: &'a [u8],
+        /// The hidden record, or nothing.
+        page: &'a [u8],
+        /// `None` removes the record.
+        record: Option<Box<Stored<'a>>>,
+    },
+    /// Asks the group's leader to delay other writes to some keys, until a `Release` or for a
+    /// while. It changes no state, and is sent to the group as a batch of its own. Reply: `Ok`.
+    Reserve {
+        /// The keys.
+        keys: Vec<&'a [u8]>,
+        /// The longest delay, in milliseconds.
+        for_ms: u64,
+    },
+    /// Ends the reservation of a key. The batch that contains it is not delayed. Reply: `Ok`.
+    Release {
+        /// The key.
+        key: &'a [u8],
+    },
+}
+
+/// The record that a `Store` writes. Its version is assigned when it is applied.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Stored<'a> {
+    /// Its type.
+    pub kind: Kind,
+    /// Its deadline; 0 means never.
+    pub expires_ms: u64,
+    /// If the deadline was given as a duration, the time from which that was counted; otherwise 0.
+    /// The deadline is postponed by the time until the commit, so that it is never early.
+    pub counted_from_ms: u64,
+    /// Its value.
+    pub value: &'a [u8],
+}
+
+const PAGE: Text = Text("a page", KEY.1);
+
+opcodes! {
+    on records {
+        80 => [Command::Optimistic(OptimisticCommand::Fetch { key, page })] (key: KEY, page: PAGE),
+            Description::reads("FETCH", "fetch").key(key),
+            fetch(records, key, page);
+    }
+
+    on execution {
+        81 => [Command::Optimistic(OptimisticCommand::Store { key, page, record })]
+            (key: KEY, page: PAGE, record: RecordField),
+            match record {
+                Some(_) => Description::writes("STORE", "store"),
+                None => Description::frees("STORE", "store"),
+            }
+            .key(key),
+            store(execution, if page.is_empty() { key } else { page }, record.as_deref());
+
+        82 => [Command::Optimistic(OptimisticCommand::Reserve { keys, for_ms })]
+            (keys: List("keys", KEY), for_ms: Number("a time")),
+            Description::frees("RESERVE", "reserve"),
+            Ok(Reply::Ok);
+
+        83 => [Command::Optimistic(OptimisticCommand::Release { key })] (key: KEY),
+            Description::frees("RELEASE", "release").key(key),
+            Ok(Reply::Ok);
+    }
+}
+
+impl crate::batch::Batch {
+    /// Returns true if the batch begins with an [`OptimisticCommand::Reserve`], without decoding.
+    #[inline]
+    #[must_use]
+    pub fn is_reservation(&self) -> bool {
+        self.bytes().first() == Some(&82)
+    }
+}
+
+fn fetch<R: Records + ?Sized>(records: &mut R, key: &[u8], page: &[u8]) -> Result<Reply, R::Error> {
+    let time = records.time();
+    let record = if page.is_empty() {
+        records.get(key)?
+    } else {
+        records.page(page)?
+    };
+    let record = record.map(|(meta, value)| (meta, Bytes::from(value.into_owned())));
+    Ok(Reply::Seen(Box::new(Seen { time, record })))
+}
+
+fn store<T: Table>(
+    execution: &mut Execution<'_, T>,
+    key: &[u8],
+    record: Option<&Stored<'_>>,
+) -> Result<Reply, T::Error> {
+    let key = execution.table.key(key);
+    let Some(record) = record else {
+        let removed = execution.table.remove(key)?;
+        if let (Some(version @ 1..), Some(versions)) = (removed, &mut *execution.versions) {
+            versions.removed(T::slot(key), version);
+        }
+        return Ok(Reply::Ok);
+    };
+    let version = if record.kind.is_hidden() {
+        0
+    } else {
+        let current = execution.table.get(key)?.map(|it| it.meta);
+        execution.next_version(key, current)
+    };
+    let delay_ms = match record.counted_from_ms {
+        0 => 0,
+        from_ms => execution.time.now_ms().saturating_sub(from_ms),
+    };
+    let meta = Meta {
+        kind: record.kind,
+        version,
+        expires_ms: record.expires_ms.saturating_add(delay_ms),
+    };
+    if let Some(versions) = execution.versions {
+        versions.reached(version);
+    }
+    execution.table.put(key, meta, record.value)?;
+    Ok(Reply::Ok)
+}
+
+/// The type, or 0 for no record; then the two times and the value.
+struct RecordField;
+
+impl<'a> Field<'a> for RecordField {
+    type Value = Option<Box<Stored<'a>>>;
+
+    fn put(&self, buf: &mut BytesMut, record: &Self::Value) {
+        buf.put_u8(record.as_ref().map_or(0, |it| it.kind as u8));
+        if let Some(record) = record {
+            put_number(buf, record.expires_ms);
+            put_number(buf, record.counted_from_ms);
+            put_string(buf, record.value);
+        }
+    }
+
+    fn take(&self, input: &mut &'a [u8]) -> Result<Self::Value, DecodeError> {
+        let kind = match take_u8(input, "a type")? {
+            0 => return Ok(None),
+            tag => Kind::from_u8(tag).ok_or_else(|| unknown("type", tag))?,
+        };
+        Ok(Some(Box::new(Stored {
+            kind,
+            expires_ms: take_number(input, "a deadline")?,
+            counted_from_ms: take_number(input, "a time")?,
+            value: Text("a value", crate::limits::BATCH_BYTES_MAX).take(input)?,
+        })))
+    }
+}

@@ -1,0 +1,212 @@
+//! Commands on an overlay give the replies and the state that the log gives.
+
+use std::collections::BTreeSet;
+
+use bytes::BytesMut;
+use kv_core::batch::begin_payload_with_calendar;
+use kv_core::collections::{Call, Op};
+use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::{
+    Batch, Command, Deadline, ExpireCondition, Kind, MapTable, Put, Reply, StateMachine,
+};
+use stdx::Prng;
+
+const DATE_MS: u64 = 1_000_000;
+
+/// One group, whose count is `behind_ms` behind the date.
+#[derive(Clone, Default)]
+struct Group {
+    machine: StateMachine,
+    table: MapTable,
+    behind_ms: u64,
+}
+
+impl Group {
+    fn apply(&mut self, date_ms: u64, batch: &Batch) -> Vec<Reply> {
+        let (mut payload, mut replies) = (BytesMut::new(), Vec::new());
+        let ahead_ms = i64::try_from(self.behind_ms).unwrap();
+        begin_payload_with_calendar(&mut payload, date_ms - self.behind_ms, ahead_ms);
+        payload.extend_from_slice(batch.bytes());
+        let (machine, table) = (&mut self.machine, &mut self.table);
+        machine
+            .apply_entry(table, &payload, Some(&mut replies))
+            .unwrap();
+        replies
+    }
+
+    fn run(&mut self, command: &Command<'_>) -> Reply {
+        let mut batch = Batch::new();
+        batch.push(command);
+        self.apply(DATE_MS, &batch).remove(0)
+    }
+
+    /// Commits an overlay, and returns the units of each transaction with whether it succeeded.
+    fn commit(&mut self, date_ms: u64, overlay: &Overlay) -> Vec<(Vec<usize>, bool)> {
+        let commits = overlay.commits(&mut BTreeSet::new()).into_iter();
+        let results = commits.map(|commit| {
+            let replies = self.apply(date_ms, &commit.batch);
+            let is_conflict = matches!(&replies[..], [Reply::Transaction(it)] if !it.succeeded);
+            (commit.units, !is_conflict)
+        });
+        results.collect()
+    }
+
+    /// The number of pages once all garbage is freed.
+    fn pages(&self) -> usize {
+        let mut later = self.clone();
+        for step in 1..10 {
+            later.apply(DATE_MS + step * 1_000, &Batch::new());
+        }
+        let records = later.table.0.values();
+        records.filter(|it| it.0.kind == Kind::Page).count()
+    }
+}
+
+impl Source for Group {
+    fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
+        Some(self.run(command))
+    }
+}
+
+fn call<'a>(name: &str, args: &[&'a [u8]]) -> Command<'a> {
+    Command::Call(Call::new(Op::named(name), args.iter().copied(), 0))
+}
+
+fn increment(key: &[u8]) -> Command<'_> {
+    Command::Increment { key, by: 1 }
+}
+
+#[test]
+fn random_units_behave_as_in_the_log_and_leak_no_page() {
+    let keys: [&[u8]; 4] = [b"a", b"{a}1", b"b", b"c"];
+    let mut random = Prng::from_seed(1);
+    let (mut direct, mut optimistic) = (Group::default(), Group::default());
+    let mut pages_max = 0;
+    for round in 0..150 {
+        let mut overlay = Overlay::new(DATE_MS, round);
+        for _ in 0..3 {
+            overlay.begin_unit();
+            let mut attempt = direct.clone();
+            for _ in 0..random.below(12) {
+                let [key, other] = [(); 2].map(|()| keys[random.index(keys.len())]);
+                let (field, value) = (random.below(60).to_string(), vec![b'v'; 600]);
+                let command = match random.below(100) {
+                    0 => Command::Delete { keys: vec![key] },
+                    1 if random.chance(1, 4) => Command::Put(Put::new(key, b"1")),
+                    2 => Command::Rename {
+                        source: key,
+                        target: other,
+                        only_if_absent: false,
+                    },
+                    3..15 => call("hdel", &[key, field.as_bytes()]),
+                    15..40 => call("hget", &[key, field.as_bytes()]),
+                    _ => call("hset", &[key, field.as_bytes(), &value]),
+                };
+                let reply = overlay.execute(&mut optimistic, &command);
+                assert_eq!(reply, Ok(attempt.run(&command)), "round {round}");
+            }
+            if random.chance(1, 4) {
+                overlay.roll_back();
+            } else {
+                direct = attempt;
+            }
+        }
+        assert!(optimistic.commit(DATE_MS, &overlay).iter().all(|it| it.1));
+        assert_eq!(optimistic.pages(), direct.pages(), "round {round}");
+        pages_max = pages_max.max(direct.pages());
+    }
+    assert!(pages_max > 10, "only {pages_max} pages");
+}
+
+#[test]
+fn a_conflict_fails_exactly_the_units_that_share_keys() {
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    for keys in ["a", "x", "b", "ba"] {
+        overlay.begin_unit();
+        for key in keys.as_bytes().chunks(1) {
+            overlay.execute(&mut group, &increment(key)).unwrap();
+        }
+    }
+    group.run(&increment(b"b"));
+    let expected = [(vec![0, 2, 3], false), (vec![1], true)];
+    assert_eq!(group.commit(DATE_MS, &overlay), expected);
+    let counts = [b"a", b"b", b"x"].map(|key| group.run(&increment(key)));
+    assert_eq!(counts, [1, 2, 2].map(Reply::Integer));
+}
+
+#[test]
+fn a_page_of_a_changed_collection_is_a_conflict() {
+    let (mut group, mut overlay) = (Group::default(), Overlay::new(DATE_MS, 1));
+    let fields: Vec<_> = (0..200).map(|it| it.to_string()).collect();
+    for field in &fields {
+        group.run(&call("hset", &[b"h", field.as_bytes(), &[0; 200]]));
+    }
+    overlay.begin_unit();
+    let (key, with_value) = (&b"h"[..], false);
+    let look = Command::Look { key, with_value };
+    overlay.execute(&mut group, &look).unwrap();
+    group.run(&Command::Delete { keys: vec![key] });
+    let reply = overlay.execute(&mut group, &call("hget", &[key, b"99"]));
+    assert_eq!(reply, Err(Interrupt::Conflict));
+}
+
+#[test]
+fn durations_count_from_the_commit_and_dates_stay() {
+    let mut group = Group {
+        behind_ms: 5_000,
+        ..Group::default()
+    };
+    let mut overlay = Overlay::new(DATE_MS, 1);
+    overlay.begin_unit();
+    let date = Deadline::At(i64::try_from(DATE_MS + 100).unwrap());
+    for (key, deadline) in [(b"after", Deadline::After(100)), (b"at_it", date)] {
+        let condition = ExpireCondition::Always;
+        let expire = Command::Expire {
+            key,
+            deadline,
+            condition,
+        };
+        for command in [increment(key), expire, increment(key)] {
+            overlay.execute(&mut group, &command).unwrap();
+        }
+    }
+    group.commit(DATE_MS + 30, &overlay);
+    let date_of = |key: &[u8]| group.machine.time().expiry_date_ms(group.table.0[key].0);
+    assert_eq!(date_of(b"after"), DATE_MS + 130);
+    assert_eq!(date_of(b"at_it"), DATE_MS + 100);
+}
+
+#[test]
+fn a_deadline_keeps_its_date_between_groups() {
+    /// Keys that begin with `b` are in the second group.
+    struct Two([Group; 2]);
+    impl Source for Two {
+        fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
+            self.0[usize::from(command.first_key()?[0] == b'b')].read(command)
+        }
+    }
+    let mut groups = Two([5_000, 70_000].map(|behind_ms| Group {
+        behind_ms,
+        ..Group::default()
+    }));
+    groups.0[0].run(&Command::Put(Put {
+        expiry: kv_core::Expiry::Set(Deadline::After(100)),
+        ..Put::new(b"a", b"v")
+    }));
+    let mut overlay = Overlay::new(DATE_MS, 1);
+    overlay.begin_unit();
+    let rename = Command::Rename {
+        source: b"a",
+        target: b"b",
+        only_if_absent: false,
+    };
+    assert_eq!(overlay.execute(&mut groups, &rename), Ok(Reply::Ok));
+    let (key, with_value) = (&b"b"[..], false);
+    let look = overlay.execute(&mut groups, &Command::Look { key, with_value });
+    let Ok(Reply::Seen(seen)) = look else {
+        panic!("{look:?}");
+    };
+    assert_eq!(seen.time.now_ms(), DATE_MS - 70_000);
+    let date_ms = seen.time.expiry_date_ms(seen.record.unwrap().0);
+    assert_eq!(date_ms, DATE_MS + 100);
+}

@@ -1,0 +1,157 @@
+//! Hands scripts, and commands that cannot be split by group, to the [`crate::executor`].
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use kv_commands::{Command, Context, Control, Flags, Handler, Placement, Source, write_reply};
+use kv_core::Batch;
+use resp::{Decoder, Encoder, Request};
+
+use super::redirect::admit_here;
+use super::transaction::{NOT_IN_TRANSACTION, Queue};
+use super::watched::Watched;
+use super::{Connection, check};
+use crate::error::CommandError;
+use crate::executor::{Caller, Work};
+use crate::limits;
+use crate::session::{Frontend, Session};
+
+/// Pipelined scripts that are submitted together, so that they share a commit.
+const PIPELINED_SCRIPTS_MAX: usize = 256;
+
+/// Returns true if the router may refuse a command because of its keys' groups. It must then run
+/// by itself, or later commands of the pipeline would overtake its second attempt.
+#[inline]
+pub(super) fn runs_alone(frontend: &Frontend, command: Command, request: &Request<'_>) -> bool {
+    let spec = command.spec;
+    (spec.op.is_some() || spec.keys.last == 2)
+        && frontend.handle.database().is_sharded()
+        && !spec.flags.has(Flags::BLOCKING)
+        && spec.spans_slots(request)
+}
+
+impl Connection {
+    fn caller(&self) -> Caller {
+        Caller {
+            client: Arc::clone(&self.client),
+            user: self.auth.shared_user(),
+            protocol: self.protocol,
+        }
+    }
+
+    /// Runs the scripting command that the input begins with, and any scripts that follow a script.
+    pub(super) async fn run_scripts(&mut self, first: Command) {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return;
+        };
+        let mut end = self.done + request.consumed();
+        let mut ends = vec![(first, end)];
+        // The connection's own decoder must not look ahead: it remembers a partial request.
+        let mut decoder = Decoder::new(limits::REQUEST);
+        while first.spec.runs_script()
+            && ends.len() < PIPELINED_SCRIPTS_MAX
+            && end - self.done < limits::BATCH_BYTES_AIM
+            && let Ok(Some(request)) = decoder.decode(&self.input[end..])
+            && !request.is_empty()
+            && let Ok(command) = admit_here(&self.frontend, &self.client, &self.auth, &request)
+            && command.spec.runs_script()
+        {
+            end += request.consumed();
+            ends.push((command, end));
+        }
+        let requests = Bytes::copy_from_slice(&self.input[self.done..end]);
+        let (work, began) = (Work::Pipeline(self.caller(), requests), Instant::now());
+        let replies: Vec<_> = match self.frontend.run_optimistically(work).await {
+            Ok(outcome) => outcome.encoded.into_iter().flatten().map(Ok).collect(),
+            // If the outcome is unknown, any of them may have run.
+            Err(error) => vec![Err(error); ends.len()],
+        };
+        let share = began.elapsed() / u32::try_from(replies.len().max(1)).unwrap_or(u32::MAX);
+        for ((command, end), reply) in ends.into_iter().zip(replies) {
+            self.done = end;
+            self.count(command);
+            let stats = self.frontend.stats.thread(self.thread);
+            stats.spend(command.index, share);
+            match reply {
+                Ok(reply) => self.output.unsplit(reply),
+                Err(error) => self.refuse(error),
+            }
+        }
+    }
+
+    /// Runs the read or write that the input begins with: see [`runs_alone`].
+    pub(super) async fn run_alone(&mut self, command: Command) {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return;
+        };
+        let (spec, began, frontend) = (command.spec, Instant::now(), &self.frontend);
+        let out = &mut Encoder::new(&mut self.output, self.protocol);
+        let result = async {
+            let mut batch = Batch::new();
+            match spec.handler {
+                _ if request.consumed() > limits::WRITE_REQUEST_BYTES_MAX => {
+                    Err(CommandError::COMMAND_TOO_LARGE)
+                }
+                Handler::Write(write) => {
+                    let shape = write(&request, &mut batch)?;
+                    let reply = frontend.execute_alone(batch).await?.pop();
+                    write_reply(&reply.ok_or(CommandError::NO_REPLY)?, spec.name, shape, out);
+                    Ok(())
+                }
+                Handler::Read(read) => {
+                    let reads = read.commands(spec, &request, Placement::AtData)?;
+                    reads.iter().for_each(|read| batch.push(read));
+                    let replies = frontend.execute_alone(batch).await?;
+                    let source = Source::Replies(&replies);
+                    read.answer(spec, &request, source, &mut Context::new(&|| 0), out)
+                }
+                _ => Err(CommandError::NO_REPLY),
+            }
+        }
+        .await;
+        self.done += request.consumed();
+        self.count(command);
+        let stats = self.frontend.stats.thread(self.thread);
+        stats.spend(command.index, began.elapsed());
+        if let Err(error) = result {
+            self.refuse(error);
+        }
+    }
+
+    /// Runs a transaction in the executor. Its local commands run afterwards, as they always do.
+    pub(super) async fn execute_optimistically(
+        &mut self,
+        queue: &Queue,
+        watched: &Watched,
+    ) -> Result<(), CommandError> {
+        let requests = Bytes::copy_from_slice(&queue.requests);
+        let work = Work::Transaction(self.caller(), requests, watched.keys.clone());
+        let outcome = self.frontend.run_optimistically(work).await?;
+        let out = &mut Encoder::new(&mut self.output, self.protocol);
+        if outcome.is_discarded {
+            out.null_array();
+            return Ok(());
+        }
+        let frontend = &*self.frontend;
+        let mut session = Session {
+            frontend,
+            client: &self.client,
+            protocol: &mut self.protocol,
+        };
+        let mut replies = outcome.encoded.into_iter();
+        out.array(replies.len());
+        queue.for_each(|request| {
+            if let Some(reply) = replies.next().flatten() {
+                return out.raw(&reply);
+            }
+            let result = match check(frontend, request).map(|it| (it, it.spec.handler)) {
+                Ok((command, Handler::Local)) => session.run(command, request, out).map(drop),
+                Ok((_, Handler::Control(Control::Unwatch))) => return out.ok(),
+                _ => Err(NOT_IN_TRANSACTION),
+            };
+            result.unwrap_or_else(|error| out.error(error.text()));
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,315 @@
+//! Runs Redis commands on an overlay, for `redis.call` and for transactions.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kv_commands::{
+    Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
+};
+use kv_core::overlay::{Interrupt, Overlay, Source};
+use kv_core::view::key_only;
+use kv_core::{Batch, Reply, SlotSet, glob_match};
+use kv_script::Abort;
+use resp::{Decoder, Encoder, Request};
+use tokio::runtime::Runtime;
+
+use super::Caller;
+use crate::connection::{allows, explain, read};
+use crate::error::CommandError;
+use crate::session::{Frontend, Session};
+use crate::{limits, random};
+
+/// The local commands that scripts may call. They have no effect, so a retry may repeat them.
+const LOCAL_COMMANDS: [&str; 7] = [
+    "ping",
+    "echo",
+    "time",
+    "info",
+    "select",
+    "wait",
+    "cluster|keyslot",
+];
+
+const NOT_ALLOWED: CommandError =
+    CommandError::fixed("ERR This Redis command is not allowed from script");
+
+const IN_A_ROUND: &str = "requests run only during a round";
+
+/// Why work was stopped. Its writes are discarded.
+#[derive(Clone, Debug)]
+pub(super) enum Stop {
+    /// It must run again.
+    Conflict,
+    /// It is answered with this error.
+    Failed(CommandError),
+}
+
+impl From<CommandError> for Stop {
+    fn from(error: CommandError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// The inner error is an ordinary error reply, after which the work goes on.
+pub(super) type Ran = Result<Result<(), CommandError>, Stop>;
+
+/// Blocking access to the database, after the round's read barrier.
+#[derive(Clone)]
+pub(super) struct Node {
+    pub(super) frontend: Arc<Frontend>,
+    pub(super) runtime: Rc<Runtime>,
+    /// Why the last read failed.
+    failure: Option<CommandError>,
+}
+
+impl Node {
+    pub(super) const fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>) -> Self {
+        Self {
+            frontend,
+            runtime,
+            failure: None,
+        }
+    }
+
+    /// A linearizable read, wherever its keys are.
+    fn read_anywhere(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
+        let database = self.frontend.handle.database();
+        self.runtime.block_on(read(database, command, None))
+    }
+
+    /// Reads from this node's replica if that has all keys. The view is not held between reads.
+    fn read_nearby(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
+        let view = Some(self.frontend.handle.database().view());
+        let answer = view
+            .filter(|it| it.has_all_slots())
+            .map(|it| it.answer(command));
+        let reply = match answer.transpose().map_err(CommandError::storage)?.flatten() {
+            Some(Reply::Error(_)) | None => self.read_anywhere(command)?,
+            Some(reply) => reply,
+        };
+        match reply {
+            Reply::Error(error) => Err(CommandError::of_reply(error, "eval")),
+            reply => Ok(reply),
+        }
+    }
+
+    fn stop(&mut self, interrupt: Interrupt) -> Stop {
+        Stop::Failed(match interrupt {
+            Interrupt::Conflict => return Stop::Conflict,
+            Interrupt::Unavailable => self.failure.take().unwrap_or(CommandError::NO_REPLY),
+            Interrupt::TooLarge => CommandError::fixed(
+                "ERR a script or cross-shard command may write 16 MiB, read 256 MiB, and use \
+                 65,536 keys and pages; nothing was written",
+            ),
+            Interrupt::Unsupported => CommandError::fixed(
+                "ERR FLUSHALL, FLUSHDB and lock commands cannot be combined with a script or a \
+                 cross-shard collection command; nothing was written",
+            ),
+        })
+    }
+}
+
+impl Source for Node {
+    fn read(&mut self, command: &kv_core::Command<'_>) -> Option<Reply> {
+        let reply = self.read_nearby(command);
+        reply.map_err(|error| self.failure = Some(error)).ok()
+    }
+}
+
+/// The state of a round that scripts reach.
+pub(super) struct Host {
+    /// Present during a round only: it would keep the frontend alive.
+    node: Option<Node>,
+    pub(super) overlay: Overlay,
+    pub(super) caller: Option<Caller>,
+    /// The running script may not write.
+    pub(super) is_read_only: bool,
+    /// Why the running script was aborted with [`Abort::Host`].
+    pub(super) stop: Option<Stop>,
+}
+
+impl Host {
+    pub(super) fn new() -> Self {
+        Self {
+            node: None,
+            overlay: Overlay::new(0, 0),
+            caller: None,
+            is_read_only: false,
+            stop: None,
+        }
+    }
+
+    pub(super) fn begin(&mut self, node: Node, overlay: Overlay) {
+        (self.node, self.overlay) = (Some(node), overlay);
+    }
+
+    pub(super) fn end(&mut self) -> Overlay {
+        core::mem::replace(self, Self::new()).overlay
+    }
+
+    pub(super) fn save(&mut self) {
+        self.overlay.save();
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.overlay.roll_back();
+    }
+
+    pub(super) fn node(&self) -> &Node {
+        self.node.as_ref().expect(IN_A_ROUND)
+    }
+
+    fn caller(&self) -> &Caller {
+        self.caller.as_ref().expect(IN_A_ROUND)
+    }
+
+    pub(super) fn execute(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, Stop> {
+        let node = self.node.as_mut().expect(IN_A_ROUND);
+        let reply = self.overlay.execute(node, command);
+        reply.map_err(|interrupt| node.stop(interrupt))
+    }
+
+    pub(super) fn has_version(&mut self, key: &[u8], version: u64) -> Result<bool, Stop> {
+        let node = self.node.as_mut().expect(IN_A_ROUND);
+        let has = self.overlay.has_version(node, key, version);
+        has.map_err(|interrupt| node.stop(interrupt))
+    }
+
+    /// Runs a request that the caller may run.
+    pub(super) fn run(
+        &mut self,
+        command: Command,
+        request: &Request<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Ran {
+        let spec = command.spec;
+        Ok(match spec.handler {
+            Handler::Write(write) => {
+                let mut batch = Batch::new();
+                let shape = write(request, &mut batch);
+                for (command, _) in batch.each() {
+                    let reply = self.execute(&command)?;
+                    if let Ok(shape) = shape {
+                        write_reply(&reply, spec.name, shape, out);
+                    }
+                }
+                shape.map(drop)
+            }
+            Handler::Read(read) => match read.commands(spec, request, Placement::AtData) {
+                Ok(commands) => {
+                    let replies = commands.iter().map(|it| self.execute(it));
+                    let replies = replies.collect::<Result<Vec<_>, _>>()?;
+                    let source = kv_commands::Source::Replies(&replies);
+                    // The replies carry the script's own time, which stands still.
+                    read.answer(spec, request, source, &mut Context::new(&|| 0), out)
+                }
+                Err(error) => Err(error),
+            },
+            Handler::Listing(parse) => parse(request).and_then(|it| self.list(it, spec.name, out)),
+            Handler::Local if LOCAL_COMMANDS.contains(&spec.name) => {
+                let mut session = Session {
+                    frontend: &self.node().frontend,
+                    client: &self.caller().client,
+                    protocol: &mut out.protocol(),
+                };
+                session.run(command, request, out).map(drop)
+            }
+            Handler::Local | Handler::Control(_) | Handler::Container(_) => Err(NOT_ALLOWED),
+        })
+    }
+
+    /// Lists the committed keys, with the overlay's changes. The commit does not validate this.
+    fn list(
+        &self,
+        listing: Listing,
+        name: &str,
+        out: &mut Encoder<'_>,
+    ) -> Result<(), CommandError> {
+        let mut walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
+        let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
+        let mut reply = self.node().read_anywhere(&read)?;
+        let written = self.overlay.written_keys();
+        match (&read, &mut reply) {
+            (kv_core::Command::Keys { pattern }, Reply::Listing(page)) => {
+                let written = written.map(|(key, exists, _)| (key, exists));
+                let written: std::collections::BTreeMap<_, _> = written.collect();
+                page.items.retain(|item| !written.contains_key(&item.key));
+                let present = written.into_iter().filter(|it| it.1).map(|it| it.0);
+                let matching = present.filter(|key| *pattern == b"*" || glob_match(pattern, key));
+                page.items.extend(matching.cloned().map(key_only));
+            }
+            (_, Reply::Integer(count)) => {
+                let changes = written.map(|(_, is, was)| i64::from(is) - i64::from(was));
+                *count += changes.sum::<i64>();
+            }
+            _ => {}
+        }
+        let permissions = self.node().frontend.handle.admission().permissions();
+        let is_visible = permissions.listable(self.caller().user.as_deref(), name);
+        walk.feed(&reply, &is_visible)?;
+        walk.write(out);
+        Ok(())
+    }
+
+    /// The command that a script's request names, if the script may run it.
+    fn admit(&self, request: &Request<'_>) -> Result<Command, CommandError> {
+        let (frontend, caller) = (&*self.node().frontend, self.caller());
+        let command = match frontend.commands.lookup(request) {
+            Lookup::Known(command) if command.spec.accepts(request.len()) => command,
+            Lookup::Known(_) => {
+                let text = "ERR Wrong number of args calling Redis command from script";
+                return Err(CommandError::fixed(text));
+            }
+            Lookup::UnknownCommand | Lookup::UnknownSubcommand(_) => {
+                let text = "ERR Unknown Redis command called from script";
+                return Err(CommandError::fixed(text));
+            }
+        };
+        let user = caller.user.as_deref().ok_or(NOT_ALLOWED)?;
+        if !user.is_unrestricted()
+            && let Err(denied) = allows(frontend, user, command, request)
+        {
+            let (text, reason, object) = explain(user, command, request, denied);
+            frontend.note_denial(&caller.client, reason, object, &user.name, false);
+            return Err(CommandError::generic(format!(
+                "ACL failure in script: {text}"
+            )));
+        }
+        if self.is_read_only && command.spec.flags.has(Flags::WRITE) {
+            let text = "ERR Write commands are not allowed from read-only scripts.";
+            return Err(CommandError::fixed(text));
+        }
+        Ok(command)
+    }
+}
+
+impl kv_script::Host for Host {
+    fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
+        let mut decoder = Decoder::new(limits::REQUEST);
+        let ran = match decoder.decode(request) {
+            Ok(Some(request)) if !request.is_empty() => match self.admit(&request) {
+                Ok(command) => self.run(command, &request, reply),
+                Err(error) => Ok(Err(error)),
+            },
+            _ => Ok(Err(CommandError::COMMAND_TOO_LARGE)),
+        };
+        match ran {
+            Ok(result) => result.unwrap_or_else(|error| reply.error(error.text())),
+            Err(stop) => {
+                self.stop = Some(stop);
+                return Err(Abort::Host);
+            }
+        }
+        Ok(())
+    }
+
+    fn allows(&mut self, request: &[u8]) -> Option<bool> {
+        let (frontend, mut decoder) = (&*self.node().frontend, Decoder::new(limits::REQUEST));
+        let request = decoder.decode(request).ok()?.filter(|it| !it.is_empty())?;
+        let Lookup::Known(command) = frontend.commands.lookup(&request) else {
+            return None;
+        };
+        let user = self.caller().user.as_deref();
+        Some(user.is_some_and(|user| allows(frontend, user, command, &request).is_ok()))
+    }
+}

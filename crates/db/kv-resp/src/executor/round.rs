@@ -1,0 +1,373 @@
+//! The executor's loop: reserve, run, commit, answer or retry.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{join, join_all};
+use kv_commands::{Control, Handler, Lookup};
+use kv_core::overlay::{Commit, OptimisticCommand, Overlay};
+use kv_core::{Batch, Command, Reply};
+use kv_node::api::Database;
+use kv_script::KillSwitch;
+use resp::{Decoder, Encoder, Request};
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::mpsc;
+
+use super::host::{Host, Node, Stop};
+use super::scripts::Scripts;
+use super::{Caller, JOBS_MAX, Job, Outcome, Work};
+use crate::connection::read;
+use crate::error::{CommandError, FromNode as _};
+use crate::session::Frontend;
+use crate::{limits, random};
+
+/// A round takes no further job or pipelined script after this time, or this many bytes of writes.
+const ROUND_TIME_AIM: Duration = Duration::from_millis(20);
+const ROUND_BYTES_AIM: usize = 256 << 10;
+
+/// The keys that one round reserves or fetches in advance, and their bytes.
+const KEYS_MAX: usize = 4_096;
+const KEY_BYTES_MAX: usize = 1 << 20;
+
+/// The time for which keys are reserved, besides twice the time that their jobs took.
+const RESERVATION_MARGIN: Duration = Duration::from_secs(1);
+
+/// The time after its first conflict at which a job is given up.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
+
+const CONTENDED: CommandError = CommandError::fixed(
+    "TRYAGAIN other clients changed the keys during every attempt; nothing was written",
+);
+
+struct Rounds {
+    runtime: Rc<Runtime>,
+    host: Rc<RefCell<Host>>,
+    scripts: Scripts,
+    jobs: VecDeque<Job>,
+    /// The start of the current round's jobs.
+    began: Instant,
+}
+
+/// Runs jobs until the frontend is dropped.
+pub(super) fn serve(mut receiver: mpsc::Receiver<Job>, switch: KillSwitch) {
+    let runtime = match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => Rc::new(runtime),
+        Err(error) => return tracing::error!("scripts cannot run: {error}"),
+    };
+    let host = Rc::new(RefCell::new(Host::new()));
+    let mut rounds = Rounds {
+        runtime,
+        scripts: Scripts::new(Rc::clone(&host), switch),
+        host,
+        jobs: VecDeque::new(),
+        began: Instant::now(),
+    };
+    loop {
+        if rounds.jobs.is_empty() {
+            match rounds.runtime.block_on(receiver.recv()) {
+                Some(job) => rounds.jobs.push_back(job),
+                None => return,
+            }
+        }
+        while rounds.jobs.len() < JOBS_MAX
+            && let Ok(job) = receiver.try_recv()
+        {
+            rounds.jobs.push_back(job);
+        }
+        let frontend = Arc::clone(&rounds.jobs[0].frontend);
+        rounds.round(&frontend);
+    }
+}
+
+impl Rounds {
+    fn round(&mut self, frontend: &Arc<Frontend>) {
+        let database = frontend.handle.database();
+        let mut reserved = self.reserve(database);
+        if let Err(error) = self.runtime.block_on(database.read_barrier()) {
+            for job in self.jobs.drain(..) {
+                drop(job.done.send(Err(CommandError::of_read(error))));
+            }
+            return;
+        }
+        let time = database.view().time();
+        let date_ms = time.date_of(database.now_ms().max(time.now_ms()));
+        let mut overlay = Overlay::new(date_ms, random::number());
+        if database.is_sharded() {
+            self.preload(frontend, &mut overlay);
+        }
+        let node = Node::new(Arc::clone(frontend), Rc::clone(&self.runtime));
+        self.host.borrow_mut().begin(node, overlay);
+        self.began = Instant::now();
+        let mut ran = Vec::new();
+        while (ran.is_empty() || !self.is_full())
+            && let Some(mut job) = self.jobs.pop_front()
+        {
+            let began = Instant::now();
+            let result = self.run(frontend, &mut job);
+            job.took = began.elapsed();
+            ran.push((job, result));
+        }
+        let commits = self.host.borrow_mut().end().commits(&mut reserved);
+        let committing = commits.into_iter().map(|it| commit(database, it));
+        let both = join(join_all(committing), release(database, &reserved));
+        let (committed, ()) = self.runtime.block_on(both);
+        for (commit, verdict) in committed {
+            let Err(stop) = verdict else {
+                continue;
+            };
+            // They were all written by the same transaction, so one job can reserve for all.
+            ran[commit.units[0]].0.contended.extend(commit.keys);
+            for unit in commit.units {
+                ran[unit].1 = Err(stop.clone());
+            }
+        }
+        self.finish(ran);
+    }
+
+    fn is_full(&self) -> bool {
+        self.began.elapsed() > ROUND_TIME_AIM
+            || self.host.borrow().overlay.commit_bytes() > ROUND_BYTES_AIM
+    }
+
+    /// Answers jobs, or puts them at the front of the queue again.
+    fn finish(&mut self, ran: Vec<(Job, Result<Outcome, Stop>)>) {
+        for (mut job, result) in ran.into_iter().rev() {
+            let result = match result {
+                Ok(outcome) => Ok(outcome),
+                Err(Stop::Failed(error)) => Err(error),
+                Err(Stop::Conflict) => {
+                    let since = job.retried_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() < RETRY_TIME_MAX {
+                        job.contended.sort_unstable();
+                        job.contended.dedup();
+                        self.jobs.push_front(job);
+                        continue;
+                    }
+                    Err(CONTENDED)
+                }
+            };
+            // The connection may be gone.
+            drop(job.done.send(result));
+        }
+    }
+
+    /// Reserves the keys of the jobs that have lost a conflict.
+    fn reserve(&self, database: &Database) -> BTreeSet<Bytes> {
+        let keys = bounded(self.jobs.iter().flat_map(|job| job.contended.clone()));
+        if !keys.is_empty() {
+            let took: Duration = self.jobs.iter().map(|job| job.took).sum();
+            let names: Vec<_> = keys.iter().map(|key| &key[..]).collect();
+            let reserving = database.reserve(&names, RESERVATION_MARGIN + 2 * took);
+            if let Err(error) = self.runtime.block_on(reserving) {
+                tracing::debug!("keys could not be reserved: {error}");
+            }
+        }
+        keys
+    }
+
+    /// Fetches the declared keys with one request to each group. The rest is fetched on demand.
+    fn preload(&self, frontend: &Frontend, overlay: &mut Overlay) {
+        let mut keys = Vec::new();
+        for job in &self.jobs {
+            keys.extend(job.contended.iter().cloned());
+            let mut add = |key: &[u8]| keys.push(Bytes::copy_from_slice(key));
+            match &job.work {
+                Work::Commands(batch) => batch.each().for_each(|it| it.0.for_each_key(&mut add)),
+                Work::Pipeline(_, requests) | Work::Transaction(_, requests, _) => {
+                    for_each_request(frontend, requests, |command, request| {
+                        command.spec.keys_of(request).for_each(&mut add);
+                        true
+                    });
+                }
+            }
+        }
+        keys.retain(|key| kv_commands::arguments::is_key(key));
+        let (keys, mut batch) = (bounded(keys.into_iter()), Batch::new());
+        keys.iter().for_each(|key| batch.push(&Overlay::fetch(key)));
+        let fetching = frontend.handle.database().execute(batch);
+        // A key that is missing here is asked for again, and its error reported then.
+        let replies = self.runtime.block_on(fetching).unwrap_or_default();
+        for (key, reply) in keys.iter().zip(replies) {
+            overlay.preload(key, reply);
+        }
+    }
+
+    /// Runs a job as one unit. If it fails, it leaves no trace in the overlay.
+    fn run(&mut self, frontend: &Frontend, job: &mut Job) -> Result<Outcome, Stop> {
+        self.host.borrow_mut().overlay.begin_unit();
+        let mut outcome = Outcome::default();
+        let result = match &job.work {
+            Work::Pipeline(caller, requests) => {
+                self.pipeline(frontend, caller, requests, &mut outcome)
+            }
+            Work::Transaction(caller, requests, watched) => {
+                self.transaction(frontend, caller, (requests, watched), &mut outcome)
+            }
+            Work::Commands(batch) => batch.each().try_for_each(|(command, _)| {
+                let reply = self.host.borrow_mut().execute(&command)?;
+                outcome.replies.push(reply);
+                Ok(())
+            }),
+        };
+        let mut host = self.host.borrow_mut();
+        if let Err(stop) = result {
+            job.contended.extend(host.overlay.recent_keys());
+            host.roll_back();
+            // The connection submits the rest of a pipeline again, but only after a conflict.
+            match stop {
+                _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
+                Stop::Conflict if outcome.encoded.is_empty() => return Err(stop),
+                Stop::Conflict => {}
+                Stop::Failed(error) => {
+                    let mut reply = BytesMut::new();
+                    Encoder::new(&mut reply, resp::Protocol::Resp2).error(error.text());
+                    outcome.encoded.push(Some(reply));
+                }
+            }
+        }
+        Ok(outcome)
+    }
+
+    fn pipeline(
+        &mut self,
+        frontend: &Frontend,
+        caller: &Caller,
+        requests: &[u8],
+        outcome: &mut Outcome,
+    ) -> Result<(), Stop> {
+        let (mut result, mut bytes) = (Ok(()), 0);
+        for_each_request(frontend, requests, |command, request| {
+            self.host.borrow_mut().save();
+            result = self.request(caller, command, request).map(|reply| {
+                bytes += reply.len();
+                outcome.encoded.push(Some(reply));
+            });
+            result.is_ok() && bytes < limits::OUTPUT_BYTES_MAX && !self.is_full()
+        });
+        result
+    }
+
+    fn transaction(
+        &mut self,
+        frontend: &Frontend,
+        caller: &Caller,
+        (requests, watched): (&[u8], &[(Vec<u8>, u64)]),
+        outcome: &mut Outcome,
+    ) -> Result<(), Stop> {
+        for (key, version) in watched {
+            if !self.host.borrow_mut().has_version(key, *version)? {
+                outcome.is_discarded = true;
+                return Ok(());
+            }
+        }
+        let (mut result, mut bytes) = (Ok(()), 0);
+        for_each_request(frontend, requests, |command, request| {
+            let reply = match command.spec.handler {
+                // Libraries are not changed by the commit, and a retry would change them twice.
+                Handler::Control(Control::Script) if !super::functions::changes(command) => {
+                    self.request(caller, command, request).map(Some)
+                }
+                Handler::Local | Handler::Control(_) | Handler::Container(_) => Ok(None),
+                _ => self.request(caller, command, request).map(Some),
+            };
+            result = reply.and_then(|reply| {
+                bytes += reply.as_ref().map_or(0, BytesMut::len);
+                outcome.encoded.push(reply);
+                if bytes > kv_commands::REPLY_BYTES_MAX {
+                    let text = "ERR the replies exceed 512 MiB; nothing was written";
+                    return Err(CommandError::fixed(text).into());
+                }
+                Ok(())
+            });
+            result.is_ok()
+        });
+        result
+    }
+
+    /// Runs a request that was admitted by its connection, and returns the encoded reply.
+    fn request(
+        &mut self,
+        caller: &Caller,
+        command: kv_commands::Command,
+        request: &Request<'_>,
+    ) -> Result<BytesMut, Stop> {
+        let mut reply = BytesMut::new();
+        let out = &mut Encoder::new(&mut reply, caller.protocol);
+        self.host.borrow_mut().caller = Some(caller.clone());
+        let result = match command.spec.handler {
+            Handler::Control(_) => self.scripts.run(command, request, out)?,
+            _ => self.host.borrow_mut().run(command, request, out)?,
+        };
+        result.unwrap_or_else(|error| out.error(error.text()));
+        Ok(reply)
+    }
+}
+
+/// Visits encoded requests until `visit` returns false.
+fn for_each_request(
+    frontend: &Frontend,
+    mut requests: &[u8],
+    mut visit: impl FnMut(kv_commands::Command, &Request<'_>) -> bool,
+) {
+    let mut decoder = Decoder::new(limits::REQUEST);
+    while let Ok(Some(request)) = decoder.decode(requests)
+        && let Lookup::Known(command) = frontend.commands.lookup(&request)
+        && visit(command, &request)
+    {
+        requests = &requests[request.consumed()..];
+    }
+}
+
+fn bounded(keys: impl Iterator<Item = Bytes>) -> BTreeSet<Bytes> {
+    let (mut set, mut bytes) = (BTreeSet::new(), 0);
+    for key in keys {
+        if set.len() == KEYS_MAX || bytes > KEY_BYTES_MAX {
+            break;
+        }
+        let length = key.len();
+        bytes += if set.insert(key) { length } else { 0 };
+    }
+    set
+}
+
+/// Runs a transaction. One that only compares needs no log entry.
+async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<(), Stop>) {
+    let batch = core::mem::take(&mut commit.batch);
+    let reply = match batch.each().next().map(|it| it.0) {
+        None => return (commit, Ok(())),
+        Some(command) if command.is_read_only() => Some(read(database, &command, None).await),
+        Some(_) => None,
+    };
+    let reply = if let Some(reply) = reply {
+        reply
+    } else {
+        let replies = database.execute(batch).await;
+        let replies = replies.map_err(CommandError::of_execute);
+        replies.and_then(|mut it| it.pop().ok_or(CommandError::UNKNOWN))
+    };
+    let verdict = match reply {
+        Ok(Reply::Transaction(done)) if done.succeeded => Ok(()),
+        Ok(Reply::Transaction(_)) => Err(Stop::Conflict),
+        Ok(Reply::Error(error)) => Err(CommandError::of_reply(error, "eval").into()),
+        Ok(_) => Err(CommandError::UNKNOWN.into()),
+        Err(error) => Err(error.into()),
+    };
+    (commit, verdict)
+}
+
+/// Releases reserved keys that no transaction has used.
+async fn release(database: &Database, keys: &BTreeSet<Bytes>) {
+    let mut batch = Batch::new();
+    for key in keys {
+        batch.push(&Command::Optimistic(OptimisticCommand::Release { key }));
+    }
+    if !batch.is_empty()
+        && let Err(error) = database.execute(batch).await
+    {
+        tracing::debug!("reserved keys are left to expire: {error}");
+    }
+}

@@ -1,0 +1,240 @@
+//! Scripts, and commands that cannot be split by group, on every topology.
+
+use bytes::Bytes;
+use resp::Value;
+use stdx::Prng;
+use testkit::Redis;
+use tokio::task::JoinSet;
+
+use super::deployment::{Connection, Deployment, Shape, Transport};
+use super::table::Request;
+use crate::doors::show;
+
+const SHARDED: Shape = Shape::ThreeGroups(kv::shards::Order::PerKey);
+
+/// Runs the commands in its arguments, which `;` separates, and returns all replies.
+const BATCH: &str = "local replies, words = {}, {}
+    for _, word in ipairs(ARGV) do
+      if word == ';' then replies[#replies + 1], words = redis.pcall(unpack(words)), {}
+      else words[#words + 1] = word end
+    end
+    return replies";
+
+/// `K` is any key, `V` a short value, and `B` a value so long that a few of them need pages.
+const TEMPLATES: &str = "SET K V|GET K|INCR K|APPEND K V|DEL K|EXISTS K K|MSET K V K V|MGET K K\
+    |RENAME K K|COPY K K REPLACE|TYPE K|PEXPIREAT K 4000000000000|PEXPIRETIME K|PERSIST K\
+    |HSET K V B V B V B|HGET K V|HDEL K V|HLEN K|RPUSH K B B B B B B|LPOP K|LRANGE K 0 -1\
+    |LMOVE K K LEFT RIGHT|RPOPLPUSH K K|SADD K V V B|SMOVE K K V|SUNIONSTORE K K K|SCARD K\
+    |SINTERCARD 2 K K|ZADD K 1 V 2 B|ZUNION 2 K K|ZUNIONSTORE K 2 K K|ZRANGE K 0 -1|DBSIZE";
+
+/// Words separated by spaces, or by `|` if there is one.
+fn request(text: &str) -> Request {
+    let words = text.split(if text.contains('|') { '|' } else { ' ' });
+    words.map(|word| word.to_owned().into()).collect()
+}
+
+async fn connect(deployment: &Deployment, node: usize) -> Connection {
+    let frontends = &deployment.frontends;
+    Connection::open(frontends[node % frontends.len()].resp.local_addr(), None).await
+}
+
+/// Returns true for an error that an election on a busy machine can cause.
+fn is_interruption(reply: &Value) -> bool {
+    let codes = ["CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
+    matches!(reply, Value::Error(it) if codes.iter().any(|code| it.starts_with(code.as_bytes())))
+}
+
+/// Sends requests, again after an interruption, and returns the last reply.
+async fn ask(connection: &mut Connection, texts: &[&str]) -> String {
+    let requests: Vec<_> = texts.iter().map(|text| request(text)).collect();
+    for _ in 0..20 {
+        let replies = connection.pipeline(&requests).await;
+        if !replies.iter().any(is_interruption) {
+            return show(replies.last().unwrap());
+        }
+    }
+    panic!("{texts:?} was interrupted every time");
+}
+
+fn command(random: &mut Prng, in_script: bool) -> Request {
+    let templates: Vec<_> = TEMPLATES.split('|').collect();
+    // Only a script's DBSIZE is tested here.
+    let template = templates[random.index(templates.len() - usize::from(!in_script))];
+    let words = template.split(' ').map(|word| match word {
+        "K" => ["a", "b", "c", "d", "{a}1", "e", "f"][random.index(7)].to_owned(),
+        "V" => random.below(9).to_string(),
+        "B" => format!("x{}", random.below(50)).repeat(300),
+        word => word.to_owned(),
+    });
+    words.map(Bytes::from).collect()
+}
+
+fn script(random: &mut Prng) -> Request {
+    let mut words = request(&format!("EVAL|{BATCH}|0"));
+    for _ in 0..=random.below(6) {
+        words.extend(command(random, true));
+        words.push(";".into());
+    }
+    words
+}
+
+fn pipeline(random: &mut Prng) -> Vec<Request> {
+    let steps = (0..=random.below(5)).map(|_| match random.chance(1, 3) {
+        true => script(random),
+        false => command(random, false),
+    });
+    let steps: Vec<_> = steps.collect();
+    match random.below(4) {
+        0 => [vec![request("MULTI")], steps, vec![request("EXEC")]].concat(),
+        _ => steps,
+    }
+}
+
+async fn equals_redis(shape: Shape) {
+    let Some(redis) = Redis::start() else {
+        return;
+    };
+    let deployment = Deployment::start(shape, Transport::Plain).await;
+    let mut theirs = Connection::open(redis.address(), None).await;
+    let mut ours = Vec::new();
+    for node in 0..3 {
+        ours.push(connect(&deployment, node).await);
+    }
+    let (mut random, mut interruptions) = (Prng::from_seed(29), 0);
+    for step in 0..120 {
+        let (requests, ours) = (pipeline(&mut random), &mut ours[step % 3]);
+        let found = ours.pipeline(&requests).await;
+        if found.iter().any(is_interruption) && interruptions < 5 {
+            interruptions += 1;
+            ask(ours, &["FLUSHALL"]).await;
+            ask(&mut theirs, &["FLUSHALL"]).await;
+            continue;
+        }
+        let expected = theirs.pipeline(&requests).await;
+        assert!(found == expected, "{requests:?}\n{found:?}\n{expected:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_reply_as_redis_on_one_group() {
+    equals_redis(Shape::ThreeNodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scripts_and_cross_shard_commands_reply_as_redis_on_three_groups() {
+    equals_redis(SHARDED).await;
+}
+
+/// Scripts on all nodes read and write two keys, while plain commands hammer one of them.
+async fn everyone_progresses(shape: Shape) {
+    const SCRIPT: &str = "EVAL|local n = tonumber(redis.call('get', 'a') or 0)
+        redis.call('set', 'a', n + 1) redis.call('incr', 'b') return n|0";
+    let deployment = Deployment::start(shape, Transport::Plain).await;
+    let mut clients = JoinSet::new();
+    for client in 0..50 {
+        let mut connection = connect(&deployment, client).await;
+        clients.spawn(async move {
+            let text = if client < 40 { SCRIPT } else { "INCR a" };
+            let mut replies = Vec::new();
+            for _ in 0..6 {
+                replies.extend(connection.pipeline(&[request(text)]).await);
+            }
+            (replies, i64::from(client < 40))
+        });
+    }
+    let (mut counts, mut interrupted) = (Vec::new(), 0);
+    for (replies, offset) in clients.join_all().await {
+        for reply in replies {
+            match reply {
+                Value::Integer(count) => counts.push(count + offset),
+                // A starving script would get TRYAGAIN.
+                other if is_interruption(&other) && !show(&other).contains("every attempt") => {
+                    interrupted += 1;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+    counts.sort_unstable();
+    assert!(counts.is_sorted_by(|a, b| a < b), "an update was lost");
+    assert!(interrupted > 0 || counts.into_iter().eq(1..=300));
+    assert!(interrupted < 150, "{interrupted} requests were interrupted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hot_key_starves_no_script_on_one_group() {
+    everyone_progresses(Shape::ThreeNodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hot_key_starves_no_script_on_three_groups() {
+    everyone_progresses(SHARDED).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn loaded_code_is_known_everywhere_and_survives_the_leader() {
+    const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+    const LIBRARY: &str = "FUNCTION|LOAD|REPLACE|#!lua name=lib
+        redis.register_function('first', function(keys) return keys[1] end)";
+    let mut deployment = Deployment::start(Shape::ThreeNodes, Transport::Plain).await;
+    let leader = deployment.cluster.leader().await;
+    let at = usize::try_from(leader.get()).unwrap() - 1;
+    let mut first = connect(&deployment, at).await;
+    assert!(ask(&mut first, &["SCRIPT|LOAD|return 1"]).await.contains(SHA));
+    assert!(ask(&mut first, &[LIBRARY, "FLUSHALL"]).await == "+OK");
+    deployment.cluster.kill(leader);
+    deployment.cluster.leader().await;
+    let mut second = connect(&deployment, at + 1).await;
+    let mut third = connect(&deployment, at + 2).await;
+    let evalsha = format!("EVALSHA {SHA} 0");
+    assert_eq!(ask(&mut second, &[&evalsha]).await, ":1");
+    assert!(ask(&mut second, &["FCALL first 1 key"]).await.contains("key"));
+    ask(&mut third, &["SCRIPT FLUSH", "FUNCTION FLUSH"]).await;
+    assert!(ask(&mut second, &[&evalsha]).await.contains("NOSCRIPT"));
+    assert!(ask(&mut second, &["FCALL first 0"]).await.contains("not found"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_endless_script_delays_no_command_and_writes_nothing() {
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let (mut looping, mut other) = (connect(&deployment, 0).await, connect(&deployment, 0).await);
+    let script = "EVAL|redis.call('set', 'k', 1) while true do end|0";
+    let endless = tokio::spawn(async move { ask(&mut looping, &[script]).await });
+    while !endless.is_finished() {
+        assert_eq!(ask(&mut other, &["SET other 1", "EXISTS k"]).await, ":0");
+        ask(&mut other, &["SCRIPT KILL"]).await;
+    }
+    let reply = endless.await.unwrap();
+    assert!(reply.contains("killed") || reply.contains("time limit"), "{reply}");
+    assert_eq!(ask(&mut other, &["EXISTS k"]).await, ":0");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_limits_watches_and_permissions() {
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let client = &mut connect(&deployment, 0).await;
+    let huge = "EVAL|for i = 1, 3 do redis.call('set', 'big' .. i, ('x'):rep(6e6)) end|0";
+    let set = "EVAL|return redis.call('set', ARGV[1], 1)|0|";
+    let (mine, theirs) = (format!("{set}mine"), format!("{set}theirs"));
+    let cases: &[(&[&str], &str)] = &[
+        (&["EVAL|redis.call('set', 'k', 1) error('x')|0", "EXISTS k"], ":1"),
+        (&[huge], "nothing was written"),
+        (&[huge, "EXISTS big1"], ":0"),
+        (&[&mine, huge, &theirs, "DEL mine big1 theirs"], ":2"),
+        (&["EVAL_RO|return redis.call('del', 'k')|0"], "read-only scripts"),
+        (&["EVAL|return redis.call('multi')|0"], "not allowed from script"),
+        (&["EVAL|return redis.call('flushall')|0"], "nothing was written"),
+        (&["EVAL|redis.call('set', 'n', 1) return #redis.call('keys', '?')|0"], ":2"),
+        (&["EVAL|return 1|2|k"], "greater than number of args"),
+        (&["WATCH k", "INCR k", "MULTI", &mine, "EXEC", "EXISTS mine"], ":0"),
+        (&["WATCH k", "MULTI", &mine, "PING", "EXEC"], "*2 +OK +PONG"),
+        (&["KONTIKI.ONCE|token|EVAL|return 1|0"], "cannot have a token"),
+        (&["ACL SETUSER u on nopass +@all ~mine", "AUTH u x", &mine], "+OK"),
+        (&[&theirs], "ACL failure in script: No permissions to access a key"),
+        (&["EVAL|return 1|1|theirs"], "NOPERM"),
+    ];
+    for (requests, expected) in cases {
+        let reply = ask(client, requests).await;
+        assert!(reply.contains(expected), "{requests:?}: {reply}");
+    }
+}
