@@ -70,11 +70,10 @@ impl Packer<'_> {
     fn number(&mut self, number: f64) {
         let Some(integer) = exact(number) else {
             let narrow = number as f32;
-            return if f64::from(narrow) == number {
-                self.marked(0xca, narrow.to_bits().into(), 4)
-            } else {
-                self.marked(0xcb, number.to_bits(), 8)
-            };
+            if f64::from(narrow) == number {
+                return self.marked(0xca, narrow.to_bits().into(), 4);
+            }
+            return self.marked(0xcb, number.to_bits(), 8);
         };
         let (marker, width) = match integer {
             -32..=0x7f => (integer.to_le_bytes()[0], 0),

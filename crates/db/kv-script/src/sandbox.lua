@@ -134,11 +134,12 @@ function env.setmetatable(target, ...)
 end
 
 -- The C function overflows on extreme ranges.
-function env.unpack(list, first, last)
+function env.unpack(list, ...)
+  local first, last = ...
   if is_out_of_range(first) or is_out_of_range(last) then
     error('too many results to unpack', 2)
   end
-  return unpack(list, first, last)
+  return unpack(list, ...)
 end
 
 -- The parser is not safe against a garbage collection inside a reader function.

@@ -128,7 +128,7 @@ impl Parser<'_> {
             _ if rest.starts_with(b"null") => (4, Token::Scalar(Value::NULL)),
             _ => match number(rest).filter(|it| it.2 || self.settings.decodes_invalid == 1) {
                 Some((length, number, _)) => (length, Token::Scalar(Value::Number(number))),
-                None if matches!(rest[0], b'-' | b'0'..=b'9') => {
+                None if matches!(rest[0], b'+' | b'-' | b'0'..=b'9') => {
                     (0, Token::Invalid("invalid number"))
                 }
                 None => (0, Token::Invalid("invalid token")),

@@ -19,6 +19,7 @@ mod grpc_model;
 mod limits;
 mod line;
 mod model;
+mod scripts;
 mod session;
 mod table;
 

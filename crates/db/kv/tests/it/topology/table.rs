@@ -45,10 +45,13 @@ pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO 
 pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE";
 
 /// Commands that cannot be queued. Slots are moved beside the generator, so the two commands that
-/// would interfere get invalid arguments.
+/// would interfere get invalid arguments. Scripts have their own generator, in `scripts.rs`.
 pub(super) const UNQUEUED: &str = "KONTIKI.LOCK lock OWNER 3600000|ACL SETUSER other on\
     |ACL DELUSER other|CLUSTER MIGRATION STATUS ALL|CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE x\
-    |CLUSTER CANCELSLOTMIGRATIONS x|UNWATCH|EXEC|DISCARD|NOSUCHCOMMAND x";
+    |CLUSTER CANCELSLOTMIGRATIONS x|UNWATCH|EXEC|DISCARD|NOSUCHCOMMAND x\
+    |EVAL return(1) 0|EVAL_RO return(1) 0|EVALSHA x 0|EVALSHA_RO x 0|FCALL x 0|FCALL_RO x 0\
+    |SCRIPT LOAD return(1)|SCRIPT EXISTS x|SCRIPT FLUSH|SCRIPT KILL|SCRIPT HELP|FUNCTION LOAD x\
+    |FUNCTION DELETE x|FUNCTION FLUSH|FUNCTION KILL|FUNCTION LIST|FUNCTION STATS|FUNCTION HELP";
 
 /// What the generator wraps around other commands, and what opens and closes a connection.
 const STRUCTURAL: &str = "MULTI|WATCH|KONTIKI.ONCE|KONTIKI.FENCE|COMMAND|READONLY|RESET|AUTH|HELLO\
@@ -96,7 +99,7 @@ impl CommandTable {
                 arity: *arity,
                 is_write: has("write"),
                 // Redis flags `LOLWUT` as a read, although it only prints the version.
-                is_data: has("write") || has("readonly") && name != "lolwut",
+                is_data: has("write") || has("readonly") && name != "lolwut" && !has("noscript"),
                 has_subcommands: !items(subcommands).is_empty(),
             };
             self.0.insert(command.name.clone(), command);
@@ -136,6 +139,10 @@ pub(super) fn server_reply(request: &[Bytes]) -> Expect {
     match request {
         [name] if name == "PING" => Expect::simple("PONG"),
         [name, text] if name == "ECHO" => Expect::bulk(Some(text.clone())),
+        [name, ..] if name.starts_with(b"EVALSHA") => Expect::Error("NOSCRIPT"),
+        [_, name] if name == "KILL" => Expect::Error("NOTBUSY"),
+        [name, ..] if name.starts_with(b"FCALL") => Expect::Error("ERR Function not found"),
+        [name, _, _] if name == "FUNCTION" => Expect::Error("ERR"),
         [_, name, ..] if is_failing || name == "MIGRATESLOTS" => Expect::Error("ERR"),
         _ => Expect::Success,
     }
