@@ -6,6 +6,7 @@ use crate::spec::{Control, Spec};
 const fn manages(name: &'static str, arity: i32, since: &'static str, text: &'static str) -> Spec {
     Spec::control(name, arity, Control::Script)
         .only_flags(Flags::NOSCRIPT)
+        .since_level_4(None)
         .docs("scripting", since, text)
 }
 

@@ -37,6 +37,7 @@ struct Plan {
     listing: Option<&'static str>,
     /// It contains `KEYS`, which must not run under a view: that would block writes.
     has_keys: bool,
+    database: u8,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
 }
@@ -63,8 +64,11 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(frontend: &Frontend, queue: &Queue) -> Self {
-        let mut plan = Self::default();
+    fn of(frontend: &Frontend, database: u8, queue: &Queue) -> Self {
+        let mut plan = Self {
+            database,
+            ..Self::default()
+        };
         queue.for_each(|request| {
             let part = plan.add(frontend, request);
             plan.parts.push(part.unwrap_or_else(Part::Refused));
@@ -87,11 +91,11 @@ impl Plan {
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
-                let listing = parse(request)?;
+                let listing = super::database::scoped(frontend, self.database, parse(request)?);
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
-                if read != kv_core::Command::Count {
+                if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
                 self.has_keys |= listing.is_keys();
@@ -120,7 +124,7 @@ impl Connection {
     ) -> Result<(), CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let plan = Plan::of(&frontend, queue);
+        let plan = Plan::of(&frontend, self.client.database(), queue);
         if plan.has_script {
             if !terms.is_empty() {
                 let text = "EXECABORT Transaction discarded: a script cannot have a token";

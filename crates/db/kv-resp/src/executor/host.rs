@@ -1,16 +1,20 @@
 //! Runs Redis commands on an overlay, for `redis.call` and for transactions.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::BytesMut;
+use kv_commands::databases::{number, qualify};
 use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
 };
+use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::view::key_only;
 use kv_core::{Batch, Reply, SlotSet, glob_match};
 use kv_script::Abort;
-use resp::{Decoder, Encoder, Request};
+use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
 use super::Caller;
@@ -20,15 +24,7 @@ use crate::session::{Frontend, Session};
 use crate::{limits, random};
 
 /// The local commands that scripts may call. They have no effect, so a retry may repeat them.
-const LOCAL_COMMANDS: [&str; 7] = [
-    "ping",
-    "echo",
-    "time",
-    "info",
-    "select",
-    "wait",
-    "cluster|keyslot",
-];
+const LOCAL_COMMANDS: [&str; 6] = ["ping", "echo", "time", "info", "wait", "cluster|keyslot"];
 
 const NOT_ALLOWED: CommandError =
     CommandError::fixed("ERR This Redis command is not allowed from script");
@@ -102,7 +98,7 @@ impl Node {
                  65,536 keys and pages; nothing was written",
             ),
             Interrupt::Unsupported => CommandError::fixed(
-                "ERR FLUSHALL, FLUSHDB and lock commands cannot be combined with a script or a \
+                "ERR FLUSHALL, FLUSHDB, SWAPDB and lock commands cannot be combined with a script or a \
                  cross-shard collection command; nothing was written",
             ),
         })
@@ -121,7 +117,9 @@ pub(super) struct Host {
     /// Present during a round only: it would keep the frontend alive.
     node: Option<Node>,
     pub(super) overlay: Overlay,
-    pub(super) caller: Option<Caller>,
+    caller: Option<Caller>,
+    /// The selected database. A script's `SELECT` does not change its caller's.
+    database: u8,
     /// The running script may not write.
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
@@ -134,6 +132,7 @@ impl Host {
             node: None,
             overlay: Overlay::new(0, 0),
             caller: None,
+            database: 0,
             is_read_only: false,
             stop: None,
         }
@@ -147,12 +146,8 @@ impl Host {
         core::mem::replace(self, Self::new()).overlay
     }
 
-    pub(super) fn save(&mut self) {
-        self.overlay.save();
-    }
-
-    pub(super) fn roll_back(&mut self) {
-        self.overlay.roll_back();
+    pub(super) fn set_caller(&mut self, caller: &Caller) {
+        (self.caller, self.database) = (Some(caller.clone()), caller.client.database());
     }
 
     pub(super) fn node(&self) -> &Node {
@@ -206,6 +201,10 @@ impl Host {
                 Err(error) => Err(error),
             },
             Handler::Listing(parse) => parse(request).and_then(|it| self.list(it, spec.name, out)),
+            Handler::Local if spec.name == "select" => number(&request[1]).map(|database| {
+                self.database = database;
+                out.ok();
+            }),
             Handler::Local if LOCAL_COMMANDS.contains(&spec.name) => {
                 let mut session = Session {
                     frontend: &self.node().frontend,
@@ -225,14 +224,16 @@ impl Host {
         name: &str,
         out: &mut Encoder<'_>,
     ) -> Result<(), CommandError> {
+        let listing = listing.in_database(self.database);
         let mut walk = listing.walk(SlotSet::all(), Method::OneRead, random::number());
         let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
         let mut reply = self.node().read_anywhere(&read)?;
         let written = self.overlay.written_keys();
+        let written = written.filter(|it| split(it.0).0 == self.database);
         match (&read, &mut reply) {
             (kv_core::Command::Keys { pattern }, Reply::Listing(page)) => {
                 let written = written.map(|(key, exists, _)| (key, exists));
-                let written: std::collections::BTreeMap<_, _> = written.collect();
+                let written: BTreeMap<_, _> = written.collect();
                 page.items.retain(|item| !written.contains_key(&item.key));
                 let present = written.into_iter().filter(|it| it.1).map(|it| it.0);
                 let matching = present.filter(|key| *pattern == b"*" || glob_match(pattern, key));
@@ -249,6 +250,18 @@ impl Host {
         walk.feed(&reply, &is_visible)?;
         walk.write(out);
         Ok(())
+    }
+
+    /// A script's request with the keys of the selected database; `None` if it stays as it is.
+    fn qualified(&self, request: &[u8]) -> Option<BytesMut> {
+        if self.database == 0 {
+            return None;
+        }
+        let (mut decoder, mut qualified) = (Decoder::new(limits::REQUEST), BytesMut::new());
+        let request = decoder.decode(request).ok()??;
+        let arguments = qualify(self.database, &self.node().frontend.commands, &request)?;
+        encode_request(&mut qualified, &arguments);
+        Some(qualified)
     }
 
     /// The command that a script's request names, if the script may run it.
@@ -285,8 +298,9 @@ impl Host {
 
 impl kv_script::Host for Host {
     fn call(&mut self, request: &[u8], reply: &mut Encoder<'_>) -> Result<(), Abort> {
+        let qualified = self.qualified(request);
         let mut decoder = Decoder::new(limits::REQUEST);
-        let ran = match decoder.decode(request) {
+        let ran = match decoder.decode(qualified.as_deref().unwrap_or(request)) {
             Ok(Some(request)) if !request.is_empty() => match self.admit(&request) {
                 Ok(command) => self.run(command, &request, reply),
                 Err(error) => Ok(Err(error)),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{join, join_all};
 use kv_commands::{Control, Handler, Lookup};
+use kv_core::database::qualify;
 use kv_core::overlay::{Commit, OptimisticCommand, Overlay};
 use kv_core::{Batch, Command, Reply};
 use kv_node::api::Database;
@@ -177,9 +178,11 @@ impl Rounds {
             let mut add = |key: &[u8]| keys.push(Bytes::copy_from_slice(key));
             match &job.work {
                 Work::Commands(batch) => batch.each().for_each(|it| it.0.for_each_key(&mut add)),
-                Work::Pipeline(_, requests) | Work::Transaction(_, requests, _) => {
+                Work::Pipeline(caller, requests) | Work::Transaction(caller, requests, _) => {
+                    let database = caller.client.database();
                     for_each_request(frontend, requests, |command, request| {
-                        command.spec.keys_of(request).for_each(&mut add);
+                        let keys = command.spec.keys_of(request);
+                        keys.for_each(|key| add(&qualify(database, key)));
                         true
                     });
                 }
@@ -216,7 +219,7 @@ impl Rounds {
         let mut host = self.host.borrow_mut();
         if let Err(stop) = result {
             job.contended.extend(host.overlay.recent_keys());
-            host.roll_back();
+            host.overlay.roll_back();
             // The connection submits the rest of a pipeline again, but only after a conflict.
             match stop {
                 _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
@@ -241,7 +244,7 @@ impl Rounds {
     ) -> Result<(), Stop> {
         let (mut result, mut bytes) = (Ok(()), 0);
         for_each_request(frontend, requests, |command, request| {
-            self.host.borrow_mut().save();
+            self.host.borrow_mut().overlay.save();
             result = self.request(caller, command, request).map(|reply| {
                 bytes += reply.len();
                 outcome.encoded.push(Some(reply));
@@ -297,7 +300,7 @@ impl Rounds {
     ) -> Result<BytesMut, Stop> {
         let mut reply = BytesMut::new();
         let out = &mut Encoder::new(&mut reply, caller.protocol);
-        self.host.borrow_mut().caller = Some(caller.clone());
+        self.host.borrow_mut().set_caller(caller);
         let result = match command.spec.handler {
             Handler::Control(_) => self.scripts.run(command, request, out)?,
             _ => self.host.borrow_mut().run(command, request, out)?,

@@ -6,6 +6,8 @@
 mod clerks;
 mod clocks;
 mod cluster;
+mod collections;
+mod databases;
 mod differential;
 mod doors;
 mod faults;
