@@ -77,7 +77,7 @@ impl Node {
     fn read_nearby(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
         let view = Some(self.frontend.handle.database().view());
         let answer = view
-            .filter(|it| it.has_all_slots())
+            .filter(engine::ReadView::has_all_slots)
             .map(|it| it.answer(command));
         let reply = match answer.transpose().map_err(CommandError::storage)?.flatten() {
             Some(Reply::Error(_)) | None => self.read_anywhere(command)?,

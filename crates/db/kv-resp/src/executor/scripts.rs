@@ -82,13 +82,17 @@ impl Scripts {
         let ran = self.interpreter.run(&call, out);
         let stop = self.host.borrow_mut().stop.take();
         ran.map(Ok).map_err(|reason| {
-            stop.unwrap_or(Stop::Failed(CommandError::fixed(match reason {
-                Abort::Time => "ERR the script exceeded its time limit of 5 s; nothing was written",
-                Abort::Memory => {
-                    "ERR the script exceeded its memory limit of 256 MiB; nothing was written"
-                }
-                Abort::Killed | Abort::Host => "ERR Script killed by user with SCRIPT KILL...",
-            })))
+            stop.unwrap_or_else(|| {
+                Stop::Failed(CommandError::fixed(match reason {
+                    Abort::Time => {
+                        "ERR the script exceeded its time limit of 5 s; nothing was written"
+                    }
+                    Abort::Memory => {
+                        "ERR the script exceeded its memory limit of 256 MiB; nothing was written"
+                    }
+                    Abort::Killed | Abort::Host => "ERR Script killed by user with SCRIPT KILL...",
+                }))
+            })
         })
     }
 
@@ -113,7 +117,7 @@ impl Scripts {
         let script = if name.starts_with("evalsha") {
             let script = self.cache.find(&node.system(), &request[1]);
             let missing = "NOSCRIPT No matching script. Please use EVAL.";
-            script.ok_or(CommandError::fixed(missing))?
+            script.ok_or_else(|| CommandError::fixed(missing))?
         } else {
             self.compile(&request[1])?
         };
