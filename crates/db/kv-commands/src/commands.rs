@@ -6,11 +6,16 @@ mod connection;
 mod expiry;
 mod hashes;
 mod keys;
+mod lcs;
+mod lists;
 mod lock;
 mod numbers;
 mod object;
 mod scripts;
 mod server;
+mod sets;
+mod sort;
+mod sorted_sets;
 mod strings;
 mod strings_write;
 mod transaction;
@@ -27,6 +32,10 @@ pub(crate) const ALL: &[&[Spec]] = &[
     expiry::SPECS,
     object::SPECS,
     hashes::SPECS,
+    lists::SPECS,
+    sets::SPECS,
+    sorted_sets::SPECS,
+    sort::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,
