@@ -15,6 +15,7 @@
 //! | [`collections`] | hashes, lists, sets, sorted sets and streams |
 //! | [`database`] | numbered databases |
 //! | [`machine`] | applying log entries |
+//! | [`overlay`] | optimistic execution outside the log |
 //! | [`time`], [`timekeeper`] | cluster time, and how nodes agree on it |
 //! | [`lock`] | locks and fencing tokens |
 //! | [`effects`] | what waiting clients are notified of |
@@ -61,6 +62,7 @@ pub mod number;
 pub mod once;
 pub mod opcode;
 mod options;
+pub mod overlay;
 pub mod planted;
 mod properties;
 pub mod reply;

@@ -5,6 +5,7 @@
 pub mod databases;
 pub(crate) mod keys;
 pub mod locks;
+pub(crate) mod optimistic;
 pub(crate) mod strings;
 
 use bytes::BytesMut;
@@ -36,6 +37,9 @@ impl<'a> Command<'a> {
         if let Some(description) = databases::describe(self) {
             return Some(description);
         }
+        if let Some(description) = optimistic::describe(self) {
+            return Some(description);
+        }
         locks::describe(self)
     }
 
@@ -44,7 +48,9 @@ impl<'a> Command<'a> {
         if let Self::Call(call) = self {
             return self.is_read().then(|| call.read(records));
         }
-        strings::read(self, records).or_else(|| keys::read(self, records))
+        strings::read(self, records)
+            .or_else(|| keys::read(self, records))
+            .or_else(|| optimistic::read(self, records))
     }
 }
 
@@ -55,6 +61,7 @@ pub(crate) fn encode(command: &Command<'_>, buf: &mut BytesMut) {
     strings::encode(command, buf)
         .or_else(|| keys::encode(command, buf))
         .or_else(|| databases::encode(command, buf))
+        .or_else(|| optimistic::encode(command, buf))
         .or_else(|| locks::encode(command, buf))
         .expect(HAS_A_ROW);
 }
@@ -76,6 +83,9 @@ pub(crate) fn decode<'a>(
     if let Some(command) = databases::decode(opcode, input)? {
         return Ok(Some(command));
     }
+    if let Some(command) = optimistic::decode(opcode, input)? {
+        return Ok(Some(command));
+    }
     locks::decode(opcode, input)
 }
 
@@ -89,6 +99,7 @@ pub(crate) fn execute<T: Table>(
     strings::execute(command, execution)
         .or_else(|| keys::execute(command, execution))
         .or_else(|| databases::execute(command, execution))
+        .or_else(|| optimistic::execute(command, execution))
         .or_else(|| locks::execute(command, execution))
         .or_else(|| command.read(execution))
         .expect(HAS_A_ROW)
@@ -117,6 +128,7 @@ mod tests {
                 strings::decode(opcode, &mut &[][..]),
                 keys::decode(opcode, &mut &[][..]),
                 databases::decode(opcode, &mut &[][..]),
+                optimistic::decode(opcode, &mut &[][..]),
                 locks::decode(opcode, &mut &[][..]),
             ];
             let rows = decoded.iter().filter(|it| **it != Ok(None)).count();
