@@ -4,11 +4,18 @@ mod acl;
 mod cluster;
 mod connection;
 mod expiry;
+mod hashes;
 mod keys;
+mod lcs;
+mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod scripts;
 mod server;
+mod sets;
+mod sort;
+mod sorted_sets;
 mod strings;
 mod strings_write;
 mod transaction;
@@ -21,9 +28,16 @@ pub(crate) const ALL: &[&[Spec]] = &[
     strings_write::SPECS,
     numbers::SPECS,
     keys::SPECS,
+    crate::databases::SPECS,
     expiry::SPECS,
     object::SPECS,
+    hashes::SPECS,
+    lists::SPECS,
+    sets::SPECS,
+    sorted_sets::SPECS,
+    sort::SPECS,
     transaction::SPECS,
+    scripts::SPECS,
     lock::SPECS,
     connection::SPECS,
     acl::SPECS,

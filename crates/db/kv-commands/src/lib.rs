@@ -14,7 +14,9 @@
 //! `docs/internals/commands.md` has the recipe for a new command.
 
 pub mod arguments;
+mod call;
 mod commands;
+pub mod databases;
 mod error;
 mod flags;
 mod listing;

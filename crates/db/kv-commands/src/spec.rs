@@ -2,12 +2,14 @@
 
 use accounts::commands::{Access, Categories};
 use kv_core::Batch;
+use kv_core::collections::{KeySpec, Op};
+use kv_core::opcode::Effect;
 use resp::Request;
 
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::Listing;
-use crate::read::{Format, Query, Read};
+use crate::read::{Format, Query, Read, plain, value};
 use crate::reply::Shape;
 
 /// Parses a write. Adds exactly one command to the batch, or fails and adds none.
@@ -35,6 +37,8 @@ pub enum Control {
     Fence,
     /// `KONTIKI.LOCK`.
     Lock,
+    /// `EVAL`, `FCALL`, and the commands that manage their code.
+    Script,
     /// `AUTH`.
     Auth,
     /// `HELLO`.
@@ -101,6 +105,12 @@ pub struct Spec {
     pub summary: &'static str,
     /// Its implementation.
     pub handler: Handler,
+    /// The collection command that it is, if any.
+    pub op: Option<&'static Op>,
+    /// It needs feature level 4 although it has no `op`.
+    is_level_4: bool,
+    /// The row to use instead until feature level 4 is enabled.
+    pub fallback: Option<&'static Self>,
     /// Returns true if the options of a write make it reveal the old value.
     reveals_value: fn(&Request<'_>) -> bool,
 }
@@ -117,6 +127,9 @@ impl Spec {
             since: "1.0.0",
             summary: "",
             handler,
+            op: None,
+            is_level_4: false,
+            fallback: None,
             reveals_value: |_| false,
         }
     }
@@ -133,6 +146,31 @@ impl Spec {
 
     pub(crate) const fn write(name: &'static str, arity: i32, parse: WriteHandler) -> Self {
         Self::new(name, arity, Flags::WRITE, Handler::Write(parse))
+    }
+
+    /// A collection command: see `call!`. Reads do not use `push`.
+    pub(crate) const fn call(op: &'static Op, push: WriteHandler) -> Self {
+        let mut spec = match op.effect {
+            Effect::Reads => Self::read(op.name, op.arity, value, plain),
+            Effect::Frees => Self::write(op.name, op.arity, push),
+            Effect::Writes => Self::write(op.name, op.arity, push).flags(Flags::DENYOOM),
+        };
+        spec.op = Some(op);
+        // Other commands take data from a second key, or write at an offset, or decompress.
+        let is_plain =
+            matches!(op.keys, KeySpec::Range(1, 1)) && matches!(op.number, 100..500 | 600..700);
+        if !is_plain {
+            spec.growth = Growth::Unbounded;
+        }
+        match op.keys {
+            KeySpec::Range(first, last) => spec.keys(Keys {
+                first,
+                last,
+                step: 1,
+            }),
+            KeySpec::Counted(2) => spec.keys(Keys::ONE).flags(Flags::MOVABLE_KEYS),
+            KeySpec::Counted(_) | KeySpec::Found(_) => spec.flags(Flags::MOVABLE_KEYS),
+        }
     }
 
     pub(crate) const fn local(name: &'static str, arity: i32) -> Self {
@@ -161,6 +199,12 @@ impl Spec {
 
     pub(crate) const fn keys(mut self, keys: Keys) -> Self {
         self.keys = keys;
+        self
+    }
+
+    pub(crate) const fn since_level_4(mut self, fallback: Option<&'static Self>) -> Self {
+        self.is_level_4 = true;
+        self.fallback = fallback;
         self
     }
 
@@ -196,6 +240,62 @@ impl Spec {
         } else {
             arguments == wanted
         }
+    }
+
+    /// Returns true if the command cannot run until feature level 4 is enabled. Reads that
+    /// older releases have are computed from the fetched record until then.
+    #[inline]
+    #[must_use]
+    pub fn needs_collections(&self) -> bool {
+        self.is_level_4
+            || (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+    }
+
+    /// The positions of a request's keys, also where they depend on the arguments.
+    pub fn key_positions(&self, request: &Request<'_>) -> impl Iterator<Item = usize> + use<> {
+        let (mut fixed, mut found) = (self.keys, Vec::new());
+        if let Some(op) = self.op.filter(|_| self.flags.has(Flags::MOVABLE_KEYS)) {
+            fixed = Keys::NONE;
+            let args: Vec<_> = request.iter().collect();
+            op.key_positions(&args, |at| found.push(at));
+        }
+        if self.runs_script() {
+            let count = request.get(2).and_then(resp::parse_i64);
+            let count = count.and_then(|it| usize::try_from(it).ok());
+            found.extend(3..3 + count.filter(|it| *it < request.len() - 2).unwrap_or(0));
+        }
+        fixed.positions(request.len()).chain(found)
+    }
+
+    /// Returns true for `EVAL`, `FCALL` and their variants.
+    #[must_use]
+    pub const fn runs_script(&self) -> bool {
+        matches!(self.handler, Handler::Control(Control::Script))
+            && self.flags.has(Flags::MOVABLE_KEYS)
+    }
+
+    /// Returns true if the request may need keys of several hash slots in one step, so that it
+    /// cannot be split by group.
+    #[inline]
+    #[must_use]
+    pub fn spans_slots(&self, request: &Request<'_>) -> bool {
+        let is_rename = self.keys == Keys::TWO && self.flags.has(Flags::WRITE);
+        let is_single = self.keys == Keys::ONE && !self.flags.has(Flags::MOVABLE_KEYS);
+        if is_single || self.op.is_none() && !is_rename {
+            return false;
+        }
+        let mut slots = self.keys_of(request).map(kv_core::hash_slot);
+        let first = slots.next();
+        let args = || request.iter().collect::<Vec<_>>();
+        slots.any(|slot| Some(slot) != first)
+            || self.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()))
+    }
+
+    /// The keys of a request.
+    pub fn keys_of<'a>(&self, request: &Request<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let request = *request;
+        let positions = self.key_positions(&request);
+        positions.filter_map(move |at| request.get(at))
     }
 
     /// The subcommands of a container.

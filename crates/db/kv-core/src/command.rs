@@ -7,6 +7,7 @@
 //! Every command in the log, even a read-only one, takes exactly one position and yields exactly
 //! one [`crate::Reply`]. The modules of [`crate::types`] describe each data command.
 
+use crate::collections::Call;
 use crate::listing::ListQuery;
 use crate::lock::{Fenced, LockCommand};
 use crate::once::Once;
@@ -16,6 +17,8 @@ use crate::shards::{Part, Shift};
 use crate::slot_set::SlotSet;
 use crate::system::SystemChange;
 use crate::transaction::Transaction;
+use crate::types::databases::DatabaseCommand;
+use crate::types::optimistic::OptimisticCommand;
 use crate::types::strings::StringCommand;
 
 /// One operation, applied at one position of the log.
@@ -35,7 +38,7 @@ pub enum Command<'a> {
     },
     /// Lists records by prefix. Reply: `Listing`.
     List(ListQuery<'a>),
-    /// Counts all keys. Reply: `Integer`.
+    /// Counts the keys of all databases. Reply: `Integer`.
     Count,
     /// One step of a scan in slot order; answered only from a view. Reply: `Transaction` of
     /// `Version`, the next cursor (0 at the end), and `Listing`, keys only.
@@ -175,6 +178,12 @@ pub enum Command<'a> {
     Read(Box<ShardRead<'a>>),
     /// A string command that has no variant of its own. Reply: see [`StringCommand`].
     String(StringCommand<'a>),
+    /// A collection command. Reply: see [`Call`].
+    Call(Call<'a>),
+    /// A command on whole databases. Reply: see [`DatabaseCommand`].
+    Database(DatabaseCommand),
+    /// A step of optimistic execution. Reply: see [`OptimisticCommand`].
+    Optimistic(OptimisticCommand<'a>),
 }
 
 /// One group's share of a read that spans groups.

@@ -31,6 +31,35 @@ pub const LIST_ITEMS_MAX: usize = 1_000;
 /// another node forwarded, may read.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+/// The longest element of a collection, in bytes: its key and value together.
+pub const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 64;
+
+/// The largest collection that is copied, or renamed to another hash slot. The copy is made in one
+/// step, during which the group serves nothing else.
+pub const COPY_BYTES_MAX: usize = 128 << 20;
+
+/// The largest reply of a collection command, counting nine bytes for each element besides its text.
+pub const OUTPUT_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+
+/// The most elements of a compact hash, set or sorted set, which is searched linearly.
+pub const COMPACT_ELEMENTS_MAX: u64 = 128;
+
+/// The longest field, value or member of a compact hash, set or sorted set.
+pub const COMPACT_ELEMENT_BYTES_MAX: usize = 64;
+
+/// The most expired fields, or removed members of a sorted set, that one log entry cleans up in one
+/// collection.
+pub const ALARM_ELEMENTS_MAX: u64 = 256;
+
+/// The most random elements that one command chooses.
+pub const SAMPLE_ELEMENTS_MAX: u64 = 1 << 20;
+
+/// The most elements that one command reads or looks up to compute a result in memory, as `SUNION`
+/// and `SORT` do, and their bytes.
+pub const WORKING_ELEMENTS_MAX: u64 = 1 << 22;
+/// See [`WORKING_ELEMENTS_MAX`].
+pub const WORKING_BYTES_MAX: usize = 256 << 20;
+
 /// The longest idempotency key.
 pub const REQUEST_NAME_BYTES_MAX: usize = 256;
 

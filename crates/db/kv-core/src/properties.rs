@@ -7,6 +7,7 @@ use crate::command::{Changes, Command};
 use crate::opcode::{Description, Effect, Keys};
 use crate::shards::{PartStep, ShiftStep};
 use crate::system::SHARDS;
+use crate::types::databases::DatabaseCommand;
 
 impl<'a> Command<'a> {
     /// The first key that the command names.
@@ -52,6 +53,15 @@ impl<'a> Command<'a> {
         }
     }
 
+    /// Returns true if the command counts the keys of one database or of all.
+    #[must_use]
+    pub const fn is_count(&self) -> bool {
+        matches!(
+            self,
+            Self::Count | Self::Database(DatabaseCommand::Count(_))
+        )
+    }
+
     /// Returns true if a view can answer the command: it is a read, or a transaction of reads.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
@@ -70,6 +80,18 @@ impl<'a> Command<'a> {
             Self::Once(once) => once.command.is_keyspace_wide(),
             Self::Fenced(fenced) => fenced.command.is_keyspace_wide(),
             other => other.keys() == Keys::All,
+        }
+    }
+
+    /// Returns true if the command, or one inside it, may read keys that its arguments only imply.
+    #[must_use]
+    pub fn reads_unnamed_keys(&self) -> bool {
+        match self {
+            Self::Call(call) => call.reads_unnamed_keys(),
+            Self::Transaction(transaction) => transaction.commands().any(Self::reads_unnamed_keys),
+            Self::Once(once) => once.command.reads_unnamed_keys(),
+            Self::Fenced(fenced) => fenced.command.reads_unnamed_keys(),
+            _ => false,
         }
     }
 

@@ -5,6 +5,7 @@
 //! calls that first for every entry, so commands never see one.
 
 use crate::changes::Change;
+use crate::database::{self, Counts};
 use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
@@ -63,7 +64,7 @@ pub trait Table {
     /// When the storage can't be read.
     fn list(&mut self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
-    /// The number of keys, answers not counted.
+    /// The number of keys, hidden records not counted.
     fn count(&self) -> u64;
 
     /// The number of answers ([`crate::value::Kind::Answer`]), and their bytes.
@@ -83,6 +84,22 @@ pub trait Table {
         Ok(items
             .filter(|it| slots.contains(hash_slot(&it.key)))
             .count() as u64)
+    }
+
+    /// The number of keys in each database, outside some slots.
+    ///
+    /// # Errors
+    ///
+    /// When the storage can't be read.
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let page = self.list(&ListQuery {
+            keys_only: true,
+            ..ListQuery::new(b"", None, usize::MAX)
+        })?;
+        let keys = page.items.iter().map(|item| &item.key[..]);
+        Ok(database::count(
+            keys.filter(|key| !excluded.contains(hash_slot(key))),
+        ))
     }
 
     /// The keys of all answers, and perhaps other keys. A table that returns none loses the
@@ -152,6 +169,25 @@ pub trait Table {
         removed: &mut dyn FnMut(&[u8], u16, u64),
     ) -> Result<usize, Self::Error>;
 
+    /// Returns false if it is known that no record is a [`crate::Kind::Page`]. Writes then skip the
+    /// lookup that frees the pages of the value that they replace.
+    #[inline]
+    fn has_pages(&self) -> bool {
+        true
+    }
+
+    /// The key that [`Self::expire`] would remove first, saved replies aside. A table that returns
+    /// none never frees the pages of collections.
+    fn first_due(&self, _now_ms: u64) -> Option<Box<[u8]>> {
+        None
+    }
+
+    /// Mixed into the ids of new collections. Only a table that does not know the version floors,
+    /// and whose writes are stored elsewhere, needs a random one.
+    fn id_salt(&self) -> u64 {
+        0
+    }
+
     /// Receives an effect that no other method implies. Storage ignores it; [`crate::Recorded`]
     /// collects it, and a table that wraps another must forward it.
     #[expect(deprecated, reason = "older tables implement these instead")]
@@ -159,7 +195,7 @@ pub trait Table {
         match effect {
             Effect::LockGranted(grant) => self.lock_passed(grant.clone()),
             Effect::SlotsServed { slots, cause } => self.serves(slots, cause),
-            Effect::Changed(_) | Effect::Reset => {}
+            Effect::Changed(_) | Effect::Reset | Effect::Keyspace { .. } => {}
         }
     }
 

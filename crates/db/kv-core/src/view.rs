@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::command::Command;
 pub use crate::command::ShardRead;
+use crate::database::{self, Counts};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::listing::{KeyPattern, ListItem, ListPage, ListQuery};
 use crate::machine::StateMachine;
@@ -31,6 +32,7 @@ use crate::slot::hash_slot;
 use crate::slot_set::SlotSet;
 use crate::time::ClusterTime;
 use crate::transaction::{Operand, Transaction};
+use crate::types::databases::{DatabaseCommand, count_reply};
 use crate::value::{Kind, Meta};
 
 /// A replica's applied state, which does not change while the view is borrowed.
@@ -57,11 +59,22 @@ pub trait View {
         Ok(record.map(|(meta, value)| (meta, Cow::Owned(value.into()))))
     }
 
+    /// A record of [`Kind::Page`]. The default serves a view that does not hide them.
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, Self::Error> {
+        self.borrow(key)
+    }
+
     /// The first page of a listing.
     fn page(&self, query: &ListQuery<'_>) -> Result<ListPage, Self::Error>;
 
     /// The number of keys outside the slots `excluded`.
     fn count_outside(&self, excluded: &SlotSet) -> Result<u64, Self::Error>;
+
+    /// The same for each database.
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let keys = self.matching(&|key| !excluded.contains(hash_slot(key)))?;
+        Ok(database::count(keys.iter().map(|key| &key[..])))
+    }
 
     /// The keys that pass a filter, in any order.
     fn matching(&self, filter: &dyn Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Self::Error>;
@@ -130,7 +143,8 @@ fn read_all<V: View>(
     for command in reads {
         let reply = match command {
             // The frontend bounds the size of this reply itself.
-            Command::Keys { .. } | Command::Count => read(view, command, foreign)?,
+            _ if command.is_count() => read(view, command, foreign)?,
+            Command::Keys { .. } => read(view, command, foreign)?,
             _ if bytes > ANSWER_BYTES_MAX => too_large.clone(),
             _ => {
                 let reply = read(view, command, foreign)?;
@@ -165,6 +179,10 @@ fn read<V: View>(
             let count = view.count_outside(&foreign.cloned().unwrap_or_else(none))?;
             Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
         }
+        Command::Database(DatabaseCommand::Count(database)) => {
+            let counts = view.count_databases(&foreign.cloned().unwrap_or_else(none))?;
+            count_reply(&counts, *database)
+        }
         Command::Keys { pattern } => {
             let keys = view.matching_pattern(KeyPattern::new(pattern, foreign))?;
             Reply::Listing(Box::new(ListPage {
@@ -188,6 +206,10 @@ impl<V: View> Records for Viewed<'_, V> {
 
     fn get(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
         self.0.borrow(key)
+    }
+
+    fn page(&mut self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+        self.0.borrow_page(key)
     }
 }
 
@@ -287,10 +309,13 @@ fn add_to_stamp<V: View>(
 ) -> Result<bool, V::Error> {
     let machine = view.machine();
     let numbers = match (command, command.first_key()) {
-        (_, Some(key)) => match view.record(key, false)? {
-            Some((meta, _)) => [1, meta.version],
-            None => [0, machine.version_floor(hash_slot(key))],
-        },
+        (Command::Call(call), _) => {
+            for key in call.keys() {
+                stamp.update(key_stamp(view, key)?.map(u64::to_le_bytes).as_flattened());
+            }
+            return Ok(true);
+        }
+        (_, Some(key)) => key_stamp(view, key)?,
         (Command::List(query), _) => {
             let fetched;
             let page = if let Some(Reply::Listing(page)) = result {
@@ -319,4 +344,11 @@ fn add_to_stamp<V: View>(
         stamp.update(&number.to_le_bytes());
     }
     Ok(true)
+}
+
+fn key_stamp<V: View>(view: &V, key: &[u8]) -> Result<[u64; 2], V::Error> {
+    Ok(match view.record(key, false)? {
+        Some((meta, _)) => [1, meta.version],
+        None => [0, view.machine().version_floor(hash_slot(key))],
+    })
 }

@@ -10,10 +10,12 @@
 
 mod auth;
 mod batch;
+mod database;
 mod exec;
 mod listing;
 mod lock;
 mod once;
+mod optimistic;
 mod push;
 mod reads;
 mod redirect;
@@ -31,6 +33,7 @@ use std::time::Instant;
 use bytes::BytesMut;
 use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read, Shape, unknown};
 use kv_core::Batch;
+use kv_node::node::Feature;
 use listen::{Held, Stream};
 use resp::{Decoder, Encoder, Protocol, Request};
 
@@ -42,6 +45,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
+pub(super) use self::listing::read;
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -67,6 +71,10 @@ enum Next {
     Listing(Command, ListingHandler),
     /// What was queued must run.
     Transaction,
+    /// Scripts must run.
+    Scripts(Command),
+    /// A command whose keys may be in several groups must run by itself.
+    Alone(Command),
     /// The versions of some keys must be noted.
     Watch,
     /// A lock is wanted.
@@ -101,6 +109,8 @@ pub(super) struct Connection {
     input: BytesMut,
     /// How much of the input is answered.
     done: usize,
+    /// How much of the input has qualified keys, if a database other than 0 is selected.
+    qualified: usize,
     /// How much the next read asks for.
     read_bytes: usize,
     /// When the last input arrived. One clock reading serves several purposes: at this speed
@@ -141,6 +151,7 @@ impl Connection {
             decoder: Decoder::new(limits::REQUEST),
             input: BytesMut::new(),
             done: 0,
+            qualified: 0,
             read_bytes: limits::READ_BYTES,
             arrived: Instant::now(),
             output: BytesMut::new(),
@@ -181,6 +192,8 @@ impl Connection {
                     let stats = self.frontend.stats.thread(self.thread);
                     stats.spend(exec, began.elapsed());
                 }
+                Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
+                Next::Alone(command) => Box::pin(self.run_alone(command)).await,
                 Next::Watch => self.watch().await,
                 Next::Lock => {
                     if !self.take_lock().await? {
@@ -235,6 +248,9 @@ impl Connection {
             }
             return None;
         }
+        if self.client.database() != 0 && self.done >= self.qualified {
+            return self.qualify_input();
+        }
         let command = match redirect::admit_here(&self.frontend, &self.client, &self.auth, &request)
         {
             Ok(command) => command,
@@ -256,6 +272,11 @@ impl Connection {
             return None;
         }
         match command.spec.handler {
+            _ if optimistic::runs_alone(&self.frontend, command, &request) => Some(if waiting {
+                Next::Execute
+            } else {
+                Next::Alone(command)
+            }),
             Handler::Write(write) => {
                 let bytes = request.consumed();
                 if is_batch_full(&self.pending, &self.batch, bytes) {
@@ -277,6 +298,14 @@ impl Connection {
                 }
                 None
             }
+            _ => self.dispatch(command),
+        }
+    }
+
+    /// Runs the command that the input begins with, unless it is a plain write.
+    fn dispatch(&mut self, command: Command) -> Option<Next> {
+        let waiting = !self.pending.is_empty();
+        match command.spec.handler {
             Handler::Control(Control::Once | Control::Fence) => self.run_on_terms(command),
             Handler::Read(read) if waiting || self.reads_remotely() => self.add_read(command, read),
             _ if waiting => Some(Next::Execute),
@@ -285,7 +314,7 @@ impl Connection {
             Handler::Local => self.run_local(command),
             Handler::Control(control) => self.control(command, control),
             // Answered by `check`: a container without subcommand has the wrong arity.
-            Handler::Container(_) => None,
+            Handler::Container(_) | Handler::Write(_) => None,
         }
     }
 
@@ -316,6 +345,7 @@ impl Connection {
             Ok(Flow::Reset) => {
                 self.transaction = None;
                 self.watched = watched::Watched::default();
+                self.client.select(0);
                 self.forget_caller();
                 None
             }
@@ -369,7 +399,12 @@ enum Rejected {
 #[inline]
 fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected> {
     match frontend.commands.lookup(request) {
-        Lookup::Known(command) if command.spec.accepts(request.len()) => Ok(command),
+        Lookup::Known(command) if command.spec.accepts(request.len()) => {
+            if command.spec.needs_collections() {
+                return check_level(frontend, command);
+            }
+            Ok(command)
+        }
         Lookup::Known(command) => Err(Rejected::Error(CommandError::wrong_arity(
             command.spec.name,
         ))),
@@ -380,6 +415,25 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
             request,
         ))),
     }
+}
+
+/// Refuses or replaces a command that some node of the cluster could not decode.
+fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejected> {
+    if frontend.handle.database().supports(Feature::Collections) {
+        return Ok(command);
+    }
+    let fallback = command
+        .spec
+        .fallback
+        .map(|spec| Command { spec, ..command });
+    fallback.ok_or_else(|| Rejected::Error(not_upgraded(command.spec.name)))
+}
+
+/// The error of a command that needs a newer feature level.
+pub(crate) fn not_upgraded(name: &str) -> CommandError {
+    CommandError::new(format!(
+        "ERR '{name}' is not available until every node of the cluster is upgraded"
+    ))
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.

@@ -30,7 +30,7 @@ use stdx::GroupId;
 
 use self::attempt::Attempt;
 use self::locks::Abort;
-use self::rewrite::{Rewrite, needs_rewrite, remaining};
+use self::rewrite::{Rewrite, holds_collection, needs_rewrite, remaining};
 pub use self::shares::merge;
 use crate::configuration::HOME;
 use crate::known::Known;
@@ -38,7 +38,7 @@ use crate::known::Known;
 /// Nothing ran, and another attempt may succeed.
 const RETRY: Reply = Reply::Error(ReplyError::Held);
 
-/// Some node does not support the command across groups yet.
+/// The command cannot be split by group, or some node does not support that yet. Nothing ran.
 const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
 
 /// A prepared part that has held its locks this long is resolved by its group.
@@ -169,10 +169,13 @@ pub async fn run_across<C: Coordinator>(
             let Some(rewrite) = &rewrite else {
                 return Ok(RETRY);
             };
+            if rewrite.involves_collections {
+                return Ok(UNSUPPORTED);
+            }
             (rewrite.transaction(), Shape::Rewritten(rewrite))
         }
-        Command::Clear => (
-            only_if(Vec::new(), vec![Command::Clear]),
+        Command::Clear | Command::Database(_) if !command.is_read() => (
+            only_if(Vec::new(), vec![command.clone()]),
             Shape::Foreseen(Reply::Ok),
         ),
         Command::Read(_) | Command::Keys { .. } => return Ok(UNSUPPORTED),
@@ -180,13 +183,7 @@ pub async fn run_across<C: Coordinator>(
         Command::MultiPut {
             pairs,
             only_if_none_exists: true,
-        } => {
-            let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
-            let puts = pairs
-                .iter()
-                .map(|(key, value)| Command::Put(Put::new(key, value)));
-            (only_if(absent.collect(), puts.collect()), Shape::Succeeded)
-        }
+        } => (put_if_none_exists(pairs), Shape::Succeeded),
         Command::Rename {
             source,
             target,
@@ -199,6 +196,9 @@ pub async fn run_across<C: Coordinator>(
             let [Some(Reply::Seen(old)), Some(Reply::Seen(new))] = &seen else {
                 return Ok(RETRY);
             };
+            if holds_collection(old) {
+                return Ok(UNSUPPORTED);
+            }
             let (transaction, reply) = rename((source, old), (target, new), *only_if_absent);
             (transaction, Shape::Foreseen(reply))
         }
@@ -341,6 +341,12 @@ async fn look<C: Coordinator>(coordinator: &C, key: &[u8], with_value: bool) -> 
     let mut batch = Batch::new();
     batch.push(&Command::Look { key, with_value });
     ask_slot(coordinator, hash_slot(key), &batch).await
+}
+
+fn put_if_none_exists<'a>(pairs: &[(&'a [u8], &'a [u8])]) -> Transaction<'a> {
+    let absent = pairs.iter().map(|(key, _)| Compare::version(key, 0));
+    let puts = pairs.iter().map(|(key, value)| Put::new(key, value));
+    only_if(absent.collect(), puts.map(Command::Put).collect())
 }
 
 /// A rename as a transaction that commits only if the source is unchanged.

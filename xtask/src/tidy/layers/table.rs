@@ -28,7 +28,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-core",
-        uses: "bytes smallvec stdx thiserror xxhash-rust",
+        uses: "bytes resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },
@@ -61,7 +61,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-commands",
         uses: "accounts bytes kv-core resp",
-        tests_use: "stdx",
+        tests_use: "stdx testkit",
     },
     Layer {
         name: "raft-sim",
@@ -191,8 +191,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-resp",
-        uses: "accounts bytes engine kv-commands kv-core kv-node listen parking_lot resp \
-            stdx thiserror tokio tracing",
+        uses: "accounts bytes engine futures-util kv-commands kv-core kv-node kv-script listen \
+            parking_lot resp stdx thiserror tokio tracing",
         tests_use: "",
     },
     Layer {

@@ -7,6 +7,7 @@ use accounts::commands::Categories;
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
 use kv_commands::{Command, Control, Flags, Handler, Spec};
+use kv_core::database::split;
 use kv_node::accounts::{Caller, Known, Scope, UserError, users};
 use resp::{Encoder, Request};
 
@@ -130,11 +131,11 @@ pub(crate) fn allows(
     let index = usize::from(command.index);
     let spec = command.spec;
     let by_options = spec.access_by_options(request);
-    let positions = spec.keys.positions(request.len()).enumerate();
+    let positions = spec.key_positions(request).enumerate();
     let keys: Vec<_> = positions
         .filter_map(|(nth, at)| {
             let access = by_options.unwrap_or_else(|| catalogue.access(index, nth));
-            Some((at, request.get(at)?, access))
+            Some((at, split(request.get(at)?).1, access))
         })
         .collect();
     // Behind the subcommand, if it is one.
@@ -166,7 +167,7 @@ pub(crate) fn explain(
         Denied::Key(at) => (
             "No permissions to access a key".to_owned(),
             Reason::Key,
-            request.get(at).unwrap_or_default().to_vec(),
+            split(request.get(at).unwrap_or_default()).1.to_vec(),
         ),
     }
 }

@@ -22,6 +22,7 @@ use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
 use super::{Connection, check, listing};
 use crate::error::{CommandError, FromNode as _};
+use crate::executor::needs_executor;
 use crate::random;
 use crate::session::{Frontend, Session};
 
@@ -36,6 +37,9 @@ struct Plan {
     listing: Option<&'static str>,
     /// It contains `KEYS`, which must not run under a view: that would block writes.
     has_keys: bool,
+    database: u8,
+    /// It contains a script, so the executor must run all of it.
+    has_script: bool,
 }
 
 enum Part {
@@ -60,8 +64,11 @@ enum Results<'a, 'v> {
 }
 
 impl Plan {
-    fn of(frontend: &Frontend, queue: &Queue) -> Self {
-        let mut plan = Self::default();
+    fn of(frontend: &Frontend, database: u8, queue: &Queue) -> Self {
+        let mut plan = Self {
+            database,
+            ..Self::default()
+        };
         queue.for_each(|request| {
             let part = plan.add(frontend, request);
             plan.parts.push(part.unwrap_or_else(Part::Refused));
@@ -78,17 +85,17 @@ impl Plan {
                 Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
-                let placement = placement(frontend.handle.database());
+                let placement = placement(frontend.handle.database(), command.spec);
                 let reads = read.commands(command.spec, request, placement)?;
                 reads.iter().for_each(|read| self.commands.push(read));
                 Part::Read(command, read, reads.len())
             }
             Handler::Listing(parse) => {
-                let listing = parse(request)?;
+                let listing = super::database::scoped(frontend, self.database, parse(request)?);
                 let walk = walk(&listing, Method::OneRead);
                 let read = walk.next_read().ok_or(CommandError::NO_REPLY)?;
                 self.commands.push(&read);
-                if read != kv_core::Command::Count {
+                if !read.is_count() {
                     self.listing = Some(command.spec.name);
                 }
                 self.has_keys |= listing.is_keys();
@@ -96,6 +103,10 @@ impl Plan {
             }
             Handler::Local => Part::Local(command),
             Handler::Control(Control::Unwatch) => Part::Unwatch,
+            Handler::Control(Control::Script) => {
+                self.has_script = true;
+                return Err(NOT_IN_TRANSACTION);
+            }
             Handler::Control(_) | Handler::Container(_) => {
                 return Err(NOT_IN_TRANSACTION);
             }
@@ -113,7 +124,14 @@ impl Connection {
     ) -> Result<(), CommandError> {
         let frontend = Arc::clone(&self.frontend);
         let database = frontend.handle.database();
-        let plan = Plan::of(&frontend, queue);
+        let plan = Plan::of(&frontend, self.client.database(), queue);
+        if plan.has_script {
+            if !terms.is_empty() {
+                let text = "EXECABORT Transaction discarded: a script cannot have a token";
+                return Err(CommandError::fixed(text));
+            }
+            return Box::pin(self.execute_optimistically(queue, watched)).await;
+        }
         let writes = plan.writes || terms.has_fence();
         let fits_a_view = !writes && !plan.has_keys && !database.is_sharded();
         if fits_a_view && self.answer_from_a_view(queue, &plan, watched).await? {
@@ -148,6 +166,9 @@ impl Connection {
             }
             Some(Reply::Transaction(_)) => {
                 Encoder::new(&mut self.output, self.protocol).null_array();
+            }
+            Some(reply) if terms.is_empty() && needs_executor(database, &reply) => {
+                return Box::pin(self.execute_optimistically(queue, watched)).await;
             }
             Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),
             _ => return Err(CommandError::NO_REPLY),

@@ -5,6 +5,7 @@ use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
+use super::database::check_queued;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::error::CommandError;
@@ -18,7 +19,7 @@ pub(super) const NOT_IN_TRANSACTION: CommandError =
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// Encoded requests, as a client would send them.
-    requests: BytesMut,
+    pub(super) requests: BytesMut,
     count: usize,
     /// A command was refused when it was queued: nothing will run.
     refused: bool,
@@ -44,6 +45,9 @@ impl Connection {
             return;
         };
         self.done += request.consumed();
+        if let Err(error) = check_queued(&request, self.client.database()) {
+            return self.refuse(error);
+        }
         let Some(queue) = &mut self.transaction else {
             return;
         };
@@ -70,6 +74,7 @@ impl Connection {
     pub(super) fn control(&mut self, command: Command, control: Control) -> Option<Next> {
         match control {
             Control::Auth | Control::Hello => return Some(Next::SignIn(command, control)),
+            Control::Script => return Some(Next::Scripts(command)),
             Control::SetUser | Control::DeleteUser => return Some(Next::Users(command, control)),
             Control::MigrateSlots | Control::CancelMigrations | Control::Migration => {
                 return Some(Next::Slots(control));

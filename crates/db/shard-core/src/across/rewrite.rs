@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 use kv_core::batch::begin_payload_with_calendar;
 use kv_core::{
-    Command, Compare, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen, StateMachine,
-    Transaction, TransactionReply,
+    Command, Compare, DatabaseCommand, Deadline, Expiry, MapTable, Meta, Put, Reply, Seen,
+    StateMachine, Transaction, TransactionReply,
 };
 
 use super::{Coordinator, look, only_if};
@@ -20,6 +20,8 @@ use super::{Coordinator, look, only_if};
 pub(super) struct Rewrite<'a> {
     /// The versions that were read, the transaction's first key first.
     guards: Vec<Compare<'a>>,
+    /// A read returns no collection, so the model cannot tell what becomes of one.
+    pub(super) involves_collections: bool,
     succeeded: bool,
     steps: Vec<Step<'a>>,
 }
@@ -47,6 +49,10 @@ pub(super) const fn needs_rewrite(command: &Command<'_>) -> bool {
                 ..
             }
     )
+}
+
+pub(super) fn holds_collection(seen: &Seen) -> bool {
+    (seen.record.as_ref()).is_some_and(|(meta, _)| meta.kind.is_collection())
 }
 
 /// The expiry that gives a key the time to live that a record has left at `now_ms`.
@@ -84,11 +90,18 @@ impl<'a> Rewrite<'a> {
             let record = seen[compare.key].record.as_ref();
             compare.holds(record.map(|(meta, value)| (*meta, &**value)))
         });
+        let involves_collections = seen.values().any(holds_collection)
+            || transaction.commands().any(|command| {
+                let is_seen = |key: &&[u8]| seen.contains_key(key);
+                matches!(command, Command::Database(DatabaseCommand::Swap(..)))
+                    || matches!(command, Command::Call(call) if call.keys().iter().any(is_seen))
+            });
         let mut model = Model::of(&seen)?;
         let commands = transaction.branch(succeeded).iter();
         let steps = commands.map(|command| model.step(command, &seen)).collect();
         Some(Self {
             guards,
+            involves_collections,
             succeeded,
             steps,
         })
@@ -166,7 +179,7 @@ impl Model {
     }
 
     fn step<'a>(&mut self, command: &Command<'a>, seen: &BTreeMap<&[u8], Seen>) -> Step<'a> {
-        let mut matters = matches!(command, Command::Clear);
+        let mut matters = matches!(command, Command::Clear | Command::Database(_));
         command.for_each_key(&mut |key| matters |= seen.contains_key(key));
         if !matters {
             return Step::Same(command.clone());

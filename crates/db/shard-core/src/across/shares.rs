@@ -150,6 +150,9 @@ fn pieces<'a>(
     command: &Command<'a>,
     group_of: &dyn Fn(&[u8]) -> GroupId,
 ) -> Option<BTreeMap<GroupId, Command<'a>>> {
+    if command.reads_unnamed_keys() {
+        return None;
+    }
     let mut groups: BTreeMap<GroupId, Vec<&'a [u8]>> = BTreeMap::new();
     command.for_each_key(&mut |key| groups.entry(group_of(key)).or_default().push(key));
     if groups.len() <= 1 {
@@ -220,7 +223,7 @@ pub(super) fn merge_replies(
 pub(super) fn limit_replies(commands: &[Command<'_>], replies: &mut [Reply]) {
     let mut bytes_left = ANSWER_BYTES_MAX;
     for (command, reply) in commands.iter().zip(replies) {
-        if matches!(command, Command::Keys { .. } | Command::Count) {
+        if command.is_count() || matches!(command, Command::Keys { .. }) {
             continue;
         }
         let bytes = reply.payload_bytes();
@@ -238,7 +241,7 @@ pub fn merge(command: &Command<'_>, mut pieces: Vec<Reply>) -> Reply {
         return pieces.swap_remove(at);
     }
     match command {
-        Command::Count | Command::Delete { .. } => {
+        _ if command.is_count() || matches!(command, Command::Delete { .. }) => {
             let counts = pieces.iter().map(|piece| match piece {
                 Reply::Integer(count) => *count,
                 _ => 0,

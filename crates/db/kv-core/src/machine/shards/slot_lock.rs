@@ -9,6 +9,7 @@ use bytes::BytesMut;
 
 use super::{CLEAR_CHUNK, Shards};
 use crate::command::{Command, ShardRead};
+use crate::database::Counts;
 use crate::effects::Effect;
 use crate::limits::{PART_NAME_BYTES_MAX, REQUEST_NAME_BYTES_MAX};
 use crate::listing::{ListPage, ListQuery};
@@ -119,8 +120,8 @@ impl StateMachine {
         }
         for command in &read.reads {
             let prefix = match (command, command.first_key()) {
-                (_, Some(key)) => {
-                    shards.refusal_of(key).map_or(Ok(()), Err)?;
+                (_, Some(_)) => {
+                    shards.refusal(command).map_or(Ok(()), Err)?;
                     continue;
                 }
                 (Command::List(query), _) => query.prefix,
@@ -154,6 +155,12 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn count(&self) -> u64 {
         self.table.count().saturating_sub(self.foreign_keys)
+    }
+
+    fn count_databases(&mut self, excluded: &SlotSet) -> Result<Counts, Self::Error> {
+        let mut excluded = excluded.clone();
+        excluded.add(&self.foreign);
+        self.table.count_databases(&excluded)
     }
 
     /// Keeps the records of two-phase commit: without its decision, a participant that has not
@@ -227,6 +234,19 @@ impl<T: Table> Table for Scoped<'_, T> {
 
     fn remove_slots(&mut self, slots: &SlotSet, count_max: usize) -> Result<usize, Self::Error> {
         self.table.remove_slots(slots, count_max)
+    }
+
+    #[inline]
+    fn has_pages(&self) -> bool {
+        self.table.has_pages()
+    }
+
+    fn first_due(&self, now_ms: u64) -> Option<Box<[u8]>> {
+        self.table.first_due(now_ms)
+    }
+
+    fn id_salt(&self) -> u64 {
+        self.table.id_salt()
     }
 
     fn expire(
