@@ -203,6 +203,9 @@ fn huge_counts_are_refused_and_change_nothing() {
     for length in 1..=3 {
         server.expect(&format!("RPUSH l {large} => :{length}"));
     }
+    let long = "a".repeat(1 << 20);
+    server.expect(&format!("SADD long {long} => :1"));
+    let scan = format!("SSCAN long 0 MATCH *{}b", &long[1 << 19..]);
     let before = server.storage.records.clone();
     let union = format!("SUNIONSTORE target{}", " s".repeat(2_000));
     let sort = format!("SORT l ALPHA STORE target{}", " GET #".repeat(10));
@@ -215,6 +218,7 @@ fn huge_counts_are_refused_and_change_nothing() {
         ("LPOP l 3", "32 MiB"),
         (&union, "4,194,304 elements"),
         (&sort, "256 MiB"),
+        (&scan, "shorter pattern"),
     ] {
         let reply = server.text(request);
         assert!(

@@ -21,6 +21,9 @@ const PAGE_BYTES_AIM: usize = 4 << 20;
 /// The bytes that an element adds to a page besides its name and value.
 const ELEMENT_BYTES: usize = 32;
 
+/// The most comparisons that `MATCH` may need for one page: the pattern's length times the names'.
+const MATCH_STEPS_MAX: usize = 1 << 30;
+
 /// The key of a name in a map in hash order.
 pub(super) fn hashed(name: &[u8]) -> SmallVec<[u8; 64]> {
     let mut key = SmallVec::from_slice(&xxh3_64(name).to_be_bytes()[..HASH_BYTES]);
@@ -57,6 +60,8 @@ pub(super) struct Scan<'a> {
 pub(super) struct Page {
     /// 0 at the end.
     next: u64,
+    /// See [`MATCH_STEPS_MAX`].
+    match_steps: usize,
     /// Names and values.
     elements: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -90,7 +95,12 @@ impl<'a> Scan<'a> {
 
     /// Adds an element to a page if its name matches the pattern.
     pub(super) fn offer(&self, page: &mut Page, name: &[u8], value: &[u8]) {
-        if self.pattern.is_none_or(|pattern| glob_match(pattern, name)) {
+        let is_match = self.pattern.is_none_or(|pattern| {
+            let steps = pattern.len().saturating_mul(name.len() + 1);
+            page.match_steps = page.match_steps.saturating_add(steps);
+            page.match_steps <= MATCH_STEPS_MAX && glob_match(pattern, name)
+        });
+        if is_match {
             let value = if self.with_values { value } else { &[] };
             page.elements.push((name.to_vec(), value.to_vec()));
         }
@@ -127,6 +137,11 @@ impl Page {
         out: &mut Output,
         mut write: impl FnMut(&[u8], &[u8], &mut Output) -> Done,
     ) -> Done {
+        if self.match_steps > MATCH_STEPS_MAX {
+            return Err(Failure::fixed(
+                "ERR matching would take too long; use a shorter pattern or a smaller COUNT",
+            ));
+        }
         out.array();
         out.bulk(self.next.to_string().as_bytes());
         out.array();

@@ -3,7 +3,7 @@
 use core::ops::Range;
 
 use super::arguments::non_negative;
-use super::cursor::{Page, Scan, parse_cursor};
+use super::cursor::{Page, Scan, hashed, parse_cursor};
 use super::dictionary::Dictionary;
 use super::sample::{Sample, distinct};
 use super::{Args, Done, Failure, Group, KeySpec, Keyspace, Op, Output};
@@ -34,6 +34,14 @@ pub(super) fn add(
     set: Dictionary,
     member: &[u8],
 ) -> Result<bool, Failure> {
+    if !set.is_compact(keyspace) {
+        let key = hashed(member);
+        let (rank, exists) = keyspace.rank(set.map(), &key)?;
+        if !exists {
+            keyspace.insert_at(set.map(), rank, &key, &[])?;
+        }
+        return Ok(!exists);
+    }
     if set.contains(keyspace, member)? {
         return Ok(false);
     }

@@ -3,7 +3,7 @@
 use core::sync::atomic::Ordering;
 use std::sync::Arc;
 
-use accounts::commands::Categories;
+use accounts::commands::{Access, Categories};
 use accounts::rules::{Asked, Denied};
 use kv_commands::arguments::text;
 use kv_commands::{Command, Control, Flags, Handler, Spec};
@@ -144,7 +144,14 @@ pub(crate) fn allows(
         command: index,
         first_argument: request.get(first),
         keys: &keys,
-    })
+    })?;
+    // The patterns of `SORT BY` and `SORT GET` can name any key.
+    let args = || request.iter().collect::<Vec<_>>();
+    let reads_any_key = spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()));
+    match reads_any_key && !known.user.covers(index, b"", Access::READ) {
+        true => Err(Denied::Key(1)),
+        false => Ok(()),
+    }
 }
 
 /// In Redis's words, which don't tell the key.

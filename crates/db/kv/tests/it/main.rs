@@ -7,6 +7,7 @@ mod clerks;
 mod clocks;
 mod cluster;
 mod collections;
+mod data_types;
 mod databases;
 mod differential;
 mod doors;

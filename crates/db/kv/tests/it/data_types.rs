@@ -1,0 +1,53 @@
+//! What hashes and `SORT` need of a node: a clock that runs while it is idle, and ACLs.
+
+use testkit::eventually;
+
+use crate::doors::{Client, Doors};
+
+fn expect(client: &mut Client, script: &str) {
+    for line in script.lines() {
+        let (request, reply) = line.trim().split_once(" => ").unwrap();
+        assert_eq!(client.line(request), reply, "{request}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fields_expire_while_nothing_is_written() {
+    let node = Doors::open().await;
+    let mut client = node.connect();
+    expect(&mut client, "HSETEX slow EX 3600 FIELDS 1 a 1 => :1");
+    let first = client.line("HPTTL slow FIELDS 1 a");
+    eventually("the time to live falls", || {
+        client.line("HPTTL slow FIELDS 1 a") != first
+    });
+    expect(
+        &mut client,
+        "HSETEX slow PX 50 FIELDS 1 b 2 => :1
+         HSETEX fast PX 50 FIELDS 1 b 2 => :1",
+    );
+    eventually("the last field takes its key with it", || {
+        client.line("EXISTS fast") == ":0"
+    });
+    expect(&mut client, "HKEYS slow => *1 $1 a");
+    node.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_patterns_of_sort_need_permission_to_read_every_key() {
+    let node = Doors::open().await;
+    expect(
+        &mut node.connect(),
+        "SET secret x => +OK
+         RPUSH own:list secret => :1
+         ACL SETUSER limited on nopass ~own:* +@all => +OK
+         ACL SETUSER reader on nopass ~own:* %R~* +@all => +OK
+         AUTH limited any => +OK
+         SORT own:list BY nosort GET # => *1 $6 secret
+         SORT own:list BY nosort GET * => -NOPERM No permissions to access a key
+         SORT_RO own:list BY *->field => -NOPERM No permissions to access a key
+         SORT own:list ALPHA STORE secret => -NOPERM No permissions to access a key
+         AUTH reader any => +OK
+         SORT own:list BY nosort GET * => *1 $1 x",
+    );
+    node.close().await;
+}
