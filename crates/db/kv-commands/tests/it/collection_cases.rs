@@ -237,3 +237,20 @@ fn whatever_drains_a_collection_is_admitted_on_a_full_disk() {
         assert_eq!(Op::named(name).effect, Effect::Frees, "{name}");
     }
 }
+
+#[test]
+fn keys_are_found_whatever_the_case_of_the_command() {
+    for (request, keys) in [
+        ("SORT a LIMIT 0 1 GET store STORE b ALPHA", "a b"),
+        ("sort a store b store c", "a c"),
+        ("SORT_RO a STORE b", "a"),
+        ("ZUNIONSTORE a 2 b c WEIGHTS 1 2", "a b c"),
+        ("LMPOP 2 a b LEFT", "a b"),
+    ] {
+        let words: Vec<_> = request.split(' ').map(str::as_bytes).collect();
+        let found = crate::with_request(&words, |spec, request| {
+            spec.keys_of(request).collect::<Vec<_>>().join(&b' ')
+        });
+        assert_eq!(found, keys.as_bytes(), "{request}");
+    }
+}

@@ -131,7 +131,7 @@ impl<'a> Options<'a> {
                 options.is_sorted &= options.by.is_some();
             } else if is(word, "GET") {
                 options.gets.push(Pattern::parse(values(1)?[0]));
-            } else if is(word, "STORE") && args[0] == b"sort" {
+            } else if is(word, "STORE") && is(args[0], "SORT") {
                 values(1)?;
                 options.target = Some(args.len() - rest.len() - 1);
             } else {
