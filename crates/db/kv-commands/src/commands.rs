@@ -11,6 +11,7 @@ mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod scripts;
 mod server;
 mod sets;
 mod sort;
@@ -36,6 +37,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sorted_sets::SPECS,
     sort::SPECS,
     transaction::SPECS,
+    scripts::SPECS,
     lock::SPECS,
     connection::SPECS,
     acl::SPECS,

@@ -6,12 +6,14 @@
 
 mod batch;
 mod bounds;
+mod calls;
 mod changes;
 mod codec;
 mod lock_world;
 mod locks;
 mod once;
 mod opcodes;
+mod overlay;
 mod restore;
 mod semantics;
 mod several;
