@@ -203,6 +203,9 @@ fn huge_counts_are_refused_and_change_nothing() {
     for length in 1..=3 {
         server.expect(&format!("RPUSH l {large} => :{length}"));
     }
+    let long = "a".repeat(1 << 20);
+    server.expect(&format!("SADD long {long} => :1"));
+    let scan = format!("SSCAN long 0 MATCH *{}b", &long[1 << 19..]);
     let before = server.storage.records.clone();
     let union = format!("SUNIONSTORE target{}", " s".repeat(2_000));
     let sort = format!("SORT l ALPHA STORE target{}", " GET #".repeat(10));
@@ -215,6 +218,7 @@ fn huge_counts_are_refused_and_change_nothing() {
         ("LPOP l 3", "32 MiB"),
         (&union, "4,194,304 elements"),
         (&sort, "256 MiB"),
+        (&scan, "shorter pattern"),
     ] {
         let reply = server.text(request);
         assert!(
@@ -231,5 +235,22 @@ fn whatever_drains_a_collection_is_admitted_on_a_full_disk() {
         zrem zremrangebyrank zremrangebyscore zremrangebylex hdel hgetdel";
     for name in names.split(' ') {
         assert_eq!(Op::named(name).effect, Effect::Frees, "{name}");
+    }
+}
+
+#[test]
+fn keys_are_found_whatever_the_case_of_the_command() {
+    for (request, keys) in [
+        ("SORT a LIMIT 0 1 GET store STORE b ALPHA", "a b"),
+        ("sort a store b store c", "a c"),
+        ("SORT_RO a STORE b", "a"),
+        ("ZUNIONSTORE a 2 b c WEIGHTS 1 2", "a b c"),
+        ("LMPOP 2 a b LEFT", "a b"),
+    ] {
+        let words: Vec<_> = request.split(' ').map(str::as_bytes).collect();
+        let found = crate::with_request(&words, |spec, request| {
+            spec.keys_of(request).collect::<Vec<_>>().join(&b' ')
+        });
+        assert_eq!(found, keys.as_bytes(), "{request}");
     }
 }
