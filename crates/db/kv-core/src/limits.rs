@@ -81,6 +81,18 @@ pub const PART_NAME_BYTES_MAX: usize = 512;
 /// Bytes of the prepared transactions of one group.
 pub const PARTS_BYTES_MAX: usize = 64 << 20;
 
+/// The most entries that one `XREADGROUP` delivers for the first time, or one `XAUTOCLAIM` claims.
+pub const STREAM_DELIVERY_ENTRIES_MAX: usize = 10_000;
+
+/// Bytes of new entries after which one `XREADGROUP` ends. A reply counts up to nine times as much.
+pub const STREAM_DELIVERY_BYTES_AIM: usize = 3 << 20;
+
+/// The most bytes that one `BITOP` combines: its longest source times the number of sources.
+pub const BITOP_SOURCE_BYTES_MAX: usize = 512 << 20;
+
+/// The most keys of one `PFCOUNT` or `PFMERGE`.
+pub const HYPERLOGLOG_KEYS_MAX: usize = 10_000;
+
 /// The longest text of a number that is parsed as a float.
 pub const FLOAT_TEXT_BYTES_MAX: usize = 5 * 1_024 - 1;
 

@@ -1,0 +1,282 @@
+//! Bitmaps: commands on the bits of a string. A write replaces the whole string.
+
+mod bits;
+
+use self::bits::{Field, Overflow, Range, Unit};
+use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, integer, is};
+use crate::limits::{BITOP_SOURCE_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::number::parse_i64;
+use crate::reply::ReplyError;
+
+pub(super) const OPS: &[Op] = &[
+    Op::write(700, "setbit", 4, setbit),
+    Op::read(701, "getbit", 3, getbit),
+    Op::read(702, "bitcount", -2, bitcount),
+    Op::read(703, "bitpos", -3, bitpos),
+    Op::write(704, "bitop", -4, bitop).keys(KeySpec::Range(2, -1)),
+    Op::write(705, "bitfield", -2, bitfield),
+    Op::read(706, "bitfield_ro", -2, bitfield_ro),
+];
+
+/// One operation of `BITFIELD`.
+#[derive(Clone, Copy)]
+enum Action {
+    Get,
+    Set(i64, Overflow),
+    Increment(i64, Overflow),
+}
+
+/// Parses `text * scale` as a bit offset, which Redis limits to 32 bits.
+fn offset(text: &[u8], scale: usize) -> Result<usize, Failure> {
+    let number = parse_i64(text).and_then(|number| usize::try_from(number).ok());
+    let offset = number.and_then(|number| number.checked_mul(scale));
+    let offset = offset.filter(|&offset| u32::try_from(offset).is_ok());
+    offset.ok_or(Failure::fixed(
+        "ERR bit offset is not an integer or out of range",
+    ))
+}
+
+/// A copy of a string, padded with zeros to at least `length` bytes, and whether it has grown.
+fn padded(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    length: usize,
+) -> Result<(Vec<u8>, bool), Failure> {
+    let mut bytes = keyspace.string(key)?.unwrap_or_default();
+    if length > VALUE_BYTES_MAX {
+        return Err(Failure::Reply(ReplyError::TooLarge));
+    }
+    let has_grown = bytes.len() < length;
+    if has_grown {
+        bytes.reserve_exact(length - bytes.len());
+        bytes.resize(length, 0);
+    }
+    Ok((bytes, has_grown))
+}
+
+fn setbit(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let field = Field::bit(offset(args[2], 1)?);
+    let new = parse_i64(args[3]).filter(|bit| matches!(bit, 0 | 1));
+    let new = new.ok_or(Failure::fixed("ERR bit is not an integer or out of range"))?;
+    let (mut bytes, has_grown) = padded(keyspace, args[1], field.end_byte())?;
+    let old = field.get(&bytes);
+    if has_grown || old != new {
+        field.set(&mut bytes, new);
+        keyspace.set_string(args[1], bytes)?;
+        keyspace.notify(b'$', "setbit", args[1]);
+    }
+    out.integer(old);
+    Ok(())
+}
+
+fn getbit(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let field = Field::bit(offset(args[2], 1)?);
+    out.integer(keyspace.with_string(args[1], |bytes| field.get(bytes.unwrap_or_default()))?);
+    Ok(())
+}
+
+fn unit(text: Option<&&[u8]>) -> Result<Unit, Failure> {
+    match text {
+        Some(text) if is(text, "BIT") => Ok(Unit::Bit),
+        Some(text) if !is(text, "BYTE") => Err(Failure::SYNTAX),
+        _ => Ok(Unit::Byte),
+    }
+}
+
+/// As in Redis 7.2, the range is not validated if the key is absent.
+fn bitcount(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let count = |bytes: &[u8]| {
+        let range = match args.len() {
+            2 => Range::ALL,
+            4 | 5 => {
+                let (start, end) = (integer(args[2])?, integer(args[3])?);
+                if end < start && start < 0 {
+                    return Ok(0);
+                }
+                let unit = unit(args.get(4))?;
+                Range { start, end, unit }
+            }
+            _ => return Err(Failure::SYNTAX),
+        };
+        Ok(bits::count(bytes, range) as u64)
+    };
+    out.count(keyspace.with_string(args[1], |bytes| bytes.map_or(Ok(0), count))??);
+    Ok(())
+}
+
+fn bitpos(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let bit = match integer(args[2])? {
+        0 => false,
+        1 => true,
+        _ => return Err(Failure::fixed("ERR The bit argument must be 1 or 0.")),
+    };
+    let search = |bytes: Option<&[u8]>| {
+        let Some(bytes) = bytes else {
+            return Ok((!bit).then_some(0));
+        };
+        if args.len() > 6 {
+            return Err(Failure::SYNTAX);
+        }
+        let range = Range {
+            start: args.get(3).map_or(Ok(0), |text| integer(text))?,
+            unit: unit(args.get(5))?,
+            end: args.get(4).map_or(Ok(-1), |text| integer(text))?,
+        };
+        Ok(bits::position(bytes, bit, range, args.len() < 5))
+    };
+    match keyspace.with_string(args[1], search)?? {
+        Some(position) => out.count(position as u64),
+        None => out.integer(-1),
+    }
+    Ok(())
+}
+
+fn bitop(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let (operator, target) = (args[1], args[2]);
+    let combine: fn(&mut Vec<u8>, &[u8]) = match operator {
+        _ if is(operator, "AND") => |result, next| bits::combine(result, next, |a, b| a & b),
+        _ if is(operator, "OR") => |result, next| bits::combine(result, next, |a, b| a | b),
+        _ if is(operator, "XOR") => |result, next| bits::combine(result, next, |a, b| a ^ b),
+        _ if !is(operator, "NOT") => return Err(Failure::SYNTAX),
+        _ if args.len() == 4 => |_, _| {},
+        _ => {
+            return Err(Failure::fixed(
+                "ERR BITOP NOT must be called with a single source key.",
+            ));
+        }
+    };
+    let mut result = keyspace.string(args[3])?.unwrap_or_default();
+    if is(operator, "NOT") {
+        result.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    for source in &args[4..] {
+        keyspace.with_string(source, |it| combine(&mut result, it.unwrap_or_default()))?;
+        if result.len().saturating_mul(args.len() - 3) > BITOP_SOURCE_BYTES_MAX {
+            return Err(Failure::fixed(
+                "ERR the padded sources of BITOP exceed 512 MiB; combine fewer at a time",
+            ));
+        }
+    }
+    out.count(result.len() as u64);
+    let existed = keyspace.delete(target)?;
+    if !result.is_empty() {
+        keyspace.set_string(target, result)?;
+        keyspace.notify(b'$', "set", target);
+    } else if existed {
+        keyspace.notify(b'g', "del", target);
+    }
+    Ok(())
+}
+
+fn parse_field(encoding: &[u8], position: &[u8]) -> Result<Field, Failure> {
+    let width = encoding.get(1..).and_then(parse_i64);
+    let (is_signed, width) = match (encoding.first(), width.map(usize::try_from)) {
+        (Some(b'i'), Some(Ok(width @ 1..=64))) => (true, width),
+        (Some(b'u'), Some(Ok(width @ 1..=63))) => (false, width),
+        _ => {
+            return Err(Failure::fixed(
+                "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
+                 supported but i64 is.",
+            ));
+        }
+    };
+    let offset = match position {
+        [b'#', index @ ..] => offset(index, width)?,
+        _ => offset(position, 1)?,
+    };
+    Ok(Field {
+        offset,
+        width,
+        is_signed,
+    })
+}
+
+fn parse_actions(mut rest: &Args<'_>) -> Result<Vec<(Field, Action)>, Failure> {
+    let (mut actions, mut overflow) = (Vec::new(), Overflow::Wrap);
+    loop {
+        rest = match rest {
+            [] => return Ok(actions),
+            [name, encoding, at, tail @ ..] if is(name, "GET") => {
+                actions.push((parse_field(encoding, at)?, Action::Get));
+                tail
+            }
+            [name, encoding, at, value, tail @ ..] if is(name, "SET") => {
+                let field = parse_field(encoding, at)?;
+                actions.push((field, Action::Set(integer(value)?, overflow)));
+                tail
+            }
+            [name, encoding, at, by, tail @ ..] if is(name, "INCRBY") => {
+                let field = parse_field(encoding, at)?;
+                actions.push((field, Action::Increment(integer(by)?, overflow)));
+                tail
+            }
+            [name, mode, tail @ ..] if is(name, "OVERFLOW") => {
+                overflow = match mode {
+                    _ if is(mode, "WRAP") => Overflow::Wrap,
+                    _ if is(mode, "SAT") => Overflow::Saturate,
+                    _ if is(mode, "FAIL") => Overflow::Fail,
+                    _ => return Err(Failure::fixed("ERR Invalid OVERFLOW type specified")),
+                };
+                tail
+            }
+            _ => return Err(Failure::SYNTAX),
+        };
+    }
+}
+
+/// The length of string that the writes need; `None` if there are only reads.
+fn written_length(actions: &[(Field, Action)]) -> Option<usize> {
+    let writes = actions.iter().filter(|it| !matches!(it.1, Action::Get));
+    writes.map(|(field, _)| field.end_byte()).max()
+}
+
+fn bitfield_ro(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let actions = parse_actions(&args[2..])?;
+    if written_length(&actions).is_some() {
+        return Err(Failure::fixed(
+            "ERR BITFIELD_RO only supports the GET subcommand",
+        ));
+    }
+    keyspace.with_string(args[1], |bytes| {
+        out.array();
+        for (field, _) in actions {
+            out.integer(field.get(bytes.unwrap_or_default()));
+        }
+        out.end();
+    })
+}
+
+fn bitfield(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let actions = parse_actions(&args[2..])?;
+    let Some(length) = written_length(&actions) else {
+        return bitfield_ro(keyspace, args, out);
+    };
+    let (mut bytes, mut has_changed) = padded(keyspace, args[1], length)?;
+    out.array();
+    for (field, action) in actions {
+        let old = field.get(&bytes);
+        let new = match action {
+            Action::Get => Some(old),
+            Action::Set(value, overflow) if field.is_signed => field.fit(value.into(), overflow),
+            // A negative value overflows an unsigned field upwards, as in Redis.
+            Action::Set(value, overflow) => field.fit(value.cast_unsigned().into(), overflow),
+            Action::Increment(by, overflow) => field.fit(i128::from(old) + i128::from(by), overflow),
+        };
+        let Some(new) = new else {
+            out.nil();
+            continue;
+        };
+        if new != old {
+            field.set(&mut bytes, new);
+            has_changed = true;
+        }
+        let returns_old = matches!(action, Action::Set(..));
+        out.integer(if returns_old { old } else { new });
+    }
+    out.end();
+    if has_changed {
+        keyspace.set_string(args[1], bytes)?;
+        keyspace.notify(b'$', "setbit", args[1]);
+    }
+    Ok(())
+}

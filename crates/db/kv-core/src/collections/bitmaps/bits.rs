@@ -1,0 +1,218 @@
+//! Bit operations on byte strings. Bit 0 is the most significant bit of the first byte, and a
+//! string continues with zeros.
+
+/// The unit of the indexes of a [`Range`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Unit {
+    Byte,
+    Bit,
+}
+
+/// An inclusive range of a string. Negative indexes count from the end.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Range {
+    pub(super) start: i64,
+    pub(super) end: i64,
+    pub(super) unit: Unit,
+}
+
+impl Range {
+    pub(super) const ALL: Self = Self {
+        start: 0,
+        end: -1,
+        unit: Unit::Byte,
+    };
+
+    /// The first and the last bit within a string of `length` bytes; `None` if there is none.
+    fn bits(self, length: usize) -> Option<(usize, usize)> {
+        let (units, width) = match self.unit {
+            Unit::Byte => (length, 8),
+            Unit::Bit => (length * 8, 1),
+        };
+        let absolute = |index: i64| {
+            let magnitude = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+            if index < 0 {
+                units.saturating_sub(magnitude)
+            } else {
+                magnitude
+            }
+        };
+        let start = absolute(self.start);
+        let end = absolute(self.end).min(units.checked_sub(1)?);
+        (start <= end).then(|| (start * width, end * width + width - 1))
+    }
+}
+
+/// The number of set bits in a range.
+pub(super) fn count(bytes: &[u8], range: Range) -> usize {
+    let Some((first, last)) = range.bits(bytes.len()) else {
+        return 0;
+    };
+    let (words, rest) = bytes[first / 8..=last / 8].as_chunks::<8>();
+    let words = words.iter().map(|it| u64::from_ne_bytes(*it).count_ones());
+    let whole: u32 = words.chain(rest.iter().map(|it| it.count_ones())).sum();
+    let before = bytes[first / 8] & !from_bit(first);
+    let after = bytes[last / 8] & !through_bit(last);
+    (whole - before.count_ones() - after.count_ones()) as usize
+}
+
+/// The position of the first bit in a range that equals `bit`. If `is_open`, the zero after a
+/// non-empty range counts too.
+pub(super) fn position(bytes: &[u8], bit: bool, range: Range, is_open: bool) -> Option<usize> {
+    let (first, last) = range.bits(bytes.len())?;
+    let flip = if bit { 0 } else { u8::MAX };
+    let search = |index: usize, mask: u8| {
+        let matching = (bytes[index] ^ flip) & mask;
+        (matching != 0).then(|| index * 8 + matching.leading_zeros() as usize)
+    };
+    let found = search(first / 8, from_bit(first)).or_else(|| {
+        let rest = bytes.get(first / 8 + 1..=last / 8)?;
+        let skipped = rest.iter().position(|&byte| byte != flip)?;
+        search(first / 8 + 1 + skipped, u8::MAX)
+    });
+    let padding = (is_open && !bit).then_some(last + 1);
+    found.filter(|&at| at <= last).or(padding)
+}
+
+/// The bits of a byte from this position on.
+const fn from_bit(position: usize) -> u8 {
+    u8::MAX >> (position % 8)
+}
+
+/// The bits of a byte up to and including this position.
+const fn through_bit(position: usize) -> u8 {
+    u8::MAX << (7 - position % 8)
+}
+
+/// Combines `source` into `target` byte by byte. The shorter one is padded with zeros.
+pub(super) fn combine(target: &mut Vec<u8>, source: &[u8], operator: impl Fn(u8, u8) -> u8) {
+    target.resize(target.len().max(source.len()), 0);
+    let (shared, rest) = target.split_at_mut(source.len());
+    for (byte, other) in shared.iter_mut().zip(source) {
+        *byte = operator(*byte, *other);
+    }
+    for byte in rest {
+        *byte = operator(*byte, 0);
+    }
+}
+
+/// The treatment of a number that does not fit its [`Field`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+/// A big-endian integer at any bit offset.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Field {
+    pub(super) offset: usize,
+    /// 1 to 64 if signed, otherwise 1 to 63: every value fits an `i64`.
+    pub(super) width: usize,
+    pub(super) is_signed: bool,
+}
+
+impl Field {
+    /// The unsigned field of one bit.
+    pub(super) const fn bit(offset: usize) -> Self {
+        Self {
+            offset,
+            width: 1,
+            is_signed: false,
+        }
+    }
+
+    /// The length of the shortest string that contains the field.
+    pub(super) const fn end_byte(self) -> usize {
+        (self.offset + self.width).div_ceil(8)
+    }
+
+    pub(super) fn get(self, bytes: &[u8]) -> i64 {
+        let window = (self.offset / 8..self.end_byte()).fold(0, |window: i128, index| {
+            window << 8 | i128::from(bytes.get(index).copied().unwrap_or(0))
+        });
+        self.wrap(window >> (self.end_byte() * 8 - self.offset - self.width))
+    }
+
+    /// Stores the low bits of `value`. The string must contain the field.
+    pub(super) fn set(self, bytes: &mut [u8], value: i64) {
+        for (shift, position) in (self.offset..self.offset + self.width).rev().enumerate() {
+            let mask = 0x80 >> (position % 8);
+            if value >> shift & 1 == 1 {
+                bytes[position / 8] |= mask;
+            } else {
+                bytes[position / 8] &= !mask;
+            }
+        }
+    }
+
+    /// The value to store for `number`; `None` if it overflows under [`Overflow::Fail`].
+    pub(super) fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
+        let clamped = number.clamp(self.min(), self.min() + (1 << self.width) - 1);
+        match overflow {
+            Overflow::Wrap => Some(self.wrap(number)),
+            Overflow::Saturate => Some(self.wrap(clamped)),
+            Overflow::Fail => (clamped == number).then(|| self.wrap(number)),
+        }
+    }
+
+    const fn min(self) -> i128 {
+        if self.is_signed {
+            -(1 << (self.width - 1))
+        } else {
+            0
+        }
+    }
+
+    fn wrap(self, number: i128) -> i64 {
+        let wrapped = ((number - self.min()) & ((1 << self.width) - 1)) + self.min();
+        i64::try_from(wrapped).expect("the width of a field is limited")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_and_positions_agree_with_a_search_bit_by_bit() {
+        let bytes = [0xff, 0xff, 0xf0, 0, 0, 0x81, 0x55, 0xff, 0, 1, 0xff];
+        let is_set = |at: usize| Field::bit(at).get(&bytes) == 1;
+        for first in 0..88_u8 {
+            for last in 0..88_u8 {
+                let range = Range {
+                    start: first.into(),
+                    end: i64::from(last) - 88,
+                    unit: Unit::Bit,
+                };
+                let all = || usize::from(first)..=usize::from(last);
+                assert_eq!(count(&bytes, range), all().filter(|&at| is_set(at)).count());
+                for bit in [false, true] {
+                    let expected = all().find(|&at| is_set(at) == bit);
+                    assert_eq!(position(&bytes, bit, range, false), expected, "{range:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_field_keeps_its_extremes_and_its_neighbors_at_every_offset() {
+        for (width, offset) in (1..=64).flat_map(|width| (0..9).map(move |at| (width, at))) {
+            let field = Field {
+                offset,
+                width,
+                is_signed: true,
+            };
+            for number in [i128::from(i64::MIN) * 2, i128::from(i64::MAX) * 2] {
+                let value = field.fit(number, Overflow::Saturate).unwrap();
+                let mut bytes = [0xff; 10];
+                field.set(&mut bytes, value);
+                assert_eq!(field.get(&bytes), value);
+                let zeros = if number < 0 { width - 1 } else { 1 };
+                assert_eq!(count(&bytes, Range::ALL), 80 - zeros);
+                assert_eq!(field.fit(number, Overflow::Fail), None);
+            }
+        }
+    }
+}

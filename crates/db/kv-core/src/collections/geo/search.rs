@@ -1,0 +1,120 @@
+//! Finding the members within an area, and returning or storing them.
+
+use super::geohash::{Point, Shape};
+use super::query::{Details, Query, source};
+use super::{position, write_distance, write_point};
+use crate::collections::sorted_sets::SortedSet;
+use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output};
+
+struct Match {
+    member: Vec<u8>,
+    score: f64,
+    distance: f64,
+}
+
+pub(super) fn run(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let set = SortedSet::open(keyspace, source(args))?;
+    let query = Query::parse(args, &mut |member| match position(keyspace, set, member)? {
+        None if set.is_some() => Err(Failure::fixed(
+            "ERR could not decode requested zset member",
+        )),
+        point => Ok(point),
+    })?;
+    let mut matches = Vec::new();
+    if let (Some(set), Some(center), Some((shape, unit_meters))) = (set, query.center, query.area) {
+        matches = find(keyspace, set, center, shape, &query)?;
+        matches.iter_mut().for_each(|it| it.distance /= unit_meters);
+    }
+    let Some(target) = query.target else {
+        return write(&matches, query.details, out);
+    };
+    out.count(matches.len() as u64);
+    if matches.is_empty() {
+        if keyspace.delete(target)? {
+            keyspace.notify(b'g', "del", target);
+        }
+        return Ok(());
+    }
+    let stored = SortedSet::create(keyspace, target)?;
+    for it in matches {
+        let score = match query.stores_distance {
+            true => it.distance,
+            false => it.score,
+        };
+        stored.insert(keyspace, &it.member, score)?;
+    }
+    let event = match args[0] {
+        b"geosearchstore" => "geosearchstore",
+        _ => "georadiusstore",
+    };
+    keyspace.notify(b'z', event, target);
+    Ok(())
+}
+
+/// The matches in the order of the reply, with distances in meters.
+fn find(
+    keyspace: &mut Keyspace<'_>,
+    set: SortedSet,
+    center: Point,
+    shape: Shape,
+    query: &Query<'_>,
+) -> Result<Vec<Match>, Failure> {
+    let count = query.count.unwrap_or(usize::MAX);
+    // The sort is stable, so equal distances have one order on all replicas.
+    let keep_best = |matches: &mut Vec<Match>| {
+        match query.order {
+            Some(Direction::Forward) => matches.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
+            Some(Direction::Backward) => matches.sort_by(|a, b| b.distance.total_cmp(&a.distance)),
+            None => {}
+        }
+        matches.truncate(count);
+    };
+    let is_complete = |matches: &[Match]| query.takes_any && matches.len() >= count;
+    let mut matches = Vec::new();
+    for scores in shape.cover(center) {
+        if is_complete(&matches) {
+            break;
+        }
+        set.scan_scores(keyspace, scores, |member, score| {
+            if let Some(distance) = shape.distance_within(center, Point::of_score(score)) {
+                matches.push(Match {
+                    member: member.to_vec(),
+                    score,
+                    distance,
+                });
+            }
+            if matches.len() / 2 > count {
+                keep_best(&mut matches);
+            }
+            !is_complete(&matches)
+        })?;
+    }
+    keep_best(&mut matches);
+    Ok(matches)
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "a match's score is a hash")]
+fn write(matches: &[Match], details: Details, out: &mut Output) -> Done {
+    out.array();
+    for it in matches {
+        out.check()?;
+        if details == Details::default() {
+            out.bulk(&it.member);
+            continue;
+        }
+        out.array();
+        out.bulk(&it.member);
+        if details.distance {
+            write_distance(it.distance, out);
+        }
+        if details.hash {
+            out.integer(it.score as i64);
+        }
+        if details.coordinates {
+            write_point(Point::of_score(it.score), out);
+        }
+        out.end();
+    }
+    out.end();
+    Ok(())
+}
