@@ -28,7 +28,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-core",
-        uses: "bytes smallvec stdx thiserror xxhash-rust",
+        uses: "bytes libm smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },

@@ -16,7 +16,7 @@ const XGROUP: &[Spec] = &[
 const XINFO: &[Spec] = &[
     call!("xinfo|stream").docs("stream", "5.0.0", "Describes a stream."),
     call!("xinfo|groups").docs("stream", "5.0.0", "Lists the consumer groups."),
-    call!("xinfo|consumers").docs("stream", "5.0.0", "Lists a group's consumers."),
+    call!("xinfo|consumers").only_flags(Flags::READONLY).docs("stream", "5.0.0", "Lists a group's consumers."),
     Spec::local("xinfo|help", 2).docs("stream", "5.0.0", "The subcommands."),
 ];
 
@@ -31,7 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("xread").flags(Flags::BLOCKING).docs("stream", "5.0.0", "The entries after an ID, from several streams."),
     call!("xreadgroup").flags(Flags::BLOCKING).docs("stream", "5.0.0", "Delivers entries to a consumer of a group."),
     call!("xack").flags(Flags::FAST).docs("stream", "5.0.0", "Acknowledges pending entries."),
-    call!("xpending").docs("stream", "5.0.0", "The pending entries of a group."),
+    call!("xpending").only_flags(Flags::READONLY).docs("stream", "5.0.0", "The pending entries of a group."),
     call!("xclaim").flags(Flags::FAST).docs("stream", "5.0.0", "Moves pending entries to a consumer."),
     call!("xautoclaim").flags(Flags::FAST).docs("stream", "6.2.0", "Moves idle pending entries to a consumer."),
     Spec::container("xgroup", XGROUP).docs("stream", "5.0.0", "Manages consumer groups."),

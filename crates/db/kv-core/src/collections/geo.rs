@@ -6,8 +6,8 @@ mod search;
 
 use self::geohash::Point;
 use self::query::{parse_point, parse_unit};
-use super::sorted_sets::{self, SortedSet};
-use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, is};
+use super::sorted_set::SortedSet;
+use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, is, sorted_sets};
 
 pub(super) const OPS: &[Op] = &[
     Op::write(800, "geoadd", -5, geoadd),

@@ -30,7 +30,8 @@ pub(super) const OPS: &[Op] = &[
     // Consumers must be able to drain a stream on a full disk.
     Op::free(608, "xreadgroup", -7, read::xreadgroup).keys(KeySpec::Found(read::keys)),
     Op::free(609, "xack", -4, claim::xack),
-    Op::read(610, "xpending", -3, info::xpending),
+    // It changes nothing but reports idle times, and a view's clock stands still between entries.
+    Op::free(610, "xpending", -3, info::xpending),
     Op::free(611, "xclaim", -6, claim::xclaim),
     Op::free(612, "xautoclaim", -6, claim::xautoclaim),
     Op::write(613, "xgroup|create", -5, groups::create).keys(SECOND),
@@ -40,7 +41,8 @@ pub(super) const OPS: &[Op] = &[
     Op::free(617, "xgroup|delconsumer", 5, groups::delete_consumer).keys(SECOND),
     Op::read(618, "xinfo|stream", -3, info::stream).keys(SECOND),
     Op::read(619, "xinfo|groups", 3, info::groups).keys(SECOND),
-    Op::read(620, "xinfo|consumers", 4, info::consumers).keys(SECOND),
+    // In the log for the same reason as `XPENDING`.
+    Op::free(620, "xinfo|consumers", 4, info::consumers).keys(SECOND),
     // Used by blocking reads; clients cannot send them.
     Op::read(690, "stream.last-id", 2, read::last_id),
     Op::read(691, "stream.has-undelivered", 3, read::has_undelivered),

@@ -1,4 +1,4 @@
-//! The layout of `HELP` subcommands, and the help of `OBJECT` and `MEMORY`.
+//! The layout of `HELP` subcommands, and the help of the containers that work on keys.
 
 use resp::{Encoder, Request};
 
@@ -50,4 +50,47 @@ fn memory_help(
     Ok(Flow::Continue)
 }
 
-pub(super) const HANDLERS: Handlers = &[("object|help", object_help), ("memory|help", memory_help)];
+fn xgroup_help(
+    _session: &mut Session<'_>,
+    _request: &Request<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<Flow, CommandError> {
+    let lines = [
+        "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+        "    Create a group that reads after the ID. MKSTREAM creates a missing stream.",
+        "CREATECONSUMER <key> <group> <consumer>",
+        "    Add a consumer to a group.",
+        "DELCONSUMER <key> <group> <consumer>",
+        "    Delete a consumer and its pending entries.",
+        "DESTROY <key> <group>",
+        "    Delete a group.",
+        "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
+        "    Make a group read after the ID.",
+    ];
+    write_help(out, "XGROUP", &lines);
+    Ok(Flow::Continue)
+}
+
+fn xinfo_help(
+    _session: &mut Session<'_>,
+    _request: &Request<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<Flow, CommandError> {
+    let lines = [
+        "CONSUMERS <key> <group>",
+        "    List the consumers of a group.",
+        "GROUPS <key>",
+        "    List the groups of a stream.",
+        "STREAM <key> [FULL [COUNT <count>]]",
+        "    Describe a stream. FULL adds its entries, groups and consumers.",
+    ];
+    write_help(out, "XINFO", &lines);
+    Ok(Flow::Continue)
+}
+
+pub(super) const HANDLERS: Handlers = &[
+    ("object|help", object_help),
+    ("memory|help", memory_help),
+    ("xgroup|help", xgroup_help),
+    ("xinfo|help", xinfo_help),
+];

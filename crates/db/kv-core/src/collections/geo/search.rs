@@ -3,8 +3,8 @@
 use super::geohash::{Point, Shape};
 use super::query::{Details, Query, source};
 use super::{position, write_distance, write_point};
-use crate::collections::sorted_sets::SortedSet;
-use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output};
+use crate::collections::sorted_set::SortedSet;
+use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output, sorted_sets};
 
 struct Match {
     member: Vec<u8>,
@@ -28,27 +28,15 @@ pub(super) fn run(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output
     let Some(target) = query.target else {
         return write(&matches, query.details, out);
     };
-    out.count(matches.len() as u64);
-    if matches.is_empty() {
-        if keyspace.delete(target)? {
-            keyspace.notify(b'g', "del", target);
-        }
-        return Ok(());
-    }
-    let stored = SortedSet::create(keyspace, target)?;
-    for it in matches {
-        let score = match query.stores_distance {
-            true => it.distance,
-            false => it.score,
-        };
-        stored.insert(keyspace, &it.member, score)?;
-    }
+    let scored = matches.into_iter().map(|it| match query.stores_distance {
+        true => (it.member, it.distance),
+        false => (it.member, it.score),
+    });
     let event = match args[0] {
         b"geosearchstore" => "geosearchstore",
         _ => "georadiusstore",
     };
-    keyspace.notify(b'z', event, target);
-    Ok(())
+    sorted_sets::store(keyspace, target, event, &scored.collect::<Vec<_>>(), out)
 }
 
 /// The matches in the order of the reply, with distances in meters.
@@ -75,7 +63,8 @@ fn find(
         if is_complete(&matches) {
             break;
         }
-        set.scan_scores(keyspace, scores, |member, score| {
+        let ranks = set.count_below(keyspace, scores.start)?..set.count_below(keyspace, scores.end)?;
+        set.scan(keyspace, ranks, Direction::Forward, |member, score| {
             if let Some(distance) = shape.distance_within(center, Point::of_score(score)) {
                 matches.push(Match {
                     member: member.to_vec(),
