@@ -3,6 +3,7 @@
 use super::geohash::{Point, Shape};
 use super::query::{Details, Query, source};
 use super::{position, write_distance, write_point};
+use crate::collections::budget::Budget;
 use crate::collections::sorted_set::SortedSet;
 use crate::collections::{Args, Direction, Done, Failure, Keyspace, Output, sorted_sets};
 
@@ -58,13 +59,16 @@ fn find(
         matches.truncate(count);
     };
     let is_complete = |matches: &[Match]| query.takes_any && matches.len() >= count;
-    let mut matches = Vec::new();
+    let (mut matches, mut budget) = (Vec::new(), Budget::default());
     for scores in shape.cover(center) {
         if is_complete(&matches) {
             break;
         }
         let ranks = set.count_below(keyspace, scores.start)?..set.count_below(keyspace, scores.end)?;
         set.scan(keyspace, ranks, Direction::Forward, |member, score| {
+            if budget.spend(1, member.len()).is_err() {
+                return false;
+            }
             if let Some(distance) = shape.distance_within(center, Point::of_score(score)) {
                 matches.push(Match {
                     member: member.to_vec(),
@@ -77,6 +81,7 @@ fn find(
             }
             !is_complete(&matches)
         })?;
+        budget.check()?;
     }
     keep_best(&mut matches);
     Ok(matches)
