@@ -6,6 +6,8 @@
 use core::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::database::Counts;
+use kv_core::opcode::Found;
 use kv_core::view::{self, key_only};
 use kv_core::{
     Batch, Command, KeyPattern, ListItem, ListPage, ListQuery, Meta, Reply, ReplyError, SlotSet,
@@ -127,6 +129,14 @@ impl<V: View> View for Deferring<'_, V> {
     fn matching_pattern(&self, pattern: KeyPattern) -> Result<Vec<Bytes>, V::Error> {
         self.patterns.borrow_mut().push(pattern);
         Ok(Vec::new())
+    }
+
+    fn borrow_page(&self, key: &[u8]) -> Result<Option<Found<'_>>, V::Error> {
+        self.view.borrow_page(key)
+    }
+
+    fn count_databases(&self, excluded: &SlotSet) -> Result<Counts, V::Error> {
+        self.view.count_databases(excluded)
     }
 
     fn machine(&self) -> &StateMachine {

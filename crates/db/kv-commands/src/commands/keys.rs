@@ -1,10 +1,9 @@
 //! Commands on keys of any type, and on the whole keyspace.
 
-use kv_core::{Batch, Command, SLOT_COUNT};
+use kv_core::{Batch, Command, Kind, SLOT_COUNT};
 use resp::{Encoder, Request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
-use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
@@ -45,7 +44,7 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
     let cursor = str::from_utf8(&request[1]).ok();
     let cursor = cursor.and_then(|text| text.parse().ok());
     let cursor = cursor.ok_or(CommandError::INVALID_CURSOR)?;
-    let (mut count, mut pattern, mut wants_strings) = (SCAN_COUNT, &b"*"[..], true);
+    let (mut count, mut pattern, mut kind) = (SCAN_COUNT, &b"*"[..], None);
     let mut words = from(request, 2);
     while let Some(word) = words.next() {
         let value = words.next().ok_or(CommandError::SYNTAX)?;
@@ -57,7 +56,13 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
         } else if is(word, "MATCH") {
             pattern = value;
         } else if is(word, "TYPE") {
-            wants_strings = is(value, "string");
+            // An unknown name selects a type that no key has.
+            let mut kinds = (1..).map_while(Kind::from_u8);
+            kind = Some(
+                kinds
+                    .find(|it| is(value, it.name()))
+                    .unwrap_or(Kind::Answer),
+            );
         } else {
             return Err(CommandError::SYNTAX);
         }
@@ -65,7 +70,7 @@ fn scan(request: &Request<'_>) -> Result<Listing, CommandError> {
     let goal = Goal::Page {
         cursor,
         count: count.min(SCAN_COUNT_MAX).unsigned_abs(),
-        wants_strings,
+        kind,
     };
     Ok(Listing::new(goal, pattern))
 }
@@ -96,18 +101,6 @@ fn renamenx(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandEr
         only_if_absent: true,
     });
     Ok(Shape::Plain)
-}
-
-fn flush(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
-    match request.get(1) {
-        Some(word) if request.len() > 2 || !(is(word, "ASYNC") || is(word, "SYNC")) => {
-            Err(CommandError::SYNTAX)
-        }
-        _ => {
-            batch.push(&Command::Clear);
-            Ok(Shape::Plain)
-        }
-    }
 }
 
 fn cluster_slot(text: &[u8]) -> Result<u16, CommandError> {
@@ -188,7 +181,4 @@ pub(crate) const SPECS: &[Spec] = &[
             "1.0.0",
             "Gives a key another name if nothing has it.",
         ),
-    call!("copy").docs("generic", "6.2.0", "Copies a value to another key."),
-    Spec::write("flushdb", -1, flush).docs("server", "1.0.0", "Deletes every key."),
-    Spec::write("flushall", -1, flush).docs("server", "1.0.0", "Deletes every key."),
 ];

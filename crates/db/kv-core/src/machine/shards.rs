@@ -117,11 +117,14 @@ impl Shards {
         if self.has_slot_locks() && command.is_keyspace_wide() {
             return Some(ReplyError::Held);
         }
-        if matches!(command, Command::List(_) | Command::Count) {
+        if matches!(
+            command,
+            Command::List(_) | Command::Count | Command::Database(_)
+        ) {
             // They would see what comes and goes.
             return (!self.underway.is_empty()).then_some(ReplyError::Elsewhere);
         }
-        if command.reads_unnamed_keys() {
+        if command.reads_unnamed_keys() && self.here.len() < usize::from(SLOT_COUNT) {
             return Some(ReplyError::AcrossGroups);
         }
         let mut refusal = None;
