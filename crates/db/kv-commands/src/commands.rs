@@ -1,6 +1,7 @@
 //! The commands, by group. Each file ends with its rows of the table.
 
 mod acl;
+mod bitmaps;
 mod cluster;
 mod connection;
 mod expiry;
@@ -10,6 +11,7 @@ mod lock;
 mod numbers;
 mod object;
 mod server;
+mod streams;
 mod strings;
 mod strings_write;
 mod transaction;
@@ -26,6 +28,8 @@ pub(crate) const ALL: &[&[Spec]] = &[
     expiry::SPECS,
     object::SPECS,
     hashes::SPECS,
+    streams::SPECS,
+    bitmaps::SPECS,
     transaction::SPECS,
     lock::SPECS,
     connection::SPECS,

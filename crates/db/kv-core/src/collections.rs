@@ -22,8 +22,11 @@ mod reclaim;
 mod tests;
 mod tree;
 
+mod bitmaps;
 mod generic;
 mod hashes;
+mod hyperloglog;
+mod streams;
 
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
@@ -49,7 +52,13 @@ use crate::value::Kind;
 /// | 800 to 899 | geo |
 /// | 900 to 999 | blocking and publishing |
 /// | 1000 to 1099 | scripts |
-const MODULES: &[&[Op]] = &[generic::OPS, hashes::OPS];
+const MODULES: &[&[Op]] = &[
+    generic::OPS,
+    hashes::OPS,
+    streams::OPS,
+    bitmaps::OPS,
+    hyperloglog::OPS,
+];
 
 /// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
 fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, _key: &[u8]) -> Done {

@@ -1,4 +1,4 @@
-//! Streams, bitmaps, HyperLogLog and geo where Redis is no reference: time, limits and costs.
+//! Streams, bitmaps, `HyperLogLog` and geo where Redis is no reference: time, limits and costs.
 
 use kv_core::limits::{HYPERLOGLOG_KEYS_MAX, STREAM_DELIVERY_ENTRIES_MAX, VALUE_BYTES_MAX};
 

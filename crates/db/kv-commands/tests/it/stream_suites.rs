@@ -1,4 +1,4 @@
-//! Streams, bitmaps, HyperLogLog and geo, compared with a real Redis.
+//! Streams, bitmaps, `HyperLogLog` and geo, compared with a real Redis.
 
 use stdx::Prng;
 

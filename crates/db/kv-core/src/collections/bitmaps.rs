@@ -260,7 +260,9 @@ fn bitfield(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> D
             Action::Set(value, overflow) if field.is_signed => field.fit(value.into(), overflow),
             // A negative value overflows an unsigned field upwards, as in Redis.
             Action::Set(value, overflow) => field.fit(value.cast_unsigned().into(), overflow),
-            Action::Increment(by, overflow) => field.fit(i128::from(old) + i128::from(by), overflow),
+            Action::Increment(by, overflow) => {
+                field.fit(i128::from(old) + i128::from(by), overflow)
+            }
         };
         let Some(new) = new else {
             out.nil();

@@ -1,8 +1,6 @@
-//! HyperLogLog: commands on strings that hold a sketch.
+//! `HyperLogLog`: commands on strings that hold a sketch.
 
 mod sketch;
-
-use std::borrow::Cow;
 
 use self::sketch::{Invalid, Registers, Sketch};
 use super::{Args, Done, Failure, KeySpec, Keyspace, Op, Output, is};
@@ -15,29 +13,18 @@ pub(super) const OPS: &[Op] = &[
     Op::write(753, "pfdebug", 3, pfdebug).keys(KeySpec::Range(2, 2)),
 ];
 
-fn parse(bytes: Cow<'_, [u8]>) -> Result<Sketch<'_>, Failure> {
+fn parse(bytes: Vec<u8>) -> Result<Sketch, Failure> {
     Sketch::parse(bytes).map_err(|invalid| match invalid {
         Invalid::Header => Failure::fixed("WRONGTYPE Key is not a valid HyperLogLog string value."),
         Invalid::Runs => Failure::fixed("INVALIDOBJ Corrupted HLL object detected"),
     })
 }
 
-/// Calls `read` with a key's sketch, without copying it. `None` if the key is absent.
-fn with_sketch<T>(
-    keyspace: &mut Keyspace<'_>,
-    key: &[u8],
-    read: impl FnOnce(&Sketch<'_>) -> T,
-) -> Result<Option<T>, Failure> {
-    let read = |bytes: &[u8]| parse(Cow::Borrowed(bytes)).map(|sketch| read(&sketch));
-    keyspace.with_string(key, |it| it.map(read))?.transpose()
+fn load(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<Sketch>, Failure> {
+    keyspace.string(key)?.map(parse).transpose()
 }
 
-fn load(keyspace: &mut Keyspace<'_>, key: &[u8]) -> Result<Option<Sketch<'static>>, Failure> {
-    let bytes = keyspace.string(key)?;
-    bytes.map(|bytes| parse(Cow::Owned(bytes))).transpose()
-}
-
-fn store(keyspace: &mut Keyspace<'_>, key: &[u8], mut sketch: Sketch<'_>) -> Done {
+fn store(keyspace: &mut Keyspace<'_>, key: &[u8], mut sketch: Sketch) -> Done {
     sketch.invalidate_cache();
     keyspace.notify(b'$', "pfadd", key);
     keyspace.set_string(key, sketch.into_bytes())
@@ -52,10 +39,10 @@ fn union(keyspace: &mut Keyspace<'_>, keys: &Args<'_>) -> Result<(Registers, boo
     }
     let (mut union, mut has_dense) = (Registers::new(), false);
     for key in keys {
-        with_sketch(keyspace, key, |sketch| {
-            union.merge(sketch);
+        if let Some(sketch) = load(keyspace, key)? {
+            union.merge(&sketch);
             has_dense |= sketch.is_dense();
-        })?;
+        }
     }
     Ok((union, has_dense))
 }
@@ -75,7 +62,7 @@ fn pfadd(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done
 /// Unlike Redis, this does not store the result in the sketch: it stays a read.
 fn pfcount(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     out.integer(match &args[1..] {
-        [key] => with_sketch(keyspace, key, |sketch| sketch.cardinality())?.unwrap_or(0),
+        [key] => load(keyspace, key)?.map_or(0, |sketch| sketch.cardinality()),
         keys => union(keyspace, keys)?.0.cardinality(),
     });
     Ok(())

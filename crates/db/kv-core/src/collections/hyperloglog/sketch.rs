@@ -1,4 +1,4 @@
-//! HyperLogLog sketches in Redis's string format, so that a value can move between the two.
+//! `HyperLogLog` sketches in Redis's string format, so that a value can move between the two.
 //!
 //! A sketch is a 16-byte header (`HYLL`, the encoding, three unused bytes, a cached cardinality)
 //! and 16,384 registers. The dense encoding packs them into six bits each, least significant bit
@@ -11,8 +11,6 @@
 //! | `1vvvvvll` | 1 to 4 registers with a value of 1 to 32 |
 //!
 //! The estimator is Otmar Ertl's improved raw estimator, as in Redis.
-
-use std::borrow::Cow;
 
 const REGISTERS: usize = 1 << INDEX_BITS;
 const INDEX_BITS: u32 = 14;
@@ -45,9 +43,9 @@ pub(super) enum Invalid {
     Runs,
 }
 
-/// A valid sketch. It is copied on the first change.
+/// A valid sketch.
 #[derive(Clone, Debug)]
-pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
+pub(super) struct Sketch(Vec<u8>);
 
 /// The union of sketches, one byte for each register.
 #[derive(Debug)]
@@ -60,16 +58,16 @@ struct Run {
     length: usize,
 }
 
-impl<'a> Sketch<'a> {
+impl Sketch {
     pub(super) fn empty() -> Self {
         let mut bytes = MAGIC.to_vec();
         bytes.resize(HEADER_BYTES, 0);
         bytes[ENCODING_AT] = SPARSE;
         Run::new(0, REGISTERS).encode(&mut bytes);
-        Self(Cow::Owned(bytes))
+        Self(bytes)
     }
 
-    pub(super) fn parse(bytes: Cow<'a, [u8]>) -> Result<Self, Invalid> {
+    pub(super) fn parse(bytes: Vec<u8>) -> Result<Self, Invalid> {
         if bytes.len() < HEADER_BYTES || !bytes.starts_with(MAGIC) {
             return Err(Invalid::Header);
         }
@@ -95,7 +93,7 @@ impl<'a> Sketch<'a> {
     }
 
     pub(super) fn into_bytes(self) -> Vec<u8> {
-        self.0.into_owned()
+        self.0
     }
 
     /// Adds elements. Returns true if a register changed.
@@ -131,19 +129,17 @@ impl<'a> Sketch<'a> {
 
     /// Marks the cached cardinality as stale. Required after registers have changed.
     pub(super) fn invalidate_cache(&mut self) {
-        self.0.to_mut()[HEADER_BYTES - 1] |= 0x80;
+        self.0[HEADER_BYTES - 1] |= 0x80;
     }
 
     pub(super) fn cardinality(&self) -> i64 {
         let cache = self.0[CACHE_AT..].first_chunk().expect("it has a header");
-        match i64::from_le_bytes(*cache) {
-            cached @ 0.. => cached,
-            _ => {
-                let mut histogram = [0; 64];
-                self.for_each_run(|_, run| histogram[usize::from(run.value)] += run.length);
-                estimate(&histogram)
-            }
+        if let cached @ 0.. = i64::from_le_bytes(*cache) {
+            return cached;
         }
+        let mut histogram = [0; 64];
+        self.for_each_run(|_, run| histogram[usize::from(run.value)] += run.length);
+        estimate(&histogram)
     }
 
     pub(super) fn make_dense(&mut self) {
@@ -156,7 +152,7 @@ impl<'a> Sketch<'a> {
         self.for_each_run(|first, run| {
             (first..first + run.length).for_each(|index| set_dense(&mut dense, index, run.value));
         });
-        self.0 = Cow::Owned(dense);
+        self.0 = dense;
     }
 
     /// The runs of a sparse sketch in the notation of `PFDEBUG DECODE`.
@@ -191,7 +187,7 @@ impl<'a> Sketch<'a> {
         self.make_dense();
         let changed = get_dense(&self.0, index) < value;
         if changed {
-            set_dense(self.0.to_mut(), index, value);
+            set_dense(&mut self.0, index, value);
         }
         changed
     }
@@ -220,7 +216,7 @@ impl<'a> Sketch<'a> {
         if split.len() > size && self.0.len() + split.len() - size > SPARSE_BYTES_MAX {
             return None;
         }
-        let bytes = self.0.to_mut();
+        let bytes = &mut self.0;
         bytes.splice(at..at + size, split);
         coalesce(bytes, previous);
         Some(true)
@@ -232,13 +228,13 @@ impl Registers {
         Self(vec![0; REGISTERS])
     }
 
-    pub(super) fn of(sketch: &Sketch<'_>) -> Self {
+    pub(super) fn of(sketch: &Sketch) -> Self {
         let mut registers = Self::new();
         registers.merge(sketch);
         registers
     }
 
-    pub(super) fn merge(&mut self, sketch: &Sketch<'_>) {
+    pub(super) fn merge(&mut self, sketch: &Sketch) {
         sketch.for_each_run(|first, run| {
             for register in &mut self.0[first..first + run.length] {
                 *register = run.value.max(*register);
@@ -426,11 +422,11 @@ mod tests {
         }
         let intact = sketch.into_bytes();
         for at in 0..intact.len() {
-            assert!(Sketch::parse(Cow::Borrowed(&intact[..at])).is_err());
+            assert!(Sketch::parse(intact[..at].to_vec()).is_err());
             for byte in 0..=u8::MAX {
                 let mut damaged = intact.clone();
                 damaged[at] = byte;
-                if let Ok(mut sketch) = Sketch::parse(Cow::Owned(damaged)) {
+                if let Ok(mut sketch) = Sketch::parse(damaged) {
                     sketch.add(&[b"one more"]);
                     assert!(sketch.cardinality() >= 0);
                     assert!(Sketch::parse(sketch.0).is_ok());

@@ -103,7 +103,14 @@ impl Options {
         };
         if self.is_approximate {
             let limit = self.limit.unwrap_or(TRIM_LIMIT);
-            excess = whole_blocks(stream, if limit == 0 { excess } else { excess.min(limit) })?;
+            excess = whole_blocks(
+                stream,
+                if limit == 0 {
+                    excess
+                } else {
+                    excess.min(limit)
+                },
+            )?;
         }
         if excess > 0 {
             stream

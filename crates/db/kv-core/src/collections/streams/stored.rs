@@ -327,7 +327,11 @@ impl Stream<'_, '_> {
     }
 
     /// A consumer that is seen now, and created if necessary. The caller must save it.
-    pub(super) fn visit_consumer(&mut self, group: Group, name: &[u8]) -> Result<Consumer, Failure> {
+    pub(super) fn visit_consumer(
+        &mut self,
+        group: Group,
+        name: &[u8],
+    ) -> Result<Consumer, Failure> {
         let seen_ms = self.now_ms;
         if let Some(consumer) = self.consumer(group, name)? {
             return Ok(Consumer {
