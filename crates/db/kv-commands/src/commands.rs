@@ -5,12 +5,18 @@ mod bitmaps;
 mod cluster;
 mod connection;
 mod expiry;
+mod geo;
 mod hashes;
 mod keys;
+mod lcs;
+mod lists;
 mod lock;
 mod numbers;
 mod object;
 mod server;
+mod sets;
+mod sort;
+mod sorted_sets;
 mod streams;
 mod strings;
 mod strings_write;
@@ -28,8 +34,13 @@ pub(crate) const ALL: &[&[Spec]] = &[
     expiry::SPECS,
     object::SPECS,
     hashes::SPECS,
+    lists::SPECS,
+    sets::SPECS,
+    sorted_sets::SPECS,
+    sort::SPECS,
     streams::SPECS,
     bitmaps::SPECS,
+    geo::SPECS,
     transaction::SPECS,
     lock::SPECS,
     connection::SPECS,

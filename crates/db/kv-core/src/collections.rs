@@ -22,10 +22,25 @@ mod reclaim;
 mod tests;
 mod tree;
 
+mod algebra;
+mod arguments;
 mod bitmaps;
+mod budget;
+mod cursor;
+mod dictionary;
 mod generic;
+mod geo;
+mod hash;
+mod hash_expiry;
 mod hashes;
 mod hyperloglog;
+mod lists;
+mod sample;
+mod sets;
+mod sort;
+mod sorted_ranges;
+mod sorted_set;
+mod sorted_sets;
 mod streams;
 
 pub use self::call::Call;
@@ -55,13 +70,25 @@ use crate::value::Kind;
 const MODULES: &[&[Op]] = &[
     generic::OPS,
     hashes::OPS,
+    hash_expiry::OPS,
+    lists::OPS,
+    sets::OPS,
+    algebra::SET_OPS,
+    sorted_sets::OPS,
+    sorted_ranges::OPS,
+    algebra::SORTED_SET_OPS,
+    sort::OPS,
     streams::OPS,
     bitmaps::OPS,
     hyperloglog::OPS,
+    geo::OPS,
 ];
 
 /// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.
-fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, _key: &[u8]) -> Done {
-    let _ = (keyspace, collection, Kind::Hash);
-    Ok(())
+fn on_alarm(keyspace: &mut Keyspace<'_>, collection: Collection, key: &[u8]) -> Done {
+    match keyspace.kind(key)? {
+        Some(Kind::Hash) => hash::Hash::new(key, collection).expire(keyspace),
+        Some(Kind::SortedSet) => sorted_set::SortedSet(collection).reduce_backlog(keyspace),
+        _ => Ok(()),
+    }
 }

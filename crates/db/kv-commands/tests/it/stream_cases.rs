@@ -46,7 +46,10 @@ fn generated_ids_follow_the_clock_and_never_decrease() {
 #[test]
 fn an_idle_entry_moves_to_another_consumer() {
     let mut server = stream(2, "v");
-    assert_eq!(delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"), 2);
+    assert_eq!(
+        delivered(&mut server, "XREADGROUP GROUP g a STREAMS s >"),
+        2
+    );
     server.now_ms += 999;
     server.expect(
         "XREADGROUP GROUP g b STREAMS s > => *-1
@@ -118,7 +121,10 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
         |XINFO STREAM s|XINFO GROUPS s|XADD s MAXLEN 30000 1-* f v|XTRIM s MAXLEN 20000";
     for request in requests.split('|') {
         let reply = server.text(request);
-        assert!(!reply.starts_with('-') && reply != ":0", "{request}: {reply}");
+        assert!(
+            !reply.starts_with('-') && reply != ":0",
+            "{request}: {reply}"
+        );
         let touched = server.storage.touched;
         assert!(touched <= TOUCHED_MAX, "{request} touched {touched}");
     }

@@ -127,7 +127,8 @@ impl Shape {
         ];
         let (low, high) = self.bounds(center);
         let mut cell = Cell::containing(center, self.depth(center), LATITUDE_MAX);
-        let (outer_low, outer_high) = (cell.step(-1, -1).south_west(), cell.step(1, 1).north_east());
+        let (outer_low, outer_high) =
+            (cell.step(-1, -1).south_west(), cell.step(1, 1).north_east());
         let is_too_small = outer_low.longitude > low.longitude
             || outer_low.latitude > low.latitude
             || outer_high.longitude < high.longitude
@@ -247,7 +248,8 @@ impl Cell {
 
     fn corner(self, offset: f64) -> Point {
         let cells = f64::from(1_u32 << self.depth);
-        let degrees = |index: u32, max: f64| (f64::from(index) + offset) / cells * (2.0 * max) - max;
+        let degrees =
+            |index: u32, max: f64| (f64::from(index) + offset) / cells * (2.0 * max) - max;
         Point {
             longitude: degrees(self.column, LONGITUDE_MAX),
             latitude: degrees(self.row, LATITUDE_MAX),

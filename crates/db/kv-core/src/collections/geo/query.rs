@@ -213,7 +213,12 @@ pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Fa
 
 /// The meters in one unit.
 pub(super) fn parse_unit(name: &[u8]) -> Result<f64, Failure> {
-    let units = [("M", 1.0), ("KM", 1_000.0), ("FT", 0.3048), ("MI", 1_609.34)];
+    let units = [
+        ("M", 1.0),
+        ("KM", 1_000.0),
+        ("FT", 0.3048),
+        ("MI", 1_609.34),
+    ];
     let found = units.into_iter().find(|(unit, _)| is(name, unit));
     found.map(|(_, meters)| meters).ok_or(Failure::fixed(
         "ERR unsupported unit provided. please use M, KM, FT, MI",

@@ -16,9 +16,7 @@ struct Match {
 pub(super) fn run(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
     let set = SortedSet::open(keyspace, source(args))?;
     let query = Query::parse(args, &mut |member| match position(keyspace, set, member)? {
-        None if set.is_some() => Err(Failure::fixed(
-            "ERR could not decode requested zset member",
-        )),
+        None if set.is_some() => Err(Failure::fixed("ERR could not decode requested zset member")),
         point => Ok(point),
     })?;
     let mut matches = Vec::new();
@@ -64,7 +62,8 @@ fn find(
         if is_complete(&matches) {
             break;
         }
-        let ranks = set.count_below(keyspace, scores.start)?..set.count_below(keyspace, scores.end)?;
+        let ranks =
+            set.count_below(keyspace, scores.start)?..set.count_below(keyspace, scores.end)?;
         set.scan(keyspace, ranks, Direction::Forward, |member, score| {
             if budget.spend(1, member.len()).is_err() {
                 return false;
