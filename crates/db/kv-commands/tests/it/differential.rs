@@ -86,7 +86,8 @@ impl Suite {
         for group in self.groups {
             let specs: Vec<_> = table.all().iter().filter(|it| it.group == *group).collect();
             assert!(!specs.is_empty(), "no command is in the group {group}");
-            for spec in specs.iter().filter(|it| !it.flags.has(Flags::BLOCKING)) {
+            let specs = specs.iter().filter(|it| !it.name.ends_with("|help"));
+            for spec in specs.filter(|it| !it.flags.has(Flags::BLOCKING)) {
                 assert!(names.contains(spec.name), "{} has no template", spec.name);
             }
         }

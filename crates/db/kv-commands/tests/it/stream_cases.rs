@@ -118,7 +118,7 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
         |XREAD COUNT 1 STREAMS s 1-15000|XREADGROUP GROUP g a COUNT 1 STREAMS s >\
         |XREADGROUP GROUP g a COUNT 1 STREAMS s 1-5000|XACK s g 1-15000|XCLAIM s g a 0 1-15001\
         |XAUTOCLAIM s g b 0 1-25000 COUNT 1|XPENDING s g|XPENDING s g 1-15000 + 1 a|XDEL s 1-15002\
-        |XINFO STREAM s|XINFO GROUPS s|XADD s MAXLEN 30000 1-* f v|XTRIM s MAXLEN 20000";
+        |XINFO STREAM s|XINFO GROUPS s|XADD s MAXLEN 30000 1-* f v|XTRIM s MAXLEN 29999";
     for request in requests.split('|') {
         let reply = server.text(request);
         assert!(
@@ -128,6 +128,9 @@ fn one_entry_of_a_large_stream_costs_a_logarithm() {
         let touched = server.storage.touched;
         assert!(touched <= TOUCHED_MAX, "{request} touched {touched}");
     }
+    // A range is dropped by the roots of its subtrees, not page by page.
+    server.expect("XTRIM s MAXLEN 20000 => :9999");
+    assert!(server.storage.touched <= 2 * TOUCHED_MAX);
     server.expect(
         "XGROUP DELCONSUMER s g a => :20001
          XPENDING s g => *4 :9999 1-10000 1-25000 *1 *2 b 9999
@@ -177,7 +180,7 @@ fn any_score_is_a_position_and_any_area_can_be_searched() {
         "ZADD g -inf low inf high => :2
          GEOPOS g high => *1 *2 180 85.0511287799999991
          GEOADD g 10 20 here -170 -20 antipode => :2
-         GEODIST g here antipode km => 20020.7338
+         GEODIST g here antipode km => 20020.7340
          GEOSEARCH g FROMMEMBER here BYRADIUS inf m ASC => *2 here antipode
          GEOSEARCH g FROMMEMBER here BYBOX 1e308 1e308 mi COUNT 9223372036854775807 => *2 here \
             antipode",

@@ -251,7 +251,8 @@ fn bitfield(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> D
     let Some(length) = written_length(&actions) else {
         return bitfield_ro(keyspace, args, out);
     };
-    let (mut bytes, mut has_changed) = padded(keyspace, args[1], length)?;
+    let (mut bytes, has_grown) = padded(keyspace, args[1], length)?;
+    let mut has_written = false;
     out.array();
     for (field, action) in actions {
         let old = field.get(&bytes);
@@ -268,16 +269,19 @@ fn bitfield(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> D
             out.nil();
             continue;
         };
-        if new != old {
+        if new != old || (has_grown && !matches!(action, Action::Get)) {
             field.set(&mut bytes, new);
-            has_changed = true;
+            has_written = true;
         }
         let returns_old = matches!(action, Action::Set(..));
         out.integer(if returns_old { old } else { new });
     }
     out.end();
-    if has_changed {
+    // As in Redis, the string grows even if every write overflows, but then without an event.
+    if has_grown || has_written {
         keyspace.set_string(args[1], bytes)?;
+    }
+    if has_written {
         keyspace.notify(b'$', "setbit", args[1]);
     }
     Ok(())

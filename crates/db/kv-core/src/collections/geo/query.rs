@@ -143,7 +143,7 @@ impl<'a> Query<'a> {
                 tail
             }
             [key, tail @ ..] if can_store && (is(name, "STORE") || is(name, "STOREDIST")) => {
-                (self.target, self.stores_distance) = (Some(key), is(name, "STOREDIST"));
+                (self.target, self.stores_distance) = (Some(*key), is(name, "STOREDIST"));
                 tail
             }
             [member, tail @ ..]
