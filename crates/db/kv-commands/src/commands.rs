@@ -13,6 +13,7 @@ mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod scripts;
 mod server;
 mod sets;
 mod sort;
@@ -42,6 +43,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     bitmaps::SPECS,
     geo::SPECS,
     transaction::SPECS,
+    scripts::SPECS,
     lock::SPECS,
     connection::SPECS,
     acl::SPECS,

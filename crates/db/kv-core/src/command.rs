@@ -18,6 +18,7 @@ use crate::slot_set::SlotSet;
 use crate::system::SystemChange;
 use crate::transaction::Transaction;
 use crate::types::databases::DatabaseCommand;
+use crate::types::optimistic::OptimisticCommand;
 use crate::types::strings::StringCommand;
 
 /// One operation, applied at one position of the log.
@@ -181,6 +182,8 @@ pub enum Command<'a> {
     Call(Call<'a>),
     /// A command on whole databases. Reply: see [`DatabaseCommand`].
     Database(DatabaseCommand),
+    /// A step of optimistic execution. Reply: see [`OptimisticCommand`].
+    Optimistic(OptimisticCommand<'a>),
 }
 
 /// One group's share of a read that spans groups.
