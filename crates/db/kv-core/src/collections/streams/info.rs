@@ -233,9 +233,10 @@ fn write_progress(stream: &mut Stream<'_, '_>, group: Group, out: &mut Output) -
         None => field(out, "entries-read").nil(),
     }
     let added = stream.header.entries_added;
-    let is_reliable = added > 0 && !stream.has_gap_from(id, first_id);
+    let is_reliable = stream.len() > 0 && stream.is_intact_from(id, first_id);
     let read = group.entries_read.filter(|_| is_reliable);
     match read.or_else(|| stream.position(id, first_id)) {
+        _ if stream.len() == 0 => field(out, "lag").count(0),
         // Negative if a client has set `ENTRIESREAD` too high.
         Some(read) => field(out, "lag").integer(added.wrapping_sub(read).cast_signed()),
         None => field(out, "lag").nil(),

@@ -227,9 +227,9 @@ fn write_new(
 fn advance(stream: &mut Stream<'_, '_>, group: &mut Group, ids: &[Id]) -> Done {
     let first_id = stream.first_id()?;
     for &id in ids {
-        group.delivered_id = id;
+        let previous = std::mem::replace(&mut group.delivered_id, id);
         group.entries_read = match group.entries_read {
-            Some(read) if !stream.has_gap_from(id, first_id) => Some(read.saturating_add(1)),
+            Some(read) if stream.is_intact_from(previous, first_id) => Some(read.saturating_add(1)),
             _ => stream.position(id, first_id),
         };
     }

@@ -265,9 +265,10 @@ impl Stream<'_, '_> {
         is_known.then(|| entries_added.saturating_sub(self.len()) + u64::from(id == first_id))
     }
 
-    /// Returns true if `XDEL` has left a gap between the entries, at `id` or later.
-    pub(super) fn has_gap_from(&self, id: Id, first_id: Id) -> bool {
-        self.len() > 0 && self.header.deleted_id_max >= id.max(first_id)
+    /// Returns true if nothing was trimmed or deleted from `id` on. Only then does a group at `id`
+    /// have a valid count of the entries that it has read.
+    pub(super) fn is_intact_from(&self, id: Id, first_id: Id) -> bool {
+        id >= first_id && id > self.header.deleted_id_max
     }
 }
 
