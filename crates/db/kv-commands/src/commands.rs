@@ -1,9 +1,11 @@
 //! The commands, by group. Each file ends with its rows of the table.
 
 mod acl;
+mod bitmaps;
 mod cluster;
 mod connection;
 mod expiry;
+mod geo;
 mod hashes;
 mod keys;
 mod lcs;
@@ -16,6 +18,7 @@ mod server;
 mod sets;
 mod sort;
 mod sorted_sets;
+mod streams;
 mod strings;
 mod strings_write;
 mod transaction;
@@ -36,6 +39,9 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sets::SPECS,
     sorted_sets::SPECS,
     sort::SPECS,
+    streams::SPECS,
+    bitmaps::SPECS,
+    geo::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,

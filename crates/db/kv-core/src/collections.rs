@@ -24,13 +24,16 @@ mod tree;
 
 mod algebra;
 mod arguments;
+mod bitmaps;
 mod budget;
 mod cursor;
 mod dictionary;
 mod generic;
+mod geo;
 mod hash;
 mod hash_expiry;
 mod hashes;
+mod hyperloglog;
 mod lists;
 mod sample;
 mod sets;
@@ -38,6 +41,7 @@ mod sort;
 mod sorted_ranges;
 mod sorted_set;
 mod sorted_sets;
+mod streams;
 
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
@@ -75,6 +79,10 @@ const MODULES: &[&[Op]] = &[
     sorted_ranges::OPS,
     algebra::SORTED_SET_OPS,
     sort::OPS,
+    streams::OPS,
+    bitmaps::OPS,
+    hyperloglog::OPS,
+    geo::OPS,
 ];
 
 /// Runs when the time of [`Keyspace::set_alarm`] has come. The alarm is already cleared.

@@ -32,6 +32,7 @@ pub(crate) struct Suite {
     /// | `!` | Never damaged. |
     /// | `~`, `~~` | The order of the reply's elements, or of its pairs, is unspecified. |
     /// | `?` | Only the reply's shape is specified. A write's key is deleted afterwards. |
+    /// | `^` | A stream's times and its radix tree's size are not compared. |
     pub(crate) templates: &'static str,
     /// The arguments for a placeholder; `None` for any other word.
     pub(crate) fill: fn(&str, &mut Prng) -> Option<Vec<String>>,
@@ -85,7 +86,8 @@ impl Suite {
         for group in self.groups {
             let specs: Vec<_> = table.all().iter().filter(|it| it.group == *group).collect();
             assert!(!specs.is_empty(), "no command is in the group {group}");
-            for spec in specs.iter().filter(|it| !it.flags.has(Flags::BLOCKING)) {
+            let specs = specs.iter().filter(|it| !it.name.ends_with("|help"));
+            for spec in specs.filter(|it| !it.flags.has(Flags::BLOCKING)) {
                 assert!(names.contains(spec.name), "{} has no template", spec.name);
             }
         }
@@ -139,6 +141,8 @@ struct Pair {
     seed: u64,
     /// Before 7.2, Redis prints doubles with 17 digits.
     has_long_doubles: bool,
+    /// Before 7.2, Redis creates a stream's consumer only when it receives something.
+    has_lazy_consumers: bool,
 }
 
 impl Pair {
@@ -158,6 +162,7 @@ impl Pair {
             subscriber,
             seed,
             has_long_doubles: version < (7, 2),
+            has_lazy_consumers: version < (7, 2),
         }
     }
 
@@ -177,7 +182,12 @@ impl Pair {
             ours.show(),
             theirs.show()
         );
-        let events = self.subscriber.events();
+        let mut events = self.subscriber.events();
+        if self.has_lazy_consumers {
+            for events in [&mut events, &mut self.ours.storage.events] {
+                events.retain(|(name, _)| !name.ends_with("consumer"));
+            }
+        }
         if compares_events {
             assert_eq!(self.ours.storage.events, events, "{}", context());
         }
@@ -232,6 +242,7 @@ impl Frame {
         match (mark, &mut self.items[..]) {
             ("?", []) if matches!(self.kind, b'$' | b',' | b':') => self.text.clear(),
             ("?", items) => items.iter_mut().for_each(|item| item.relax(mark)),
+            ("^", items) => relax_stream_report(items),
             // A cursor and its page.
             ("~" | "~~", [_, page]) if page.kind == b'*' => page.relax(mark),
             ("~", items) => items.sort(),
@@ -248,6 +259,26 @@ impl Frame {
         );
         let parts = [own].into_iter().chain(self.items.iter().map(Self::show));
         parts.collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Clears the numbers in a reply of `XPENDING` or `XINFO` that depend on the server.
+fn relax_stream_report(items: &mut [Frame]) {
+    // A pending entry ends with its time and its delivery count.
+    if let [_, .., time, count] = items
+        && [time.kind, count.kind] == *b"::"
+    {
+        time.text.clear();
+    }
+    let mut is_variable = false;
+    for item in items {
+        if is_variable && item.text != b"-1" {
+            item.text.clear();
+        }
+        let name = &item.text[..];
+        is_variable = matches!(name, b"idle" | b"inactive" | b"seen-time" | b"active-time")
+            || name.starts_with(b"radix-tree");
+        item.relax("^");
     }
 }
 

@@ -8,6 +8,8 @@ mod differential;
 mod listings;
 mod reads;
 mod server;
+mod stream_cases;
+mod stream_suites;
 
 use bytes::BytesMut;
 use kv_commands::{CommandTable, Lookup, Spec};
