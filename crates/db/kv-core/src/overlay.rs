@@ -218,7 +218,12 @@ impl Overlay {
         source: &mut dyn Source,
         command: &Command<'_>,
     ) -> Result<Reply, Interrupt> {
-        if command.is_keyspace_wide() || matches!(command, Command::Lock(_)) {
+        let is_lock = |command: &Command<'_>| matches!(command, Command::Lock(_));
+        let has_lock = match command {
+            Command::Transaction(transaction) => transaction.commands().any(is_lock),
+            other => is_lock(other),
+        };
+        if command.is_keyspace_wide() || has_lock {
             return Err(Interrupt::Unsupported);
         }
         let mut table = OverlayTable::new(self, source);

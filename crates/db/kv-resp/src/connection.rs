@@ -73,8 +73,6 @@ enum Next {
     Transaction,
     /// Scripts must run.
     Scripts(Command),
-    /// A command whose keys may be in several groups must run by itself.
-    Alone(Command),
     /// The versions of some keys must be noted.
     Watch,
     /// A lock is wanted.
@@ -193,7 +191,6 @@ impl Connection {
                     stats.spend(exec, began.elapsed());
                 }
                 Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
-                Next::Alone(command) => Box::pin(self.run_alone(command)).await,
                 Next::Watch => self.watch().await,
                 Next::Lock => {
                     if !self.take_lock().await? {
@@ -271,12 +268,13 @@ impl Connection {
             self.queue();
             return None;
         }
+        if !self
+            .budget
+            .admits(&self.frontend, command, &request, waiting)
+        {
+            return Some(Next::Execute);
+        }
         match command.spec.handler {
-            _ if optimistic::runs_alone(&self.frontend, command, &request) => Some(if waiting {
-                Next::Execute
-            } else {
-                Next::Alone(command)
-            }),
             Handler::Write(write) => {
                 let bytes = request.consumed();
                 if is_batch_full(&self.pending, &self.batch, bytes) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use kv_core::{Batch, Reply, ReplyError};
+use kv_core::{Batch, Command, Reply, ReplyError};
 use kv_node::accounts::Known;
 use kv_node::api::Database;
 use kv_node::node::Feature;
@@ -55,7 +55,7 @@ pub(crate) enum Work {
     Pipeline(Caller, Bytes),
     /// The encoded requests of a `MULTI`, and the watched keys with their versions.
     Transaction(Caller, Bytes, Vec<(Vec<u8>, u64)>),
-    /// Commands of the state machine.
+    /// One command of the state machine.
     Commands(Batch),
 }
 
@@ -80,6 +80,17 @@ struct Job {
     retried_since: Option<Instant>,
     /// The duration of its last attempt.
     took: Duration,
+}
+
+impl Job {
+    /// Its command, if that has an idempotency key or a fencing token.
+    fn with_tokens(&self) -> Option<Command<'_>> {
+        let Work::Commands(batch) = &self.work else {
+            return None;
+        };
+        let (command, _) = batch.each().next()?;
+        matches!(command, Command::Once(_) | Command::Fenced(_)).then_some(command)
+    }
 }
 
 /// Returns true if the router refused a command that the executor can run.

@@ -20,6 +20,7 @@ mod snapshot;
 use core::time::Duration;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
 use kv_core::{
@@ -108,7 +109,9 @@ enum Shape<'a> {
     Only,
     /// The transaction was built from an earlier read, and commits only if that is still valid.
     Foreseen(Reply),
-    /// The same for a transaction with several commands.
+    /// The same for one that the caller built, and must build again after a conflict.
+    Optimistic(Reply),
+    /// The same as `Foreseen` for a transaction with several commands.
     Rewritten(&'a Rewrite<'a>),
 }
 
@@ -118,7 +121,7 @@ impl Shape<'_> {
             Self::Same => Reply::Transaction(Box::new(done)),
             Self::Succeeded => Reply::Integer(done.succeeded.into()),
             Self::Only => done.replies.pop().unwrap_or(Reply::Nil),
-            Self::Foreseen(reply) => reply.clone(),
+            Self::Foreseen(reply) | Self::Optimistic(reply) => reply.clone(),
             Self::Rewritten(rewrite) => rewrite.reply(done.replies),
         }
     }
@@ -164,6 +167,7 @@ pub async fn run_across<C: Coordinator>(
     }
     let (seen, rewrite);
     let (transaction, shape) = match command {
+        Command::Transaction(it) if let Some(reply) = command.foreseen() => optimistic(it, reply),
         Command::Transaction(transaction) if transaction.commands().any(needs_rewrite) => {
             rewrite = Rewrite::of(coordinator, transaction).await;
             let Some(rewrite) = &rewrite else {
@@ -211,6 +215,14 @@ pub async fn run_across<C: Coordinator>(
         shape,
     };
     commit(coordinator, &request, attempt).await
+}
+
+/// The transaction of an optimistic executor, and the reply that it computed.
+fn optimistic<'a>(transaction: &Transaction<'a>, reply: &[u8]) -> (Transaction<'a>, Shape<'a>) {
+    let reply = Reply::decode(&mut Bytes::copy_from_slice(reply));
+    let reply = reply.unwrap_or(Reply::Error(ReplyError::AnswerTooLarge));
+    let transaction = only_if(transaction.compares.clone(), transaction.then.clone());
+    (transaction, Shape::Optimistic(reply))
 }
 
 async fn commit<C: Coordinator>(

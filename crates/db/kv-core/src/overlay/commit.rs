@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{Entry, OptimisticCommand, Overlay, Stored};
 use crate::batch::Batch;
 use crate::command::Command;
+use crate::reply::Reply;
 use crate::slot::hash_slot;
 use crate::transaction::{Compare, Transaction};
 
@@ -19,6 +20,26 @@ pub struct Commit {
     pub keys: Vec<Bytes>,
     /// One transaction, which succeeds unless there was a conflict. Empty if no key was used.
     pub batch: Batch,
+}
+
+impl Commit {
+    /// Puts the transaction under the tokens of `original`, which ran alone and gave `reply`. Its
+    /// own reply is then that one, or the one that was saved for an earlier attempt.
+    pub fn wrap(&mut self, original: Command<'_>, reply: &Reply) {
+        let (unwrapped, reply) = (core::mem::take(&mut self.batch), reply.encoded());
+        let mut transaction = match unwrapped.each().next() {
+            Some((Command::Transaction(transaction), _)) => transaction,
+            _ => Box::default(),
+        };
+        // The reply is saved in the slot of the first key.
+        let anchor = Compare::anchor(original.first_key().unwrap_or_default());
+        transaction.compares.insert(0, anchor);
+        let foreseen = OptimisticCommand::Foreseen { reply: &reply };
+        transaction.otherwise = vec![Command::Optimistic(foreseen)];
+        let mut wrapped = original;
+        *wrapped.unwrapped() = Command::Transaction(transaction);
+        self.batch.push(&wrapped);
+    }
 }
 
 impl Overlay {

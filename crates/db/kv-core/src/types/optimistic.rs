@@ -35,6 +35,13 @@ pub enum OptimisticCommand<'a> {
         /// `None` removes the record.
         record: Option<Box<Stored<'a>>>,
     },
+    /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
+    /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
+    /// saved under an idempotency key. It never reaches a log.
+    Foreseen {
+        /// An encoded reply.
+        reply: &'a [u8],
+    },
     /// Asks the group's leader to delay other writes to some keys, until a `Release` or for a
     /// while. It changes no state, and is sent to the group as a batch of its own. Reply: `Ok`.
     Reserve {
@@ -64,6 +71,7 @@ pub struct Stored<'a> {
     pub value: &'a [u8],
 }
 
+const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);
 
 opcodes! {
@@ -83,6 +91,10 @@ opcodes! {
             .key(key),
             store(execution, if page.is_empty() { key } else { page }, record.as_deref());
 
+        85 => [Command::Optimistic(OptimisticCommand::Foreseen { reply })] (reply: RECORD),
+            Description::frees("FORESEEN", "foreseen"),
+            Ok(Reply::Ok);
+
         82 => [Command::Optimistic(OptimisticCommand::Reserve { keys, for_ms })]
             (keys: List("keys", KEY), for_ms: Number("a time")),
             Description::frees("RESERVE", "reserve"),
@@ -91,6 +103,31 @@ opcodes! {
         83 => [Command::Optimistic(OptimisticCommand::Release { key })] (key: KEY),
             Description::frees("RELEASE", "release").key(key),
             Ok(Reply::Ok);
+    }
+}
+
+impl<'a> Command<'a> {
+    /// The reply of a transaction with [`OptimisticCommand::Foreseen`], also under tokens.
+    #[must_use]
+    pub fn foreseen(&self) -> Option<&'a [u8]> {
+        match self {
+            Self::Once(once) => once.command.foreseen(),
+            Self::Fenced(fenced) => fenced.command.foreseen(),
+            Self::Transaction(transaction) => match transaction.otherwise[..] {
+                [Self::Optimistic(OptimisticCommand::Foreseen { reply })] => Some(reply),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// The command inside any idempotency key and fencing token.
+    pub fn unwrapped(&mut self) -> &mut Self {
+        match self {
+            Self::Once(once) => once.command.unwrapped(),
+            Self::Fenced(fenced) => fenced.command.unwrapped(),
+            other => other,
+        }
     }
 }
 
@@ -173,7 +210,7 @@ impl<'a> Field<'a> for RecordField {
             kind,
             expires_ms: take_number(input, "a deadline")?,
             counted_from_ms: take_number(input, "a time")?,
-            value: Text("a value", crate::limits::BATCH_BYTES_MAX).take(input)?,
+            value: RECORD.take(input)?,
         })))
     }
 }

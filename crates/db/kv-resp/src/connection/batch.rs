@@ -12,12 +12,13 @@ use kv_core::limits::BATCH_COMMANDS_MAX;
 use kv_core::{Reply, Transaction};
 use kv_node::api::Database;
 use kv_node::node::{Feature, ReadError};
-use resp::{Decoder, Encoder};
+use resp::{Decoder, Encoder, Request};
 
 use super::reads::Applied;
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
+use crate::session::Frontend;
 
 /// Bounds the reads of a batch, whose replies stay in memory until all of it is answered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,9 +31,31 @@ pub(super) struct Budget {
     replaced: usize,
     /// The most that other writes may have added to one value.
     added: usize,
+    /// The batch has one command, which may need the executor: see [`Self::admits`].
+    is_alone: bool,
 }
 
 impl Budget {
+    /// Returns false if the batch must run before this command. A command that the router may
+    /// refuse because of its keys' groups gets a batch of its own: otherwise later commands of the
+    /// pipeline would overtake its second attempt.
+    #[inline]
+    pub(super) fn admits(
+        &mut self,
+        frontend: &Frontend,
+        Command { spec, .. }: Command,
+        request: &Request<'_>,
+        is_waiting: bool,
+    ) -> bool {
+        let is_alone = (spec.op.is_some() || spec.keys.last == 2)
+            && frontend.handle.database().is_sharded()
+            && spec.spans_slots(request);
+        if !is_waiting {
+            self.is_alone = is_alone;
+        }
+        !is_waiting || !(is_alone || self.is_alone)
+    }
+
     /// Counts a write whose request has this many bytes.
     pub(super) fn add_write(&mut self, growth: Growth, bytes: usize) {
         self.reads = 0;
@@ -138,16 +161,16 @@ impl Connection {
     pub(super) async fn execute(&mut self) {
         let began = Instant::now();
         let batch = core::mem::take(&mut self.batch);
-        self.budget = Budget::default();
+        let is_alone = core::mem::take(&mut self.budget).is_alone;
         self.reads_at_leader = false;
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
+        } else if is_alone {
+            Box::pin(self.frontend.execute_alone(batch)).await
         } else {
-            self.frontend
-                .handle
-                .database()
-                .execute_ordered(batch, self.frontend.order)
-                .await
+            let database = self.frontend.handle.database();
+            let outcome = database.execute_ordered(batch, self.frontend.order).await;
+            outcome.map_err(CommandError::of_execute)
         };
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
@@ -166,7 +189,7 @@ impl Connection {
         }
         match outcome {
             Ok(replies) => self.answer(&replies),
-            Err(error) => self.answer_failure(&CommandError::of_execute(error)).await,
+            Err(error) => self.answer_failure(&error).await,
         }
     }
 

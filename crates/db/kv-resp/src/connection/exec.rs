@@ -153,8 +153,13 @@ impl Connection {
             let mut batch = Batch::new();
             terms.push(&transaction, &mut batch);
             let batch = scope_tokens(&frontend.handle, self.auth.user(), batch);
-            let replies = database.execute(batch).await;
-            replies.map_err(CommandError::of_execute)?.pop()
+            let replies = if terms.is_empty() || !database.is_sharded() {
+                let replies = database.execute(batch).await;
+                replies.map_err(CommandError::of_execute)
+            } else {
+                frontend.execute_alone(batch).await
+            };
+            replies?.pop()
         } else {
             let first = transaction.each().next();
             let (command, _) = first.ok_or(CommandError::NO_REPLY)?;
@@ -167,7 +172,7 @@ impl Connection {
             Some(Reply::Transaction(_)) => {
                 Encoder::new(&mut self.output, self.protocol).null_array();
             }
-            Some(reply) if terms.is_empty() && needs_executor(database, &reply) => {
+            Some(reply) if (!writes || terms.is_empty()) && needs_executor(database, &reply) => {
                 return Box::pin(self.execute_optimistically(queue, watched)).await;
             }
             Some(Reply::Error(error)) => return Err(CommandError::of_reply(error, "exec")),

@@ -149,6 +149,13 @@ impl Connection {
                     Err(CommandError::COMMAND_TOO_LARGE)
                 }
                 Handler::Write(write) => {
+                    let is_waiting = !self.pending.is_empty();
+                    if !self
+                        .budget
+                        .admits(&self.frontend, command, &request, is_waiting)
+                    {
+                        return Some(Next::Execute);
+                    }
                     let mut one = Batch::new();
                     write(&request, &mut one).map(|shape| {
                         terms.push(&one, &mut batch);

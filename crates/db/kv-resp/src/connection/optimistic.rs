@@ -1,12 +1,11 @@
-//! Hands scripts, and commands that cannot be split by group, to the [`crate::executor`].
+//! Hands scripts, and transactions that cannot be split by group, to the [`crate::executor`].
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_commands::{Command, Context, Control, Flags, Handler, Placement, Source, write_reply};
-use kv_core::Batch;
-use resp::{Decoder, Encoder, Request};
+use kv_commands::{Command, Control, Handler};
+use resp::{Decoder, Encoder};
 
 use super::redirect::admit_here;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
@@ -15,21 +14,10 @@ use super::{Connection, check};
 use crate::error::CommandError;
 use crate::executor::{Caller, Work};
 use crate::limits;
-use crate::session::{Frontend, Session};
+use crate::session::Session;
 
 /// Pipelined scripts that are submitted together, so that they share a commit.
 const PIPELINED_SCRIPTS_MAX: usize = 256;
-
-/// Returns true if the router may refuse a command because of its keys' groups. It must then run
-/// by itself, or later commands of the pipeline would overtake its second attempt.
-#[inline]
-pub(super) fn runs_alone(frontend: &Frontend, command: Command, request: &Request<'_>) -> bool {
-    let spec = command.spec;
-    (spec.op.is_some() || spec.keys.last == 2)
-        && frontend.handle.database().is_sharded()
-        && !spec.flags.has(Flags::BLOCKING)
-        && spec.spans_slots(request)
-}
 
 impl Connection {
     fn caller(&self) -> Caller {
@@ -77,45 +65,6 @@ impl Connection {
                 Ok(reply) => self.output.unsplit(reply),
                 Err(error) => self.refuse(error),
             }
-        }
-    }
-
-    /// Runs the read or write that the input begins with: see [`runs_alone`].
-    pub(super) async fn run_alone(&mut self, command: Command) {
-        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
-            return;
-        };
-        let (spec, began, frontend) = (command.spec, Instant::now(), &self.frontend);
-        let out = &mut Encoder::new(&mut self.output, self.protocol);
-        let result = async {
-            let mut batch = Batch::new();
-            match spec.handler {
-                _ if request.consumed() > limits::WRITE_REQUEST_BYTES_MAX => {
-                    Err(CommandError::COMMAND_TOO_LARGE)
-                }
-                Handler::Write(write) => {
-                    let shape = write(&request, &mut batch)?;
-                    let reply = frontend.execute_alone(batch).await?.pop();
-                    write_reply(&reply.ok_or(CommandError::NO_REPLY)?, spec.name, shape, out);
-                    Ok(())
-                }
-                Handler::Read(read) => {
-                    let reads = read.commands(spec, &request, Placement::AtData)?;
-                    reads.iter().for_each(|read| batch.push(read));
-                    let replies = frontend.execute_alone(batch).await?;
-                    let source = Source::Replies(&replies);
-                    read.answer(spec, &request, source, &mut Context::new(&|| 0), out)
-                }
-                _ => Err(CommandError::NO_REPLY),
-            }
-        }
-        .await;
-        self.done += request.consumed();
-        self.count(command);
-        let stats = self.frontend.stats.thread(self.thread);
-        stats.spend(command.index, began.elapsed());
-        if let Err(error) = result {
-            self.refuse(error);
         }
     }
 

@@ -98,7 +98,7 @@ impl Node {
                  65,536 keys and pages; nothing was written",
             ),
             Interrupt::Unsupported => CommandError::fixed(
-                "ERR FLUSHALL, FLUSHDB, SWAPDB and lock commands cannot be combined with a script or a \
+                "CROSSSLOT FLUSHALL, FLUSHDB, SWAPDB and lock commands cannot be combined with a script or a \
                  cross-shard collection command; nothing was written",
             ),
         })

@@ -11,7 +11,7 @@ use futures_util::future::{join, join_all};
 use kv_commands::{Control, Handler, Lookup};
 use kv_core::database::qualify;
 use kv_core::overlay::{Commit, OptimisticCommand, Overlay};
-use kv_core::{Batch, Command, Reply};
+use kv_core::{Batch, Command, Reply, ReplyError};
 use kv_node::api::Database;
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
@@ -43,6 +43,8 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(10);
 const CONTENDED: CommandError = CommandError::fixed(
     "TRYAGAIN other clients changed the keys during every attempt; nothing was written",
 );
+
+type Attempt = (Job, Result<Outcome, Stop>);
 
 struct Rounds {
     runtime: Rc<Runtime>,
@@ -104,7 +106,10 @@ impl Rounds {
         self.host.borrow_mut().begin(node, overlay);
         self.began = Instant::now();
         let mut ran = Vec::new();
-        while (ran.is_empty() || !self.is_full())
+        // A token must cover its job's writes, and no others.
+        let is_alone = self.jobs[0].with_tokens().is_some();
+        while let Some(next) = self.jobs.front()
+            && (ran.is_empty() || !(is_alone || next.with_tokens().is_some() || self.is_full()))
             && let Some(mut job) = self.jobs.pop_front()
         {
             let began = Instant::now();
@@ -112,13 +117,29 @@ impl Rounds {
             job.took = began.elapsed();
             ran.push((job, result));
         }
-        let commits = self.host.borrow_mut().end().commits(&mut reserved);
+        self.commit(database, &mut ran, &mut reserved);
+        self.finish(ran);
+    }
+
+    /// Commits the round, and corrects the results of the jobs whose transaction failed.
+    fn commit(&self, database: &Database, ran: &mut [Attempt], reserved: &mut BTreeSet<Bytes>) {
+        let mut commits = self.host.borrow_mut().end().commits(reserved);
+        if let (job, Ok(outcome)) = &ran[0]
+            && let Some(original) = job.with_tokens()
+        {
+            commits[0].wrap(original, &outcome.replies[0]);
+        }
         let committing = commits.into_iter().map(|it| commit(database, it));
-        let both = join(join_all(committing), release(database, &reserved));
+        let both = join(join_all(committing), release(database, reserved));
         let (committed, ()) = self.runtime.block_on(both);
         for (commit, verdict) in committed {
-            let Err(stop) = verdict else {
-                continue;
+            let stop = match (verdict, &mut ran[0].1) {
+                (Ok(Some(reply)), Ok(outcome)) => {
+                    outcome.replies = vec![reply];
+                    continue;
+                }
+                (Ok(_), _) => continue,
+                (Err(stop), _) => stop,
             };
             // They were all written by the same transaction, so one job can reserve for all.
             ran[commit.units[0]].0.contended.extend(commit.keys);
@@ -126,7 +147,6 @@ impl Rounds {
                 ran[unit].1 = Err(stop.clone());
             }
         }
-        self.finish(ran);
     }
 
     fn is_full(&self) -> bool {
@@ -135,7 +155,7 @@ impl Rounds {
     }
 
     /// Answers jobs, or puts them at the front of the queue again.
-    fn finish(&mut self, ran: Vec<(Job, Result<Outcome, Stop>)>) {
+    fn finish(&mut self, ran: Vec<Attempt>) {
         for (mut job, result) in ran.into_iter().rev() {
             let result = match result {
                 Ok(outcome) => Ok(outcome),
@@ -210,8 +230,8 @@ impl Rounds {
             Work::Transaction(caller, requests, watched) => {
                 self.transaction(frontend, caller, (requests, watched), &mut outcome)
             }
-            Work::Commands(batch) => batch.each().try_for_each(|(command, _)| {
-                let reply = self.host.borrow_mut().execute(&command)?;
+            Work::Commands(batch) => batch.each().try_for_each(|(mut command, _)| {
+                let reply = self.host.borrow_mut().execute(command.unwrapped())?;
                 outcome.replies.push(reply);
                 Ok(())
             }),
@@ -337,23 +357,24 @@ fn bounded(keys: impl Iterator<Item = Bytes>) -> BTreeSet<Bytes> {
     set
 }
 
-/// Runs a transaction. One that only compares needs no log entry.
-async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<(), Stop>) {
+/// Runs a transaction. One that only compares needs no log entry. One with tokens gives its reply.
+async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<Option<Reply>, Stop>) {
     let batch = core::mem::take(&mut commit.batch);
-    let reply = match batch.each().next().map(|it| it.0) {
-        None => return (commit, Ok(())),
-        Some(command) if command.is_read_only() => Some(read(database, &command, None).await),
-        Some(_) => None,
+    let Some((command, _)) = batch.each().next() else {
+        return (commit, Ok(None));
     };
-    let reply = if let Some(reply) = reply {
-        reply
+    let has_tokens = command.foreseen().is_some();
+    let reply = if command.is_read_only() {
+        read(database, &command, None).await
     } else {
-        let replies = database.execute(batch).await;
+        let replies = database.execute(batch.clone()).await;
         let replies = replies.map_err(CommandError::of_execute);
         replies.and_then(|mut it| it.pop().ok_or(CommandError::UNKNOWN))
     };
     let verdict = match reply {
-        Ok(Reply::Transaction(done)) if done.succeeded => Ok(()),
+        Ok(Reply::Error(ReplyError::VersionMismatch { .. })) => Err(Stop::Conflict),
+        Ok(reply) if has_tokens => Ok(Some(reply)),
+        Ok(Reply::Transaction(done)) if done.succeeded => Ok(None),
         Ok(Reply::Transaction(_)) => Err(Stop::Conflict),
         Ok(Reply::Error(error)) => Err(CommandError::of_reply(error, "eval").into()),
         Ok(_) => Err(CommandError::UNKNOWN.into()),

@@ -95,6 +95,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         match self.request.shape {
             _ if holds => Ok(Decision::Then),
             Shape::Foreseen(_) | Shape::Rewritten(_) => Err(Ok(RETRY)),
+            Shape::Optimistic(_) => {
+                Err(Ok(Reply::Error(ReplyError::VersionMismatch { current: 0 })))
+            }
             _ => Ok(Decision::Otherwise),
         }
     }
@@ -138,8 +141,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
 
     /// The provisional reply that is saved with the decision.
     fn first_answer(&self, decision: Decision) -> Bytes {
-        if let Shape::Foreseen(reply) = &self.request.shape {
-            return reply.encoded();
+        if let Shape::Foreseen(reply) | Shape::Optimistic(reply) = &self.request.shape {
+            let fits = reply.payload_bytes() <= ANSWER_KEPT_BYTES_MAX;
+            return if fits { reply } else { &NOT_KEPT }.encoded();
         }
         // A retry could not split these the same way again.
         let mut shares = self.shares.values();

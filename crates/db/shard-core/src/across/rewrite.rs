@@ -94,7 +94,7 @@ impl<'a> Rewrite<'a> {
             || transaction.commands().any(|command| {
                 let is_seen = |key: &&[u8]| seen.contains_key(key);
                 matches!(command, Command::Database(DatabaseCommand::Swap(..)))
-                    || matches!(command, Command::Call(call) if call.keys().iter().any(is_seen))
+                    || matches!(command, Command::Call(call) if !command.is_read() && call.keys().iter().any(is_seen))
             });
         let mut model = Model::of(&seen)?;
         let commands = transaction.branch(succeeded).iter();

@@ -53,6 +53,9 @@ pub(super) fn place(
             Route::Across
         };
     }
+    if command.foreseen().is_some() {
+        return Route::Across;
+    }
     if let Command::Scan { cursor, .. } = command {
         return Route::Barrier(configuration.holder(router.slot_of_cursor(*cursor)));
     }

@@ -28,8 +28,8 @@ const FILES: &[&str] = &[
     include_str!("collections/streams.txt"),
 ];
 
-/// Whether a command whose keys are in several groups may be refused.
-const ALLOWS_CROSSSLOT: bool = true;
+/// A transaction with one of these cannot also have a collection command that spans groups.
+const KEYSPACE_WIDE: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
 
 /// The placeholders for keys. Each has a key in each of [`TAGS`], whose slots `migrate` moves.
 const TYPES: [&str; 9] = [
@@ -218,7 +218,11 @@ async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::
         assert!(interruptions <= INTERRUPTIONS_MAX, "too many elections");
         let done = chosen.iter().zip(&requests).zip(found.iter().flatten());
         for ((template, request), found) in done {
-            if ALLOWS_CROSSSLOT && deployment.shape == SHARDED && is_error(found, "CROSSSLOT") {
+            let is_wide = |it: &Request| KEYSPACE_WIDE.iter().any(|name| it[0] == name);
+            if requests.iter().any(is_wide)
+                && deployment.shape == SHARDED
+                && is_error(found, "CROSSSLOT")
+            {
                 continue;
             }
             for (name, oracle) in &mut oracles {
