@@ -124,10 +124,14 @@ impl Libraries {
             }
             let library = lua.load(&Script::new(source)).map_err(CommandError::new)?;
             self.check_fit(&library, source.len())?;
-            if node.change(SystemChange {
-                expected: vec![(LIBRARIES, self.version)],
-                writes: vec![(&record, Some(source)), (LIBRARIES, Some(&[]))],
-            })? {
+            // Applications load their libraries at every start.
+            let is_stored = self.all.iter().any(|it| it.0.source() == source);
+            if is_stored
+                || node.change(SystemChange {
+                    expected: vec![(LIBRARIES, self.version)],
+                    writes: vec![(&record, Some(source)), (LIBRARIES, Some(&[]))],
+                })?
+            {
                 out.bulk(name.as_bytes());
                 return Ok(());
             }
