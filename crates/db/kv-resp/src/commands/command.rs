@@ -211,7 +211,7 @@ fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
             })
             .ok_or(CommandError::fixed("ERR Invalid command specified"))?;
     }
-    if spec.keys == Keys::NONE {
+    if spec.keys == Keys::NONE && !spec.flags.has(Flags::MOVABLE_KEYS) {
         return Err(CommandError::fixed("ERR The command has no key arguments"));
     }
     if !spec.accepts(arguments.len()) {
@@ -219,11 +219,8 @@ fn getkeys(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
             "ERR Invalid number of arguments specified for command",
         ));
     }
-    let keys: Vec<&[u8]> = spec
-        .keys
-        .positions(arguments.len())
-        .filter_map(|at| arguments.get(at).copied())
-        .collect();
+    let inner = request.skip(request.len() - arguments.len());
+    let keys: Vec<&[u8]> = spec.keys_of(&inner).collect();
     out.array(keys.len());
     for key in keys {
         out.bulk(key);
