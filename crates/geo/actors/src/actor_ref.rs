@@ -55,7 +55,7 @@ impl<M> ActorRef<M> {
     ///
     /// # Errors
     ///
-    /// When the actor is gone, or has dropped the question.
+    /// If the actor has ended, or has dropped the request.
     pub async fn ask<R>(&self, make: impl FnOnce(Reply<R>) -> M) -> Result<R, AskError> {
         let (reply, answer) = oneshot::channel();
         self.send(make(Reply(reply)))
@@ -199,10 +199,10 @@ impl<M> core::error::Error for TellError<M> {}
 /// A request that got no reply.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AskError {
-    /// The actor has ended; the question was not read.
+    /// The actor has ended without reading the request.
     #[error("the actor has ended")]
     Ended,
-    /// The actor dropped the question, or ended while it had it.
+    /// The actor dropped the request, or ended while handling it.
     #[error("the actor gave no answer")]
     Dropped,
 }

@@ -65,7 +65,7 @@ pub(crate) struct Card {
 #[derive(Default)]
 struct Ending {
     end: Option<End>,
-    /// What to do then. Each holds a place in the mailbox of who wants to know.
+    /// Termination callbacks. Each holds a slot in its watcher's mailbox.
     watchers: Vec<Box<dyn FnOnce(End) + Send>>,
 }
 
@@ -89,7 +89,7 @@ impl Card {
         *self.sent.lock().entry(to).or_default() += 1;
     }
 
-    /// Asks the owner of the mailbox to take nothing more out of it.
+    /// Asks the mailbox's owner to stop receiving.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.closing.notify_one();
@@ -119,7 +119,7 @@ impl Card {
         }
     }
 
-    /// Calls `watcher` at the end, or now if that was before.
+    /// Calls `watcher` on termination, or now if the actor has terminated.
     pub(crate) fn watch(&self, watcher: Box<dyn FnOnce(End) + Send>) {
         let ended = {
             let mut ending = self.ending.lock();

@@ -14,7 +14,7 @@ use crate::card::End;
 use crate::mailbox::{Mailbox, mailbox};
 use crate::timers::Timers;
 
-/// Messages handled before an actor looks at its timers and its other work.
+/// Messages handled before an actor runs its timers and its other work.
 const BATCH_MESSAGES: usize = 1_024;
 
 /// A limit on an actor's restarts.
@@ -27,7 +27,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// The first panic is the end.
+    /// No restarts.
     pub const NONE: Self = Self {
         restarts: 0,
         within: Duration::ZERO,
@@ -124,11 +124,11 @@ impl<A: Actor> Cell<A> {
         self.guard(now, |cell| cell.with(now, A::on_start));
     }
 
-    /// Handles some messages, what is due, and a step of other work.
+    /// Handles a batch of messages, the timers that are due, and a step of other work.
     pub(crate) fn handle(&mut self, now: Instant, batch: &mut VecDeque<A::Message>) {
         let count = batch.len().min(BATCH_MESSAGES);
         let mut messages = batch.drain(..count);
-        // A panic ends the loop inside, and the next round goes on with the message after it.
+        // A panic ends the inner loop; the outer one resumes at the next message.
         while messages.len() > 0 && self.runs() {
             self.guard(now, |cell| {
                 while let Some(message) = messages.next()
@@ -178,21 +178,21 @@ impl<A: Actor> Cell<A> {
 
     /// Survives a panic, if the budget allows.
     fn guard(&mut self, now: Instant, handle: impl FnOnce(&mut Self)) {
-        // The actor, the only thing that may be half changed, is thrown away.
+        // Only the actor can be left inconsistent, and it is discarded.
         if catch_unwind(AssertUnwindSafe(|| handle(self))).is_ok() {
             return;
         }
         let oldest = |restart: &mut Instant| now.since(*restart) > self.budget.within;
         while self.restarts.pop_front_if(oldest).is_some() {}
         if self.restarts.len() >= self.budget.restarts as usize {
-            tracing::error!("{:?} panicked too often, and is given up", self.myself);
+            tracing::error!("{:?} panicked too often, and is stopped", self.myself);
             self.stops = true;
             self.myself.card.end(End::Failed);
             return;
         }
         self.restarts.push_back(now);
         self.myself.card.restarts.fetch_add(1, Ordering::Relaxed);
-        tracing::error!("{:?} panicked and is made anew", self.myself);
+        tracing::error!("{:?} panicked and is restarted", self.myself);
         self.timers.clear();
         self.actor = (self.make)();
         self.start(now);

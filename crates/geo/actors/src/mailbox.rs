@@ -46,7 +46,7 @@ impl<M> Mailbox<M> {
         if self.card.is_closed() {
             return None;
         }
-        // Who always finds a message lets others have their turn, too.
+        // Yields now and then, even if a message is always ready.
         tokio::task::consume_budget().await;
         tokio::select! {
             biased;

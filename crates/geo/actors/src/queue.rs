@@ -38,7 +38,7 @@ pub(crate) struct Receiver<M>(Arc<Queue<M>>);
 /// Room for one message.
 pub(crate) struct Reserved<M>(Option<Sender<M>>);
 
-/// A queue for so many messages.
+/// A queue with a capacity of `size` messages.
 pub(crate) fn queue<M>(size: usize) -> (Sender<M>, Receiver<M>) {
     let state = State {
         messages: VecDeque::new(),
@@ -115,7 +115,7 @@ impl<M> Sender<M> {
     /// Returns when a quarter of the queue is free, or the receiver is gone.
     pub(crate) async fn has_much_room(&self) {
         let many = u32::try_from(self.0.size.div_ceil(4)).unwrap_or(u32::MAX);
-        // An error is the end of it, which the next message finds out.
+        // An error means that the queue is closed, which the next send reports.
         drop(self.0.room.acquire_many(many).await);
     }
 }
@@ -180,7 +180,7 @@ impl<M> Receiver<M> {
         message
     }
 
-    /// Has messages taken out, if there are any; `take` says how many it took.
+    /// Calls `take` if there are messages. It returns how many it removed.
     fn poll(
         &self,
         context: &Context<'_>,
@@ -200,7 +200,7 @@ impl<M> Receiver<M> {
         Poll::Ready(())
     }
 
-    /// Takes what is there.
+    /// Takes all messages, without waiting.
     pub(crate) fn try_take_all(&self, messages: &mut VecDeque<M>) {
         core::mem::swap(&mut self.0.state.lock().messages, messages);
         self.0.room.add_permits(messages.len());

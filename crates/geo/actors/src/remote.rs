@@ -63,7 +63,7 @@ const VERSION: u32 = 1;
 /// The longest message.
 pub const LETTER_BYTES_MAX: usize = 32 << 20;
 
-/// Bytes of letters in one frame, unless a single one is longer.
+/// Bytes of messages in one frame, unless a single one is longer.
 const FRAME_BYTES: usize = 256 << 10;
 
 /// The limits of the queue for one other node.
@@ -75,7 +75,7 @@ const LINKS_MAX: usize = 1_024;
 
 /// A message that can be sent to another process.
 pub trait Wire: Send + Sized + 'static {
-    /// The message as bytes.
+    /// Encodes the message.
     fn encode(&self) -> Bytes;
 
     /// Decodes a message.
@@ -111,7 +111,7 @@ struct Inner {
     inbound: Inbound,
 }
 
-/// What goes to other nodes, by their addresses.
+/// The outgoing links, by address.
 type Links = BTreeMap<Box<str>, (Arc<Link>, AbortHandle)>;
 
 /// The actors that other nodes can write to.
@@ -133,7 +133,7 @@ enum Delivered {
 
 impl<M: Wire> Target for ActorRef<M> {
     fn deliver(&self, body: Bytes) -> Delivered {
-        // Looked at first, so that a full mailbox doesn't cost a message's decoding again and again.
+        // Checked first, so that a message is not decoded repeatedly while the mailbox is full.
         if self.room() == 0 {
             return Delivered::Full;
         }
@@ -190,8 +190,8 @@ impl Node {
             .max_decoding_message_size(LETTER_BYTES_MAX + FRAME_BYTES)
     }
 
-    /// The address of an actor that the node at `address` (host:port) publishes under a name. Whether there
-    /// is one shows only when it answers. Call it on a tokio runtime.
+    /// The address of an actor that the node at `address` (host:port) publishes under a name.
+    /// Whether there is one shows only when it answers. Call it on a tokio runtime.
     ///
     /// # Errors
     ///

@@ -54,7 +54,8 @@ impl Stage {
         }
     }
 
-    /// Lets one actor handle one message or a step of its work. False when there is nothing to do at `now`.
+    /// Lets one actor handle one message or a step of its work. False when there is nothing to do
+    /// at `now`.
     pub fn step(&mut self, now: Instant) -> bool {
         self.now = now;
         self.cells.retain(|cell| cell.runs());

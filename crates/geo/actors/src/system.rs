@@ -17,7 +17,8 @@ use crate::cell::{Cell, Setup, Spawn};
 /// again before it sleeps. A wake-up costs the sender as much as a hundred messages.
 const BUSY: usize = 8;
 
-/// Runs actors on the tokio runtime that it is used on. When the last clone is dropped, all of them end.
+/// Runs actors on the tokio runtime that it is used on. When the last clone is dropped, all of them
+/// end.
 #[derive(Clone, Debug)]
 pub struct System {
     inner: Arc<Inner>,
@@ -95,7 +96,7 @@ async fn run<A: Actor>(mut cell: Cell<A>, started: tokio::time::Instant) {
     cell.start(now());
     while cell.runs() {
         if !batch.is_empty() {
-            // More had come than is handled at once.
+            // The previous batch has messages left.
         } else if cell.has_work() {
             yield_now().await;
             cell.mail.mail.try_take_all(&mut batch);

@@ -7,16 +7,16 @@ use stdx::Instant;
 
 use crate::actor_ref::{ActorRef, TellError};
 
-/// Messages of one actor that may wait for their time.
+/// The limit on one actor's delayed messages.
 const TIMERS_MAX: usize = 1 << 16;
 
-/// A message whose time has come waits so long for room in a full mailbox, again and again.
+/// The retry interval of a due message whose mailbox is full.
 const RETRY: Duration = Duration::from_millis(5);
 
 /// Tries to deliver; false when the mailbox was full.
 type Deliver = Box<dyn FnMut() -> bool + Send>;
 
-/// The messages for later of one actor, in order of time and then of their making.
+/// One actor's delayed messages, ordered by time and then by creation.
 #[derive(Default)]
 pub(crate) struct Timers {
     waiting: BTreeMap<(Instant, u64), Deliver>,
@@ -39,7 +39,7 @@ impl Timers {
                 message = Some(back);
                 false
             }
-            // Who has ended needs no message.
+            // A message for an actor that has ended is dropped.
             Some(Ok(()) | Err(TellError::Ended(_))) | None => true,
         };
         self.made += 1;

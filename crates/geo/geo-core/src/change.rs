@@ -12,7 +12,7 @@ pub const KEY_BYTES_MAX: usize = 64 << 10;
 /// The longest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// Keys of different kinds never meet: a counter `x` has nothing to do with a value `x`.
+/// A namespace of keys: the counter `x` is unrelated to the value `x`.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Space {
     /// Plain values.
@@ -25,12 +25,12 @@ pub enum Space {
     Account,
     /// A region's request for coins, and other auxiliary records.
     Wish,
-    /// A region, and where it can be reached.
+    /// A region's address, and other metadata of the store.
     Region,
 }
 
 impl Space {
-    /// Every kind, in the order of their numbers.
+    /// Every space, in the order of their numbers.
     pub const ALL: [Self; 6] = [
         Self::Value,
         Self::Count,
@@ -47,10 +47,10 @@ impl Space {
     }
 }
 
-/// A key with its kind.
+/// A name in a space.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Key {
-    /// The kind.
+    /// The space.
     pub space: Space,
     /// The key.
     pub name: Bytes,
@@ -59,10 +59,10 @@ pub struct Key {
 /// The state of a last-writer-wins register.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Entry {
-    /// The write that it comes from.
+    /// The stamp of the write that produced it.
     pub stamp: Stamp,
-    /// The time of what the writer saw under the key before. A write that wins against a later one than that
-    /// has decided a conflict.
+    /// The time of the entry that the writer replaced. Beating a later entry than that is a
+    /// conflict.
     pub seen: Time,
     /// The value; `None` once it was deleted.
     pub value: Option<Bytes>,
@@ -71,8 +71,8 @@ pub struct Entry {
 impl Entry {
     /// Whether it wins against `other` in a merge.
     ///
-    /// The later stamp wins. A write has one stamp and one value, so the rest is only there to make this an
-    /// order whatever comes: deleted wins, then the larger value.
+    /// The later stamp wins. Equal stamps normally have equal values; to make the order total, a
+    /// tombstone wins then, and otherwise the larger value.
     #[must_use]
     pub fn beats(&self, other: &Self) -> bool {
         let order = (self.stamp.cmp(&other.stamp))
@@ -90,8 +90,8 @@ impl Entry {
     }
 }
 
-/// A key and what it holds now. Copies are one and the same: a process holds each write once, however many of its actors
-/// have it.
+/// A key and its entry. Clones share one allocation, so a process holds each write once, however
+/// many actors have it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Change(Arc<Write>);
 
@@ -105,7 +105,7 @@ pub struct Write {
 }
 
 impl Change {
-    /// A key, and what it holds now.
+    /// Pairs a key with its entry.
     #[must_use]
     pub fn new(key: Key, entry: Entry) -> Self {
         Self(Arc::new(Write { key, entry }))
@@ -121,7 +121,7 @@ impl Change {
         was_wrong
     }
 
-    /// About the bytes that it takes on the wire.
+    /// Its approximate encoded size.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.key.name.len() + self.entry.value.as_ref().map_or(0, Bytes::len) + 16

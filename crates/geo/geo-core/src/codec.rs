@@ -11,7 +11,7 @@ use crate::shift::Shift;
 use crate::stamp::{Origin, Stamp, Time};
 use crate::vector::Vector;
 
-/// Bytes that are not what they should be.
+/// A decoding error.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[error("malformed at {place}")]
 pub struct Malformed {
@@ -19,13 +19,13 @@ pub struct Malformed {
     pub place: &'static str,
 }
 
-/// The bytes of a message in the making.
+/// An encoder.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
     out: Vec<u8>,
 }
 
-/// The bytes of a message that aren't read yet.
+/// A decoder over the unread rest of a message.
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -35,7 +35,7 @@ pub(crate) struct Reader<'a> {
 const HEAD_BYTES: usize = 5;
 
 impl Writer {
-    /// A message that says its version.
+    /// Starts a frame with a version.
     pub(crate) fn framed(version: u8) -> Self {
         Self {
             out: vec![version, 0, 0, 0, 0],
@@ -60,7 +60,7 @@ impl Writer {
         }
     }
 
-    /// A number that may be negative, small ones short.
+    /// A signed number in zigzag encoding.
     pub(crate) fn signed(&mut self, number: i64) {
         self.number((number.cast_unsigned() << 1) ^ (number >> 63).cast_unsigned());
     }
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
         Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
     }
 
-    /// A number of things that each take a byte at least.
+    /// An element count. Each element takes at least one byte, which bounds it.
     pub(crate) fn count(&mut self, place: &'static str) -> Result<usize, Malformed> {
         let count = usize::try_from(self.number(place)?).unwrap_or(usize::MAX);
         if count > self.rest.len() {
@@ -265,7 +265,8 @@ impl<'a> Reader<'a> {
         let origin = |_| self.fixed("an origin").map(Origin::from_raw);
         let origins: Vec<Origin> = (0..origins).map(origin).collect::<Result<_, _>>()?;
         let mut last = 0_u64;
-        // Each takes more than its bytes on the wire: so grown as they come, and not at once.
+        // No preallocation: a decoded change is larger than its encoding, and the count is
+        // untrusted.
         let mut changes = Vec::new();
         for _ in 0..count {
             changes.push(self.change(&origins, &mut last)?);
@@ -323,7 +324,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The longest key with what is put around it for the kinds that consist of parts.
+/// The longest name of a register: a key, a member and their framing.
 const NAME_BYTES_MAX: usize = KEY_BYTES_MAX * 2 + 64;
 
 /// A log record. It takes effect atomically.
@@ -344,7 +345,7 @@ pub struct Record {
 const RECORD_VERSION: u8 = 1;
 
 impl Record {
-    /// The record as bytes.
+    /// Encodes the record.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut writer = Writer::framed(RECORD_VERSION);
@@ -359,7 +360,7 @@ impl Record {
         writer.finish()
     }
 
-    /// The record that the bytes are.
+    /// Decodes a record.
     ///
     /// # Errors
     ///
@@ -480,7 +481,7 @@ mod tests {
             [2, 3].map(bytes),
             [None, Some(Bytes::from_static(&[7, 8, 9]))]
         );
-        // The same with something behind it, and the right checksum.
+        // Trailing bytes under a valid checksum.
         let mut writer = Writer::framed(RECORD_VERSION);
         writer.raw(&Record::default().encode()[HEAD_BYTES..]);
         writer.raw(&[0]);

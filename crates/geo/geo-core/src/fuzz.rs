@@ -3,13 +3,13 @@
 use crate::codec::Record;
 use crate::message::{Packet, Session};
 
-/// Decodes whatever comes; what is accepted must mean the same when it is written again.
+/// Decodes arbitrary bytes. Whatever is accepted must round-trip.
 ///
 /// # Panics
 ///
-/// When it doesn't.
+/// If it does not.
 pub fn fuzz_decode(bytes: &[u8]) {
-    // Fuzzers don't guess checksums: so the version and the checksum are made right.
+    // A fuzzer does not guess checksums, so the frame's head is made valid.
     for version in [1, 0] {
         let mut framed = vec![version, 0, 0, 0, 0];
         framed.extend_from_slice(bytes);

@@ -10,11 +10,11 @@ const CONTESTED: u64 = 1 << 8;
 const CLOCK_SUSPECT: u64 = 1 << 9;
 const ADDRESSEE_SHIFT: u32 = 10;
 
-/// What a packet says beyond the fields of [`Packet`](crate::Packet).
+/// The information in a packet beyond the fields of [`Packet`](crate::Packet).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Marks {
     pub(crate) stage: Stage,
-    /// Set on a packet whose only purpose is to turn the receiver away.
+    /// Set on a packet whose only purpose is to reject the receiver.
     pub(crate) rejection: Option<Rejection>,
     /// Another process used the receiver's name a moment ago, and may still be running.
     pub(crate) is_contested: bool,
@@ -36,7 +36,7 @@ pub(crate) enum Stage {
     Established,
 }
 
-/// The reason for turning a region away.
+/// The reason for rejecting a region.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Rejection {
     OtherStore,

@@ -11,30 +11,30 @@ use crate::shift::Shift;
 use crate::stamp::{Life, Origin, Stamp, Time};
 use crate::vector::Vector;
 
-/// The version of what regions tell each other.
+/// The version of the replication protocol.
 pub(crate) const PACKET_VERSION: u8 = 1;
 
 /// The longest name of a region, and the longest address.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// From an actor that serves clients to its region.
+/// A query actor's report to its hub.
 #[derive(Clone, Debug, Default)]
 pub struct Up {
     /// The incarnation of the actor.
     pub start: u64,
-    /// The writer that its changes are from.
+    /// The origin of its changes.
     pub origin: Origin,
-    /// It has just started, and has nothing yet.
+    /// It has just started, with an empty replica.
     pub joins: bool,
     /// Its own writes that are durable, in their order.
     pub changes: Vec<Change>,
-    /// It will write nothing that is older than this.
+    /// Its low-water mark: it will write nothing older.
     pub clear: Time,
-    /// The last [`Down`] that it has taken in.
+    /// The last [`Down`] that it has merged.
     pub taken: u64,
 }
 
-/// From a region to one of its actors that serve clients.
+/// A hub's update for one of its query actors.
 #[derive(Clone, Debug, Default)]
 pub struct Down {
     /// The incarnation of the actor. A restarted actor ignores messages for its predecessor.
@@ -49,36 +49,36 @@ pub struct Down {
     pub known: Option<Arc<Vector>>,
     /// The offset to add to the wall clock.
     pub correction_ms: i64,
-    /// The clock was far ahead: put everything right before anything else, and go on as another writer.
+    /// A timestamp correction. The actor applies it first, and continues under a new origin.
     pub shift: Option<Arc<Shift>>,
     /// The region may spend: no other region knows of payments that it lacks.
     pub confirmed: bool,
 }
 
-/// From one region to another.
+/// A replication message from one region to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Packet {
-    /// The region that speaks.
+    /// The sending region.
     pub from: Box<str>,
-    /// Its life.
+    /// The sender's incarnation.
     pub life: Life,
-    /// The life that it thinks it speaks to.
+    /// The receiver's incarnation, as far as the sender knows.
     pub to: Life,
     /// The sender's wall clock.
     pub wall_ms: u64,
-    /// The clock of the other side in the last packet from there, and how long ago that came.
+    /// The receiver's wall clock in its last packet, and the milliseconds since that arrived.
     pub echo: Option<(u64, u64)>,
-    /// The session and the last number of it that is taken in durably.
+    /// The acknowledgement: a session, and its last packet that is durable at the sender.
     pub ack: (u64, u64),
-    /// Please introduce yourself.
+    /// Requests a greeting.
     pub asks: bool,
-    /// Introduces the speaker.
+    /// The sender's greeting.
     pub hello: Option<Hello>,
-    /// The lives that it hears by itself.
+    /// The incarnations from which the sender receives directly.
     pub hears: Vec<Life>,
-    /// Changes that the other side has not confirmed yet, and for how many milliseconds.
+    /// The number of changes that the receiver has not acknowledged, and their age in milliseconds.
     pub behind: (u64, u64),
-    /// The root of its hash tree.
+    /// The root of the sender's Merkle tree.
     pub root: u64,
     /// The payload, which is delivered reliably and in order.
     pub data: Option<Data>,
@@ -89,35 +89,35 @@ pub struct Packet {
 pub struct Hello {
     /// Its advertised address.
     pub address: Box<str>,
-    /// The address that it has tried, to find a region that it doesn't know yet.
+    /// The `--join` address to which this greeting was sent.
     pub dialed: Box<str>,
-    /// The address by which the other side has found it.
+    /// The address that the receiver dialled to reach the sender.
     pub reached: Box<str>,
     /// Its version vector.
     pub known: Vector,
 }
 
-/// The part of a packet that is numbered and confirmed.
+/// The part of a packet that is numbered and acknowledged.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Data {
-    /// Sessions grow. A new one begins with number 1.
+    /// The session's number, which only increases. Its first packet has number 1.
     pub session: u64,
     /// Counted from 1.
     pub number: u64,
-    /// The session brings everything that there is: what isn't among it was deleted.
+    /// The session is a full resync: a key that it lacks was deleted.
     pub full: bool,
     /// The sender's version vector entries that changed since the session's previous packet.
     pub knows: Vector,
-    /// The receiver then knows as much as the sender, except for the writes of the lives named
-    /// here, which they send themselves.
+    /// The receiver can then adopt the sender's vector, except for these incarnations, which send
+    /// their writes directly.
     pub gives: Option<Vec<Life>>,
     /// Changes from the feed.
     pub changes: Vec<Change>,
     /// Changes found by anti-entropy.
     pub repairs: Vec<Change>,
-    /// Conflicts that were decided.
+    /// Resolved conflicts.
     pub notes: Vec<Note>,
-    /// The leaves of the speaker's hash tree.
+    /// The leaves of the sender's Merkle tree.
     pub leaves: Vec<u64>,
     /// The sender's stamps under some of the leaves.
     pub listings: Vec<Listing>,
@@ -128,13 +128,13 @@ pub struct Data {
 pub struct Listing {
     /// The leaf's index.
     pub leaf: u32,
-    /// The answer to a listing: no other one follows.
+    /// It is the reply to a listing, and gets no reply itself.
     pub answers: bool,
     /// Hashes of keys, and their stamps.
     pub items: Vec<(u64, Stamp)>,
 }
 
-/// Two writes to a key that didn't know of each other.
+/// A conflict: two concurrent writes to one key.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Note {
     /// The key.
@@ -167,7 +167,7 @@ impl Note {
 }
 
 impl Packet {
-    /// The packet as bytes.
+    /// Encodes the packet.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         self.encode_marked(None)
@@ -208,7 +208,7 @@ impl Packet {
         writer.finish()
     }
 
-    /// The packet that the bytes are.
+    /// Decodes a packet.
     ///
     /// # Errors
     ///
@@ -362,11 +362,11 @@ pub struct Session {
     pub seen: Vector,
 }
 
-/// Writers that a session tells apart; more are refused.
+/// The most writers in one session token.
 const SESSION_ORIGINS_MAX: usize = 4_096;
 
 impl Session {
-    /// As a client carries it.
+    /// Encodes the session token.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         if self.seen.is_empty() {
@@ -397,7 +397,7 @@ impl Session {
         Ok(Self { seen })
     }
 
-    /// The latest moment in it.
+    /// Its latest timestamp.
     #[must_use]
     pub fn latest(&self) -> Time {
         self.seen

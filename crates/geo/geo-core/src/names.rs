@@ -14,11 +14,11 @@ const NAMES_MIN: usize = NAMES_MAX / 4;
 /// A set of names that are listed in order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Names {
-    /// Each block is under a name that is not after its first one, and after the last one of the block before.
+    /// A block's key is at most its first name, and greater than every name of the previous block.
     blocks: BTreeMap<Box<[u8]>, Block>,
 }
 
-/// Some names, one behind the other, and where each ends.
+/// Concatenated names, and the end offset of each.
 #[derive(Clone, Debug, Default)]
 struct Block {
     bytes: Vec<u8>,
@@ -53,7 +53,7 @@ impl Names {
         self.blocks.insert(right.name(0).into(), right);
     }
 
-    /// Takes a name away, if it is there.
+    /// Removes a name, if it is present.
     pub(crate) fn remove(&mut self, name: &[u8]) {
         let Some((first, block)) = self.blocks.range_mut::<[u8], _>(up_to(name)).next_back() else {
             return;
@@ -68,7 +68,7 @@ impl Names {
         }
     }
 
-    /// Lets a block join the one before, if they fit.
+    /// Merges a block into the previous one, if they fit.
     fn join(&mut self, first: Box<[u8]>) {
         let Some(block) = self.blocks.remove(&first) else {
             return;
@@ -83,7 +83,7 @@ impl Names {
         }
     }
 
-    /// The names from one on, or behind it.
+    /// The names from a bound on.
     pub(crate) fn listed<'a>(
         &'a self,
         start: Bound<&[u8]>,
@@ -140,7 +140,7 @@ impl Block {
         (at..self.ends.len()).map(|at| self.name(at))
     }
 
-    /// Where a name is, or else where it belongs.
+    /// A name's index, or its insertion point.
     fn find(&self, name: &[u8]) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.ends.len());
         while low < high {
@@ -211,7 +211,7 @@ mod tests {
 
     use super::*;
 
-    /// Does the same to a set that is surely right.
+    /// Compares with a `BTreeSet`.
     fn compare(seed: u64, names: usize, mut name: impl FnMut(usize) -> Vec<u8>) {
         let mut random = Prng::from_seed(seed);
         let (mut packed, mut right) = (Names::default(), BTreeSet::new());

@@ -1,25 +1,25 @@
-//! Bugs on purpose, to prove that the simulator would find them.
+//! Planted bugs, which show that the simulator would find them.
 //!
-//! Compiled in only with the feature `planted`. Each bug is one condition at the place where the right code
-//! stands; without the feature `planted!` is the constant `false`.
+//! They are compiled in only with the feature `planted`. Each is one condition beside the correct
+//! code; without the feature, `planted!` is the constant `false`.
 
-/// A mistake that a store of this kind might well have. `geo-sim` finds each.
+/// A plausible bug in a store of this kind. `geo-sim` finds each.
 #[cfg(feature = "planted")]
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum PlantedBug {
-    /// A write is stamped by the wall's clock alone, whatever its writer has seen.
+    /// Writes are stamped by the wall clock alone, ignoring what their writer has seen.
     WallClockOnly,
     /// Tombstones are collected before every region has them.
     EarlyCollection,
-    /// Packets are confirmed before they are on the disk.
+    /// Packets are acknowledged before they are durable.
     EarlyReceipt,
-    /// After a lost packet the sender goes on behind it.
+    /// The sender does not retransmit a lost packet.
     LostSkipped,
-    /// What is old news is taken for new where its key is gone.
+    /// An obsolete write is applied if its key's tombstone was collected.
     OldNewsTaken,
-    /// A region spends all that is on an account, not only its own part.
+    /// A region spends the whole balance, not only its share.
     ForeignCoins,
-    /// Who has the first half of a feed is told that it has all of it.
+    /// A peer that has half of the feed is told that it has all of it.
     HalfIsAll,
 }
 

@@ -52,14 +52,14 @@ use standing::Membership;
 pub use standing::{Access, CONTACT_WAIT};
 pub use status::{PeerStatus, Status, Warning};
 
-/// Between two messages from one actor to another, and from one region to another: so there are never more than
-/// ten in a second.
+/// The minimum interval between messages from one actor or region to another, which keeps them
+/// below ten a second.
 pub const GAP: Duration = Duration::from_millis(110);
 
-/// A stamp that is further ahead of the clock is refused. Its region puts its clock and its stamps right.
+/// A timestamp further ahead of the clock is refused. Its region then corrects it.
 pub const AHEAD_MAX_MS: u64 = 10_000;
 
-/// Other regions that one region knows.
+/// The most peers of one region.
 pub(crate) const REGIONS_MAX: usize = 64;
 
 /// A larger change of the clock correction is sent to the actors even if nothing else is new.
@@ -71,7 +71,7 @@ const NOTES_MAX: usize = 1_000;
 /// A reading of the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
-    /// On a clock that never jumps.
+    /// The monotonic clock.
     pub now: Instant,
     /// The wall clock, in milliseconds since 1970. It may be wrong.
     pub wall_ms: u64,
@@ -84,25 +84,26 @@ pub struct Config {
     pub region: Box<str>,
     /// Its advertised address.
     pub address: Box<str>,
-    /// Regions to begin with.
+    /// The `--join` addresses.
     pub joins: Vec<Box<str>>,
     /// Actors that serve clients.
     pub actors: usize,
     /// The IDs of its actors' parts of counters: see [`Identity`](crate::Identity).
     pub writers: Vec<u64>,
-    /// This start: a random number.
+    /// This incarnation: a random number.
     pub life: Life,
-    /// The data is where it was written, and so the newest that there is. A copy may be old.
+    /// The data directory is the original, and so the newest. A copy may be stale.
     pub proven: bool,
-    /// Bytes of changes in one packet, unless it is a single change. Simulations send little at a time.
+    /// Bytes of changes in one packet, unless it is a single change. Simulations send little at a
+    /// time.
     pub packet_bytes: usize,
-    /// A bug on purpose.
+    /// A planted bug.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::PlantedBug>,
 }
 
 impl Config {
-    /// A region with one actor, and no others to begin with.
+    /// A region with one actor and no `--join` addresses.
     #[must_use]
     pub fn new(region: &str, address: &str, life: Life) -> Self {
         Self {
@@ -128,14 +129,14 @@ pub struct Region {
     tree: Tree,
     /// The durable version vector.
     known: Vector,
-    /// Deletions that it has forgotten.
+    /// The time up to which each origin's tombstones were collected.
     collected: Vector,
-    /// Deletions that it could forget one day, oldest first.
+    /// Uncollected tombstones, oldest first.
     tombstones: VecDeque<Change>,
     /// Writes superseded by another region's, until all peers know them: see `packets`.
     hidden: BTreeMap<Key, Vector>,
     clock: Clock,
-    /// The writer that the region's own writes are from.
+    /// The origin of the hub's own writes.
     origin: Origin,
     clocks: Clocks,
     /// Timestamp corrections. They also apply to actors' writes that are still in flight.
@@ -166,14 +167,14 @@ pub struct Region {
     confirmed: bool,
     /// The number of corrected timestamps.
     exchanged: u64,
-    /// To own actors, and to other regions.
+    /// Bytes sent to its own actors, and to other regions.
     told_bytes: (u64, u64),
     packets_sent: u64,
     /// Records that are not durable yet.
     landings: VecDeque<Landing>,
     tickets: u64,
     upkept: Instant,
-    /// The feed's last position at some moments, to know how old what comes after it is.
+    /// Samples of the feed's last position, which give the age of unacknowledged changes.
     marks: VecDeque<(Instant, u64)>,
     records: VecDeque<(u64, Record)>,
     downs: VecDeque<(usize, Down, Share)>,
@@ -201,8 +202,8 @@ struct Local {
     generation: u64,
     told: Arc<Vector>,
     was_confirmed: bool,
-    /// With this message it had everything, and no peer knew more about this region than itself.
-    /// From then on it can tell old copies from newer data.
+    /// The message that made it current while no peer knew more about this region. From then on it
+    /// can tell stale copies from newer data.
     judges_from: Option<u64>,
     drops: Vec<(Key, Stamp)>,
     /// A correction that it has yet to apply.
@@ -225,7 +226,7 @@ struct Landing {
 }
 
 impl Region {
-    /// A region with what it had before.
+    /// A region with its recovered state.
     #[must_use]
     pub fn new(config: Config, state: State, moment: Moment) -> Self {
         let limit = Time::of_millis(moment.wall_ms.saturating_add(AHEAD_MAX_MS));
@@ -240,7 +241,8 @@ impl Region {
         if moved.is_empty() {
             shifts.clear();
         } else if !config.proven {
-            // An old copy may lack some of it. The next life will find it again, as long as it hears of the shifts.
+            // An old copy may lack some of those writes. The shifts are kept, so the next
+            // incarnation recomputes this.
             moved = Vector::default();
         }
         let shifts = shifts.into_iter().map(Arc::new).collect();
@@ -370,14 +372,14 @@ impl Region {
             shift: None,
         });
         if record.is_empty() && self.landings.len() == 1 {
-            // Nothing to keep, and nothing before it.
+            // There is nothing to log, and no earlier record to wait for.
             self.on_durable(ticket);
         } else {
             self.records.push_back((ticket, record));
         }
     }
 
-    /// Everything up to this record is on the disk.
+    /// Applies the records up to this one, which are durable.
     pub fn on_durable(&mut self, ticket: u64) {
         while let Some(landing) = self
             .landings
@@ -424,7 +426,7 @@ impl Region {
         if up.joins || local.origin == Origin::default() {
             local.origin = up.origin;
         }
-        // What it says of its clock is worth nothing until that is right.
+        // Its low-water mark is void until it has applied the correction.
         let is_right = local.shift.is_none() && local.origin == up.origin;
         local.clear = if is_right { up.clear } else { Time::ZERO };
         local.taken = up.taken;
@@ -540,7 +542,7 @@ impl Region {
         self.notes.push_back(note);
     }
 
-    /// Time has passed: to be called at least every [`GAP`].
+    /// Runs timers. Call it at least every [`GAP`].
     pub fn on_tick(&mut self, moment: Moment) {
         let correction_ms = self.clocks.correction_ms();
         self.clocks.on_tick(moment, &mut self.peers);
@@ -591,7 +593,7 @@ impl Region {
         self.packets.pop_front()
     }
 
-    /// A packet has arrived.
+    /// Processes a packet from another region.
     ///
     /// # Errors
     ///
@@ -600,7 +602,7 @@ impl Region {
         self.receive(moment, bytes)
     }
 
-    /// Everything that this region holds.
+    /// Its table.
     #[must_use]
     pub const fn table(&self) -> &Table {
         &self.table
@@ -623,7 +625,7 @@ impl Region {
         &self.collected
     }
 
-    /// Conflicts that were decided, oldest first.
+    /// Resolved conflicts, oldest first.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         self.notes.iter()
     }
@@ -650,7 +652,7 @@ impl Replaced {
     }
 }
 
-/// The conflict, if what lost against a key's entry was one.
+/// The conflict between a winning and a losing write, if they were concurrent.
 fn judge(winner: &Change, loser: &Change) -> Option<Note> {
     let is_shared = matches!(winner.key.space, Space::Value | Space::Member);
     (is_shared && winner.entry.conflicts(&loser.entry)).then(|| Note {

@@ -39,22 +39,23 @@ const ROWS_PER_CHANGE: usize = 8;
 pub struct Identity {
     /// The region.
     pub region: Box<str>,
-    /// The writer that its changes are from.
+    /// The origin of its changes.
     pub origin: Origin,
-    /// Its part of every counter. The same again after a restart, unless the region's data may be a copy.
+    /// The ID of its part of every counter. It survives a restart, unless the region's data may be
+    /// a copy.
     pub writer: u64,
-    /// All of the region's accounts are with this actor.
+    /// This actor owns the region's accounts.
     pub has_accounts: bool,
-    /// A secret number for its hash tables.
+    /// A secret seed for its hash tables.
     pub seed: u64,
-    /// A bug on purpose.
+    /// A planted bug.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::PlantedBug>,
 }
 
 impl Identity {
-    /// An actor of a region. `writer` is its part of every counter: the same again after a restart, unless the
-    /// region's data may be a copy. `seed` is a secret number for hash tables.
+    /// An actor of a region. `writer` identifies its part of every counter, and survives a restart
+    /// unless the region's data may be a copy. `seed` is a secret seed for hash tables.
     #[must_use]
     pub fn new(region: &str, origin: Origin, writer: u64, seed: u64) -> Self {
         Self {
@@ -69,7 +70,7 @@ impl Identity {
     }
 }
 
-/// A full replica, the clock that stamps its writes, and what it has yet to take in.
+/// A full replica, the clock that stamps its writes, and the updates that it has not merged yet.
 ///
 /// A write is stamped first ([`write`](Self::write)) and takes effect once it is durable
 /// ([`commit`](Self::commit)), so that no client reads what a power loss could undo.
@@ -119,7 +120,7 @@ impl Replica {
     /// Keys that are [fetched](Self::fetch) at once.
     pub const TOGETHER: usize = TOGETHER;
 
-    /// A replica that has yet to hear from its region.
+    /// An empty replica, which is not ready until its first update.
     #[must_use]
     pub fn new(identity: Identity) -> Self {
         Self {
@@ -162,22 +163,22 @@ impl Replica {
         self.table.get(Space::Value, name)
     }
 
-    /// Prepares to look up what clients have put under some keys, up to [`TOGETHER`](Self::TOGETHER): that is quicker than
-    /// waiting for the memory of one after the other.
+    /// Prefetches the values of up to [`TOGETHER`](Self::TOGETHER) keys, so that their cache misses
+    /// overlap.
     pub fn fetch<'a>(&self, names: impl Iterator<Item = &'a [u8]>) {
         self.table.fetch(names.map(|name| (Space::Value, name)));
     }
 
-    /// Everything that it holds.
+    /// Its table.
     #[must_use]
     pub const fn table(&self) -> &Table {
         &self.table
     }
 
-    /// Stamps a write. `after` is the latest moment that its client has seen elsewhere.
+    /// Stamps a write. `after` is the latest time that the client's session has seen.
     pub fn write(&mut self, wall_ms: u64, key: Key, value: Option<Bytes>, after: Time) -> Change {
-        // A moment from the far future is of a clock that was wrong. What was written then has been moved, and is here:
-        // see `can_follow`.
+        // A time far in the future came from a wrong clock. Those writes have been corrected and
+        // are here: see `can_follow`.
         let after = if self.can_follow(wall_ms, after) {
             after
         } else {
@@ -196,7 +197,8 @@ impl Replica {
         Change::new(key, Entry { stamp, seen, value })
     }
 
-    /// Whether a write can be stamped later than this moment. If not, what was seen then has to be here before it.
+    /// Whether a write can be stamped after this time. If not, the session's writes must arrive
+    /// first.
     #[must_use]
     pub const fn can_follow(&self, wall_ms: u64, after: Time) -> bool {
         let limit = self.reference_ms(wall_ms).saturating_add(AHEAD_MAX_MS);
@@ -229,7 +231,7 @@ impl Replica {
         }
     }
 
-    /// Takes something from the region, to be merged step by step.
+    /// Queues an update from the hub, to be merged in steps.
     pub fn take(&mut self, down: Down) {
         self.update(down, Share::default());
     }
@@ -265,7 +267,7 @@ impl Replica {
                 return false;
             };
             if let Some(shift) = down.shift.take() {
-                // Both at once: nothing may be stamped by the wrong clock in between.
+                // Both change at once, so that nothing is stamped by the wrong clock in between.
                 (self.correction, self.correction_ms) = (*correction, correction.ms);
                 self.shift(shift);
                 continue;
@@ -287,7 +289,7 @@ impl Replica {
                     before.map(|row| row.to_change())
                 };
                 if let Ok((change, before)) = self.table.merge(change, 0, own_part) {
-                    // Before that what others know of this region may be newer.
+                    // Until then, peers may have newer parts of this region.
                     if let Some(before) = before
                         && self.confirmed
                     {
@@ -314,7 +316,7 @@ impl Replica {
     }
 
     fn finish(&mut self, down: Down) {
-        // In the middle of more there may be something newer of this region's own accounts to come.
+        // A later part of the update may have newer parts of this region's accounts.
         let is_all = down.known.is_some();
         if let Some(known) = down.known {
             self.known = known;
@@ -370,7 +372,7 @@ impl Replica {
         }
     }
 
-    /// A time that all writes to come are later than.
+    /// The low-water mark: all future writes are stamped later.
     #[must_use]
     pub const fn clear(&self) -> Time {
         self.clock.last()
@@ -386,7 +388,7 @@ impl Replica {
                 shift.apply_late(&mut entry);
             }
             first = first.min(entry.stamp.time);
-            // Those that will be put right needn't be in the order of their stamps.
+            // Writes that await a correction need not be in stamp order.
             if write.entry.stamp.origin == self.identity.origin {
                 break;
             }
@@ -394,7 +396,7 @@ impl Replica {
         Time::from_raw(first.raw().saturating_sub(1))
     }
 
-    /// The writer that its changes are from.
+    /// The origin of its changes.
     #[must_use]
     pub const fn origin(&self) -> Origin {
         self.identity.origin
@@ -417,7 +419,7 @@ impl Replica {
         wall_ms.saturating_add_signed(self.correction_ms)
     }
 
-    /// Adds to a counter, and says what it comes to.
+    /// Stamps an increment, and returns the counter's new total.
     ///
     /// # Errors
     ///
@@ -445,7 +447,7 @@ impl Replica {
         Ok((self.write(wall_ms, key, Some(value), Time::ZERO), total))
     }
 
-    /// Forgets writes that were stamped and never committed: counters and accounts are what the table says.
+    /// Discards uncommitted writes: counters and accounts revert to the table's values.
     pub fn recount(&mut self) {
         self.counts.clear();
         self.accounts = account::Accounts::default();
@@ -515,7 +517,7 @@ pub fn member(set: &[u8], member: &[u8]) -> Key {
     }
 }
 
-/// The set and the member of a member's key.
+/// Splits a member's key into the set's name and the member.
 #[must_use]
 pub fn set_of(name: &Bytes) -> Option<(Bytes, Bytes)> {
     let mut reader = Reader::plain(name);
@@ -523,7 +525,7 @@ pub fn set_of(name: &Bytes) -> Option<(Bytes, Bytes)> {
     Some((set, name.slice(name.len() - reader.rest().len()..)))
 }
 
-/// Two names as one: no other two give the same.
+/// Concatenates two names unambiguously.
 pub(crate) fn joined(first: &[u8], second: &[u8]) -> Bytes {
     let mut writer = Writer::default();
     writer.bytes(first);

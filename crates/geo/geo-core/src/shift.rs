@@ -12,18 +12,18 @@ use crate::stamp::{Origin, Stamp, Time};
 /// A correction of timestamps.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Shift {
-    /// Stamps from this time on can't have been made yet.
+    /// Timestamps from this time on are in the future.
     pub from: Time,
-    /// By so many milliseconds they are too late.
+    /// They move back by this many milliseconds.
     pub by_ms: u64,
-    /// Clocks go on from here, or later.
+    /// Clocks resume at this time, or later.
     pub resume: Time,
     /// Maps each affected origin to a new one, which no version vector covers yet.
     pub writers: BTreeMap<Origin, Origin>,
 }
 
 impl Shift {
-    /// A moment where it belongs.
+    /// The corrected time.
     #[must_use]
     pub fn time(&self, time: Time) -> Time {
         if time < self.from {
@@ -32,7 +32,7 @@ impl Shift {
         Time::from_raw(time.raw() - Time::of_millis(self.by_ms).raw().min(time.raw()))
     }
 
-    /// A stamp where it belongs.
+    /// The corrected stamp.
     #[must_use]
     pub fn stamp(&self, stamp: Stamp) -> Stamp {
         match self.writers.get(&stamp.origin) {
@@ -59,8 +59,8 @@ impl Shift {
         true
     }
 
-    /// The same for an entry that comes afterwards: only those of writers that write nothing more are meant, the
-    /// region's own. For the others' the time may have come meanwhile.
+    /// Corrects an entry that arrives after the correction, if one of the replaced origins wrote
+    /// it. Other origins' timestamps may have become valid since.
     pub fn apply_late(&self, entry: &mut Entry) -> bool {
         let next = self.writers.get(&entry.stamp.origin);
         next.is_some_and(|next| next.life() == entry.stamp.origin.life()) && self.apply(entry)
@@ -105,7 +105,7 @@ mod tests {
             (false, 9_000),
             "nobody knows this writer"
         );
-        // Twice is once.
+        // It is idempotent.
         let mut moved = entry(1, 5_000, 0);
         assert!(shift.apply_late(&mut moved) && !shift.apply(&mut moved));
         assert!(

@@ -2,16 +2,16 @@
 
 use core::fmt;
 
-/// Bits of a [`Time`] that count what was written in one millisecond.
+/// The bits of a [`Time`] that hold the logical counter.
 const COUNTER_BITS: u32 = 16;
 
-/// A moment of a hybrid logical clock (Kulkarni et al., 2014): milliseconds since 1970, and a counter that
-/// keeps the order where the milliseconds don't.
+/// A hybrid logical clock value (Kulkarni et al., 2014): milliseconds since 1970, and a logical
+/// counter.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Time(u64);
 
 impl Time {
-    /// Before everything.
+    /// The earliest time.
     pub const ZERO: Self = Self(0);
 
     /// The number that it is stored as.
@@ -20,7 +20,7 @@ impl Time {
         Self(raw)
     }
 
-    /// The first moment of a millisecond.
+    /// The first time in a millisecond.
     #[must_use]
     pub const fn of_millis(millis: u64) -> Self {
         Self(millis << COUNTER_BITS)
@@ -38,7 +38,7 @@ impl Time {
         self.0 >> COUNTER_BITS
     }
 
-    /// The moment after it.
+    /// Its successor.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -56,13 +56,13 @@ impl fmt::Debug for Time {
     }
 }
 
-/// Who writes: one actor, from one start to its end. The upper 48 bits are the life of its region's process,
-/// a random number drawn at every start, so that no two lives are ever taken for one.
+/// A writer ID: one incarnation of one actor. The upper 48 bits are the [`Life`] of its process,
+/// which is random, so IDs are never reused.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Origin(u64);
 
 impl Origin {
-    /// Writer `number` of a life.
+    /// Writer `number` of an incarnation.
     #[must_use]
     pub const fn new(life: Life, number: u16) -> Self {
         Self(life.0 << 16 | number as u64)
@@ -80,7 +80,7 @@ impl Origin {
         self.0
     }
 
-    /// The life that it belongs to.
+    /// The incarnation that it belongs to.
     #[must_use]
     pub const fn life(self) -> Life {
         Life(self.0 >> 16)
@@ -93,12 +93,12 @@ impl fmt::Debug for Origin {
     }
 }
 
-/// One run of a region's process.
+/// An incarnation: one run of a region's process.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Life(u64);
 
 impl Life {
-    /// A life, of the lower 48 bits of a random number.
+    /// An incarnation, from the lower 48 bits of a random number.
     #[must_use]
     pub const fn new(random: u64) -> Self {
         Self(random & ((1 << 48) - 1))
@@ -117,12 +117,12 @@ impl fmt::Debug for Life {
     }
 }
 
-/// The mark of one write. The later one wins; of two at the same time, the one of the larger origin.
+/// The timestamp of one write. The later time wins; ties go to the larger origin.
 #[derive(Clone, Copy, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Stamp {
     /// The hybrid logical clock value.
     pub time: Time,
-    /// By whom.
+    /// The writer.
     pub origin: Origin,
 }
 
@@ -139,13 +139,13 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that goes on after `last`.
+    /// A clock that resumes after `last`.
     #[must_use]
     pub const fn after(last: Time) -> Self {
         Self { last }
     }
 
-    /// A moment later than all before.
+    /// A time later than all earlier ones.
     pub fn tick(&mut self, wall_ms: u64) -> Time {
         self.last = self.last.next().max(Time::of_millis(wall_ms));
         self.last
@@ -156,7 +156,7 @@ impl Clock {
         self.last = self.last.max(time);
     }
 
-    /// The latest moment that it has given or seen.
+    /// The latest time that it has issued or observed.
     #[must_use]
     pub const fn last(self) -> Time {
         self.last

@@ -12,7 +12,7 @@ use crate::vector::Vector;
 /// The table is packed as far as necessary after this many bytes of changes.
 const PACK_INTERVAL_BYTES: usize = 1 << 20;
 
-/// Everything that a region had durably. Made by applying its records in their order.
+/// A region's durable state, recovered by applying its records in order.
 #[derive(Clone, Debug)]
 pub struct State {
     /// The keys.
@@ -28,7 +28,7 @@ pub struct State {
 }
 
 impl State {
-    /// A state in which nothing ever happened. `seed` is a secret number for hash tables.
+    /// An empty state. `seed` is a secret seed for hash tables.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl State {
         }
     }
 
-    /// Takes a piece of a state that was written down as a whole: its keys are there, whatever it knows.
+    /// Loads a record of a checkpoint. Its changes apply even if the version vector covers them.
     pub fn load(&mut self, record: Record) {
         self.make_room(&record);
         for change in record.changes {
@@ -100,7 +100,7 @@ impl State {
         unknown.map(|stamp| (stamp.origin, stamp.time)).collect()
     }
 
-    /// The latest stamp in it that isn't from the far future.
+    /// The latest time in the table, up to a limit.
     #[must_use]
     pub(crate) fn latest(&self, limit: Time) -> Time {
         let times = self.table.all().map(|row| row.stamp.time);

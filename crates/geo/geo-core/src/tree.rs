@@ -1,13 +1,13 @@
-//! Hash trees: two replicas find what differs by comparing a few numbers.
+//! Merkle trees, with which two replicas find their differences.
 
 use crate::change::Space;
 use crate::stamp::Stamp;
 
-/// Leaves of the tree. Each stands for the keys whose hash ends in its number.
+/// The number of leaves. A key's hash modulo this number selects its leaf.
 pub(crate) const LEAVES: usize = 1 << 10;
 
-/// A root and its leaves. A leaf is the sum (exclusive or) of what is under it, so that it can follow
-/// every change at once; what was deleted is not under it.
+/// A root and its leaves. A leaf is the XOR of its live entries' hashes, so it is updated
+/// incrementally.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     leaves: Vec<u64>,
@@ -22,7 +22,7 @@ impl Tree {
         }
     }
 
-    /// Adds a key's entry, or takes it away again.
+    /// Adds or removes a key's entry.
     pub(crate) fn toggle(&mut self, key: u64, stamp: Stamp) {
         let sum = mix(key ^ mix(stamp.time.raw() ^ mix(stamp.origin.raw())));
         self.leaves[leaf_of(key)] ^= sum;
@@ -47,7 +47,8 @@ pub(crate) const fn leaf_of(hash: u64) -> usize {
     (hash % LEAVES as u64) as usize
 }
 
-/// A key's hash: the same in every version of the program (FNV-1a, and a mixer so that every bit counts).
+/// A key's hash: the same in every version of the program (FNV-1a, and a mixer so that every bit
+/// counts).
 pub(crate) fn hash_of(space: Space, name: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325 ^ space.number() as u64;
     for &byte in name {

@@ -2,7 +2,7 @@
 
 use crate::stamp::{Life, Origin, Stamp, Time};
 
-/// For each origin the time up to which its writes are known: each of them, or something newer in its place.
+/// For each origin, the time up to which its writes are present or superseded.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Vector {
     /// In the order of the origins, each once.
@@ -22,7 +22,7 @@ impl Vector {
         self.find(origin).map_or(Time::ZERO, |at| self.times[at].1)
     }
 
-    /// Knows an origin up to a time, at least. True if that is news.
+    /// Raises an origin's entry to at least `time`. Returns true if it changed.
     pub fn raise(&mut self, origin: Origin, time: Time) -> bool {
         if time == Time::ZERO {
             return false;
@@ -41,7 +41,7 @@ impl Vector {
         }
     }
 
-    /// Knows what `other` knows, too. True if that is news.
+    /// Takes the pointwise maximum with `other`. Returns true if it changed.
     pub fn join(&mut self, other: &Self) -> bool {
         let mut news = false;
         for (origin, time) in other.iter() {
@@ -50,7 +50,7 @@ impl Vector {
         news
     }
 
-    /// Whether everything that `other` knows is known.
+    /// Whether every entry is at least that of `other`.
     #[must_use]
     pub fn dominates(&self, other: &Self) -> bool {
         let mut others = other.iter();
@@ -66,7 +66,7 @@ impl Vector {
         }
     }
 
-    /// The part that is about one life.
+    /// The entries of one incarnation.
     #[must_use]
     pub fn of_life(&self, life: Life) -> Self {
         let start = self.find(Origin::new(life, 0)).unwrap_or_else(|at| at);
@@ -79,13 +79,13 @@ impl Vector {
         }
     }
 
-    /// The origins and how far they are known.
+    /// The entries, ordered by origin.
     #[must_use]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (Origin, Time)> {
         self.times.iter().copied()
     }
 
-    /// Whether nothing is known.
+    /// Whether it has no entries.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.times.is_empty()

@@ -8,7 +8,7 @@ use crate::clients::{ACCOUNT, COUNTER, Clients, Sums, id_of};
 use crate::node::{Node, contents, members};
 use crate::run::Task;
 
-/// Every actor of every region, and how the regions are.
+/// The table of every actor, and the status of every region.
 fn look(world: &mut World<Node, Task>) -> Result<(Vec<Table>, Vec<Status>), String> {
     let (mut tables, mut statuses) = (Vec::new(), Vec::new());
     for node in members(world) {
@@ -22,7 +22,7 @@ fn look(world: &mut World<Node, Task>) -> Result<(Vec<Table>, Vec<Status>), Stri
     Ok((tables, statuses))
 }
 
-/// Why the regions don't agree yet.
+/// The reason why the regions have not converged yet, if any.
 pub(crate) fn disagreement(world: &mut World<Node, Task>) -> Option<String> {
     let (tables, statuses) = match look(world) {
         Ok(seen) => seen,
@@ -63,15 +63,10 @@ pub(crate) fn disagreement(world: &mut World<Node, Task>) -> Option<String> {
             .any(|peer| !peer.is_heard || peer.lacks.0 > 0)
     };
     let lacks = statuses.iter().find(lacks);
-    lacks.map(|status| {
-        format!(
-            "{} has not told everybody everything: {status:?}",
-            status.region
-        )
-    })
+    lacks.map(|status| format!("{} has unacknowledged changes: {status:?}", status.region))
 }
 
-/// What the regions have agreed on must be what clients were promised.
+/// Checks the converged state against the guarantees given to clients.
 pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<(), Violation> {
     let wrong = |property, detail| Err(Violation::new(property, detail));
     let (tables, _) = match look(world) {
@@ -86,11 +81,11 @@ pub(crate) fn judge(world: &mut World<Node, Task>, clients: &Clients) -> Result<
         let value = entry.and_then(|entry| entry.value.as_deref());
         match value.map(id_of) {
             Some(id) if replaced.contains(&id) => {
-                let detail = format!("{key} holds {id}, which somebody had seen and replaced");
+                let detail = format!("{key} holds {id}, which a client had seen and replaced");
                 return wrong("the last writer wins", detail);
             }
             None if !clients.may_be_empty(key) => {
-                let detail = format!("{key} is empty, and nobody who deleted it was the last");
+                let detail = format!("{key} is empty, but its last write was not a deletion");
                 return wrong("the last writer wins", detail);
             }
             _ => {}

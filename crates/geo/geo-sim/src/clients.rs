@@ -14,19 +14,19 @@ use crate::node::{Node, WALL_START_MS, members};
 use crate::run::Task;
 use crate::scenario::Scenario;
 
-/// After so long without an answer a client gives up; the outcome is unknown.
+/// A client's request timeout, after which the outcome is unknown.
 const TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);
 
-/// What the account is begun with.
+/// The account's initial balance.
 const COINS: u64 = 1_000;
 
 pub(crate) const COUNTER: &[u8] = b"counter";
 pub(crate) const ACCOUNT: &[u8] = b"account";
 
-/// A write by its number: 0 stands for what was there before all, nothing.
+/// A write's number. 0 stands for the initial absence of a value.
 type Id = u64;
 
-/// Writes that a clock far ahead has stamped: other regions refuse them until they are put right.
+/// Writes stamped by a clock far ahead, which other regions refuse until they are corrected.
 #[derive(Default)]
 struct Early {
     ids: BTreeSet<Id>,
@@ -49,15 +49,16 @@ impl Early {
         }
     }
 
-    /// Whether a write surely comes after another one that its client had seen. That isn't promised if two regions
-    /// were far ahead then: each moves the stamps that it has by what it takes for the difference.
+    /// Whether a write surely comes after another one that its client had seen. That isn't promised
+    /// if two regions were far ahead then: each moves the stamps that it has by what it takes for
+    /// the difference.
     fn is_in_order(&self, before: Id, after: Id) -> bool {
         let are_early = self.ids.contains(&before) && self.ids.contains(&after);
         !are_early || !self.since.contains(&after)
     }
 }
 
-/// Clients, and what they have done.
+/// The clients and their history.
 pub(crate) struct Clients {
     prng: Prng,
     all: Vec<Client>,
@@ -77,7 +78,7 @@ pub(crate) struct Clients {
     pub(crate) unanswered: u64,
 }
 
-/// What counter and account have to come to: known, and perhaps.
+/// The expected totals of the counter and the account: certain, and possible.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sums {
     pub(crate) added: i64,
@@ -146,7 +147,7 @@ impl Clients {
         }
     }
 
-    /// Lets a client look for its answer, or ask something new.
+    /// Lets a client poll for its answer, or send a new request.
     pub(crate) fn go_on(
         &mut self,
         world: &mut World<Node, Task>,

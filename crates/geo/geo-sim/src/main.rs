@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use geo_sim::run;
 
-/// Seeds that are run when nothing is said.
+/// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
 fn main() -> Result<ExitCode, String> {

@@ -23,13 +23,13 @@ use crate::scenario::{Plant, Scenario};
 /// The file with a region's records.
 pub(crate) const LOG: &str = "log";
 
-/// What actors may do at one moment before it is called a loop.
+/// The limit on actor steps at one instant, beyond which they count as a livelock.
 const STEPS_MAX: usize = 200_000;
 
-/// The wall's clocks begin here, in milliseconds since 1970.
+/// The initial wall clock, in milliseconds since 1970.
 pub(crate) const WALL_START_MS: u64 = 1_800_000_000_000;
 
-/// What a region is started with.
+/// A region's start-up configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
     pub(crate) name: NodeId,
@@ -40,7 +40,7 @@ pub(crate) struct Start {
     pub(crate) is_gone: bool,
     pub(crate) actors: usize,
     pub(crate) plant: Plant,
-    /// How far its wall's clock is ahead; the harness changes it.
+    /// How far its wall clock is ahead. The harness changes it.
     pub(crate) ahead_ms: i64,
 }
 
@@ -63,7 +63,7 @@ impl Start {
         let mut config = Config::new(&region, &address.get().to_string(), life);
         config.actors = self.actors;
         config.proven = self.proven_writer.is_some();
-        // So that what regions have to say never fits one packet.
+        // Small, so that replication spans many packets.
         config.packet_bytes = 64;
         let joins = self
             .joins
@@ -110,7 +110,7 @@ impl sim::Message for Packet {
     }
 }
 
-/// What actors want of the world, until the process carries it out.
+/// The actors' pending I/O, until the process performs it.
 #[derive(Default)]
 struct Wishes {
     records: Mutex<VecDeque<(Bytes, Receipt)>>,
@@ -146,7 +146,7 @@ impl Net for Wishes {
     }
 
     fn set_aside(&self, _: &Bytes, why: &str) {
-        panic!("nobody sends what makes no sense: {why}");
+        panic!("a region sent a malformed packet: {why}");
     }
 }
 
@@ -159,12 +159,12 @@ pub(crate) struct Node {
     wishes: Arc<Wishes>,
     wall_ms: Arc<AtomicU64>,
     ahead_ms: i64,
-    /// Records that wait for a sync, and what is then said of them. A refusal waits for those before it, as the log's
-    /// thread says everything in order.
+    /// Records that wait for a sync, and their outcomes. A failure waits for earlier records, since
+    /// the log's thread reports in order.
     syncing: VecDeque<(SyncId, Vec<Outcome>)>,
 }
 
-/// What is said of a record.
+/// The outcome of a log write.
 type Outcome = (Receipt, Result<(), Arc<str>>);
 
 impl Process for Node {
@@ -276,7 +276,7 @@ impl Process for Node {
 }
 
 impl Node {
-    /// Lets the actors do what there is to do, and carries out what they want.
+    /// Runs the actors until they are idle, and performs their I/O.
     fn go_on(&mut self, context: &mut Context<'_, Packet>) {
         self.wall_ms
             .store(wall(context, self.ahead_ms), Ordering::Relaxed);
@@ -319,12 +319,12 @@ impl Node {
         }
     }
 
-    /// Sets the wall's clock.
+    /// Sets the wall clock.
     pub(crate) const fn set_clock(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
     }
 
-    /// Has an actor do something.
+    /// Sends operations to an actor.
     pub(crate) fn ask(
         &mut self,
         context: &mut Context<'_, Packet>,
@@ -378,7 +378,7 @@ fn wall(context: &Context<'_, Packet>, ahead_ms: i64) -> u64 {
     now_ms.saturating_add_signed(ahead_ms)
 }
 
-/// Reads the records that are whole. What comes after them was never acknowledged.
+/// Reads the complete records. Anything after them was never acknowledged.
 fn recover(context: &mut Context<'_, Packet>) -> Result<State, String> {
     let mut state = State::new(0);
     let (_, bytes) = context.disk.read(LOG);
@@ -405,7 +405,7 @@ fn recover(context: &mut Context<'_, Packet>) -> Result<State, String> {
 }
 
 impl Node {
-    /// What every actor has.
+    /// The table of every actor.
     pub(crate) fn tables(&mut self, context: &mut Context<'_, Packet>) -> Vec<Table> {
         let asked = self.actors.iter().map(|actor| {
             let (reply, answer) = Reply::channel();
@@ -424,7 +424,7 @@ impl Node {
     }
 }
 
-/// What clients of a table would see, of every kind of key.
+/// The live contents of a table, in every space.
 pub(crate) fn contents(table: &Table) -> Vec<(usize, Bytes, Bytes)> {
     let live = table.iter().filter_map(|(space, name, entry)| {
         Some((space.number(), name.clone(), entry.value.clone()?))

@@ -19,7 +19,7 @@ use crate::scenario::Scenario;
 /// Runs that shrinking may take.
 const SHRINK_RUNS_MAX: usize = 40;
 
-/// What the harness does at a time.
+/// A scheduled action of the harness.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Task {
     Fault(PlanStep),
@@ -37,24 +37,24 @@ pub(crate) struct Run<'a> {
     disasters: Disasters,
 }
 
-/// What a run was.
+/// The statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Summary {
     /// Operations that were answered.
     pub answered: u64,
     /// Those with an unknown outcome.
     pub unanswered: u64,
-    /// How long it took until all agreed, once the faults were over, in milliseconds.
+    /// Milliseconds from the end of the faults to convergence.
     pub agreed_ms: u64,
-    /// Of everything that happened: the same for the same seed.
+    /// A hash of all events, which is the same for the same seed.
     pub hash: u64,
 }
 
-/// Runs a seed. What fails is told with the fewest faults that it takes.
+/// Runs a seed. A failure is shrunk to the fewest faults that cause it.
 ///
 /// # Errors
 ///
-/// The property that didn't hold, and how to see it again.
+/// Returns the violated property, and how to reproduce it.
 pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
     let scenario = Scenario::draw(seed);
     let failure = match run_with(&scenario) {
@@ -76,7 +76,7 @@ pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
 ///
 /// # Errors
 ///
-/// The property that didn't hold.
+/// Returns the violated property.
 pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
     let options = WorldOptions {
         network: scenario.network,

@@ -9,40 +9,40 @@ use stdx::Prng;
 
 use crate::disasters::KINDS;
 
-/// Changes what actors are started with: for bugs on purpose.
+/// Changes the actors' configuration, to plant a bug.
 pub type Plant = fn(&mut Config, &mut Identity);
 
 /// One run.
 #[derive(Clone)]
 pub struct Scenario {
-    /// What it was drawn from.
+    /// The seed that it was drawn from.
     pub seed: u64,
-    /// How many regions there are.
+    /// The number of regions.
     pub regions: u64,
-    /// Actors that answer clients, in each.
+    /// Query actors per region.
     pub actors: usize,
-    /// Clients that go from region to region.
+    /// The number of clients, which move between regions.
     pub clients: usize,
-    /// Keys that they fight over.
+    /// The number of contended keys.
     pub keys: u64,
-    /// Between two operations of a client.
+    /// A client's think time between operations.
     pub think: Duration,
-    /// While this lasts clients work and things break.
+    /// The duration of the phase with load and faults.
     pub trouble: Duration,
-    /// Then everything has to be well within this.
+    /// The time allowed for convergence afterwards.
     pub peace: Duration,
-    /// The network while it is whole.
+    /// The network, apart from partitions.
     pub network: NetworkOptions,
     /// Every region's disk.
     pub disk: DiskOptions,
-    /// What breaks.
+    /// The faults.
     pub plan: Plan,
-    /// A bug on purpose.
+    /// A planted bug.
     pub plant: Plant,
 }
 
 impl Scenario {
-    /// What a seed stands for.
+    /// Draws the scenario of a seed.
     ///
     /// # Panics
     ///

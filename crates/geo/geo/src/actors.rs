@@ -16,42 +16,42 @@ pub use hub::{Health, Hub, HubMessage, Snapshot};
 pub(crate) use query::Mode;
 pub use query::{Query, QueryMessage, Transaction, Unsent, WISH_AGAIN};
 
-/// What to do when a record is durable, or can't be.
+/// The callback for a record that has become durable, or has failed.
 pub type Receipt = Box<dyn FnOnce(Result<(), Arc<str>>) + Send>;
 
-/// Where records are kept.
+/// A region's write-ahead log and checkpoints.
 pub trait Journal: Send + Sync + 'static {
-    /// Writes a record behind those before it. Never waits; the receipt is called from anywhere, in order.
+    /// Appends a record without blocking. Callbacks run in order, on any thread.
     ///
     /// # Errors
     ///
-    /// With the receipt, when too much waits for the disk already.
+    /// Returns the callback if the log's queue is full.
     fn append(&self, record: Bytes, receipt: Receipt) -> Result<(), Receipt>;
 
-    /// Whether the state should be written down, so that old records can go.
+    /// Whether a checkpoint is due, so that the log can be compacted.
     fn wants_checkpoint(&self) -> bool;
 
-    /// Everything up to here is durable, and its receipts were given.
+    /// The position up to which records are durable and their callbacks have run.
     fn position(&self) -> u64;
 
-    /// Begins to write down the state. It will have every record up to this position.
+    /// Begins a checkpoint that will cover every record up to this position.
     fn begin_checkpoint(&self, position: u64);
 
-    /// Writes a piece of the state. False when there is no room at the moment: try again.
+    /// Adds a record to the checkpoint. Returns false if its queue is full: retry later.
     fn add_to_checkpoint(&self, record: &Bytes) -> bool;
 
-    /// The state is complete: the records that it has can go.
+    /// Completes the checkpoint, and compacts the log.
     fn end_checkpoint(&self);
 }
 
-/// The way to other regions.
+/// The transport to other regions.
 pub trait Net: Send + Sync + 'static {
     /// Sends a packet. It may get lost.
     fn send(&self, address: &str, packet: Bytes);
 
-    /// Keeps a packet that makes no sense, for people to look at.
+    /// Saves a malformed packet for inspection.
     fn set_aside(&self, packet: &Bytes, why: &str);
 }
 
-/// Milliseconds since 1970, as the wall's clock shows them.
+/// The wall clock, in milliseconds since 1970.
 pub type Wall = Arc<dyn Fn() -> u64 + Send + Sync>;

@@ -31,7 +31,7 @@ const QUEUE_RECORDS: usize = 4_096;
 const BATCH_BYTES: usize = 32 << 20;
 /// Records read at once during recovery.
 const REPLAY_BYTES: usize = 4 << 20;
-/// The log is cut when it is longer than this, and than the state.
+/// A checkpoint is due when the log exceeds both this and the last checkpoint.
 const LOG_BYTES: u64 = 64 << 20;
 
 /// How long a failed write counts as recent. A region that is not ready may get no further writes,
@@ -40,7 +40,7 @@ const FAILURE_LASTS: Duration = Duration::from_secs(10);
 
 const LOG_NAME: &str = "log";
 
-/// The log is of one region, and that has no groups and no terms.
+/// A region's log has one group and one term.
 const GROUP: GroupId = GroupId::ZERO;
 const TERM: Term = Term::new(1);
 const IDENTITY: Identity = Identity {
@@ -51,24 +51,24 @@ const IDENTITY: Identity = Identity {
 /// A failure to open a region's data.
 #[derive(Debug, Error)]
 pub enum JournalError {
-    /// The log says why.
+    /// The log cannot be opened.
     #[error("the log can't be opened")]
     Log(#[from] wal::OpenError),
-    /// Its records can't be read.
+    /// The log's records cannot be read.
     #[error("the log can't be read")]
     Read(#[from] wal::ReadError),
-    /// The system refused.
+    /// A system call failed.
     #[error("could not {action} {}", path.display())]
     Io {
         /// The failed action.
         action: &'static str,
-        /// On which file.
+        /// The file.
         path: PathBuf,
         /// The system's error.
         #[source]
         source: io::Error,
     },
-    /// The file holds something else than was written.
+    /// The file is corrupt.
     #[error(
         "{} is damaged at byte {offset}: nothing was changed; start the region with an empty directory, and it \
          gets everything from the others",
@@ -99,7 +99,7 @@ impl JournalError {
     }
 }
 
-/// The log on the disk, and the state, each written by a thread of its own.
+/// The log and the checkpoint file, each written by its own thread.
 #[derive(Debug)]
 pub(crate) struct Disk {
     queue: SyncSender<Item>,
@@ -145,7 +145,7 @@ impl Failures {
 #[derive(Debug, Default)]
 struct Shared {
     position: AtomicU64,
-    /// Bytes logged since the last checkpoint began, and those of the last state.
+    /// Bytes logged since the last checkpoint began, and the size of that checkpoint.
     log_bytes: AtomicU64,
     state_bytes: AtomicU64,
     is_writing_state: AtomicBool,
@@ -153,11 +153,11 @@ struct Shared {
 
 enum Item {
     Record(Bytes, Receipt),
-    /// A state of so many bytes has every record up to here.
-    Cut(LogIndex, u64),
+    /// A checkpoint of this size covers every record up to this index.
+    Compact(LogIndex, u64),
 }
 
-/// Opens a region's directory, and says what it held.
+/// Opens a region's directory, and recovers its state.
 pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalError> {
     let mut state = State::new(seed);
     let state_bytes = state_file::load(dir, &mut state)?;
@@ -192,7 +192,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
         failures: Arc::clone(&failures),
         log: opened.log,
         last,
-        gives_back: false,
+        may_release: false,
         shared: Arc::downgrade(&shared),
     };
     let spawned = thread::Builder::new()
@@ -210,7 +210,7 @@ pub(crate) fn open(dir: &Path, seed: u64) -> Result<(Arc<Disk>, State), JournalE
 }
 
 impl Shared {
-    /// A state is complete, or given up.
+    /// Ends a checkpoint. It has a size unless it was abandoned.
     fn end_state(&self, bytes: Option<u64>) {
         if let Some(bytes) = bytes {
             self.state_bytes.store(bytes, Ordering::Relaxed);
@@ -261,8 +261,8 @@ impl Journal for Disk {
 struct Writer {
     log: Box<dyn Log>,
     last: LogIndex,
-    /// The log may have more files to give back. Each takes some milliseconds, in which nothing is written.
-    gives_back: bool,
+    /// The log may have more files to release. Each blocks writes for some milliseconds.
+    may_release: bool,
     shared: Weak<Shared>,
     failures: Arc<Failures>,
 }
@@ -289,29 +289,29 @@ impl Writer {
                     }
                     self.write(records);
                 }
-                Item::Cut(position, bytes) => self.cut(position, bytes),
+                Item::Compact(position, bytes) => self.compact(position, bytes),
             }
-            if self.gives_back {
-                self.give_back();
+            if self.may_release {
+                self.release_file();
             }
         }
     }
 
-    /// Waits for something to do, and gives back files meanwhile.
+    /// Waits for the next item, and releases old files meanwhile.
     fn next(&mut self, items: &Receiver<Item>) -> Option<Item> {
-        while self.gives_back {
+        while self.may_release {
             match items.try_recv() {
                 Ok(item) => return Some(item),
-                Err(TryRecvError::Empty) => self.give_back(),
+                Err(TryRecvError::Empty) => self.release_file(),
                 Err(TryRecvError::Disconnected) => return None,
             }
         }
         items.recv().ok()
     }
 
-    /// Gives back one of the log's files, if one isn't needed any more.
-    fn give_back(&mut self) {
-        self.gives_back = self.log.give_back(Spares::Keep).unwrap_or_else(|error| {
+    /// Releases one obsolete log file, if there is any.
+    fn release_file(&mut self) {
+        self.may_release = self.log.give_back(Spares::Keep).unwrap_or_else(|error| {
             tracing::error!(
                 "cannot release old log files, so the log accepts no more writes: {error}"
             );
@@ -340,19 +340,19 @@ impl Writer {
             Err(error) => Err(Arc::<str>::from(error.to_string())),
         };
         self.failures.note(&outcome);
-        self.gives_back = outcome.is_ok();
+        self.may_release = outcome.is_ok();
         for (_, receipt) in records {
             receipt(outcome.clone());
         }
         if let Some(shared) = self.shared.upgrade() {
-            // After the receipts: who reads it may rely on their having been given.
+            // After the callbacks, since readers of the position rely on them having run.
             shared.position.store(self.last.get(), Ordering::Release);
             shared.log_bytes.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// Drops the records that a state of so many bytes has.
-    fn cut(&mut self, position: LogIndex, bytes: u64) {
+    /// Compacts the log up to a checkpoint of this size.
+    fn compact(&mut self, position: LogIndex, bytes: u64) {
         let base = Base {
             index: position,
             term: TERM,
@@ -360,7 +360,7 @@ impl Writer {
         };
         let cut = self.log.compact(GROUP, base);
         let cut = cut.and_then(|()| self.log.sync_data());
-        self.gives_back = cut.is_ok();
+        self.may_release = cut.is_ok();
         if let Err(error) = &cut {
             tracing::warn!("cannot compact the log, so it keeps growing: {error}");
         }
@@ -406,7 +406,7 @@ mod tests {
 
     fn reopen(dir: &Path, disk: Arc<Disk>) -> (Arc<Disk>, State) {
         drop(disk);
-        // The thread lets the lock go when it has ended.
+        // The log's thread releases the lock when it ends.
         loop {
             match open(dir, 0) {
                 Err(JournalError::Log(wal::OpenError::InUse { .. })) => thread::yield_now(),

@@ -2,8 +2,8 @@
 //!
 //! A process is one region. One actor replicates with other regions ([`actors::Hub`]); any number
 //! of others serve clients ([`actors::Query`]), each on its own port and from its own replica. The
-//! protocol is in `geo-core`; this crate adds the disk, the network and the time. `docs/geo/geo.md` is
-//! the manual, and `docs/internals/geo.md` describes the protocol.
+//! protocol is in `geo-core`; this crate adds the disk, the network and the time. `docs/geo/geo.md`
+//! is the manual, and `docs/internals/geo.md` describes the protocol.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

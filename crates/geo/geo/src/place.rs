@@ -20,7 +20,7 @@ const PROOF_NAME: &str = "place";
 const FIRST_LINE: &str = "kontiki geo 2";
 const FIRST_LINE_1: &str = "kontiki geo 1";
 
-/// Why a directory can't be used.
+/// The reason why a directory cannot be used.
 #[derive(Debug, Error)]
 pub enum PlaceError {
     /// It has another owner.
@@ -28,13 +28,13 @@ pub enum PlaceError {
     OtherRegion {
         /// The directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The region that owns it.
         found: String,
     },
     /// It was made by something else, or by a newer version.
     #[error("{} has an unknown format: use a newer version, or choose another directory", path.display())]
     Unknown {
-        /// The file that says whose it is.
+        /// The file that names its owner.
         path: PathBuf,
     },
 }
@@ -46,12 +46,13 @@ pub(crate) struct Place {
     region: String,
     /// The number of this region's part of every counter.
     pub(crate) writer: u64,
-    /// Nothing newer than this directory can be anywhere.
+    /// The directory is the original, so no newer state of this region exists.
     pub(crate) is_proven: bool,
 }
 
 impl Place {
-    /// Opens a region's directory, or makes it. `random` is for what has to be unique.
+    /// Opens or creates a region's directory. `random` becomes the writer ID of a new one, or of a
+    /// copy.
     pub(crate) fn open(
         dir: &Path,
         region: &str,
@@ -96,13 +97,13 @@ impl Place {
                 place.write(proof)?;
             }
         } else {
-            // Until others have confirmed what it knows.
+            // It stays unproven until its peers have confirmed that it is current.
             place.write("none")?;
         }
         Ok(Ok(place))
     }
 
-    /// From now on no peer knows more about this region than its directory.
+    /// Records that no peer knows more about this region than its directory.
     pub(crate) fn prove(&self) -> Result<(), JournalError> {
         let path = self.dir.join(PROOF_NAME);
         let made = File::create(&path).and_then(|file| file.sync_all());

@@ -32,23 +32,23 @@ use crate::redis::Frontend;
 use crate::security::{self, RegionsOnly, Security};
 use crate::users::Authenticator;
 
-/// The name under which other regions write to a hub.
+/// The name under which the hub is published to other regions.
 const HUB: &str = "region";
 
-/// Actors that one region can have.
+/// The most actors in one region.
 pub(crate) const ACTORS_MAX: usize = 256;
 
-/// Packets for a region that doesn't take any; more are not even sent.
+/// The limit on packets queued for one region. Further ones are dropped.
 const PACKETS_MAX: usize = 24;
 
 /// Malformed packets that are kept for inspection.
 const ASIDE_MAX: u64 = 100;
 
-/// Bytes that a client, or another region, may send ahead.
+/// The HTTP/2 flow control windows.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 
-/// Milliseconds since 1970, as some clock shows them.
+/// A wall clock, in milliseconds since 1970.
 pub type Clock = Wall;
 
 /// Adds services to the port of each actor.
@@ -62,7 +62,7 @@ pub struct Options {
     pub region: String,
     /// The address that it listens on.
     pub host: String,
-    /// Other regions reach it here, clients its actors on the ports after it. 0: any free ports.
+    /// The replication port. The actors listen on the ports after it; 0 selects free ports.
     pub port: u16,
     /// Actors that answer clients.
     pub actors: usize,
@@ -89,7 +89,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// A region of this machine, without others and without a directory.
+    /// A region on loopback, without peers and without a data directory.
     #[must_use]
     pub fn new(region: &str, port: u16, actors: usize) -> Self {
         let clock = || {
@@ -126,10 +126,10 @@ impl core::fmt::Debug for Options {
 /// A failure to start a region.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// It can't listen.
+    /// A port cannot be bound.
     #[error(transparent)]
     Listen(#[from] listen::Error),
-    /// Its data can't be opened.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// The directory belongs to another region, or has an unknown format.
@@ -141,10 +141,10 @@ pub enum StartError {
     /// Too few or too many actors, or no ports for them.
     #[error("a region has 1 to 256 actors, and ports up to 65535 for them")]
     Actors,
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("cannot get random numbers from the system")]
     Random(#[source] std::io::Error),
-    /// Something ended while it started.
+    /// An actor ended during startup.
     #[error("an actor ended while the region started")]
     Ended,
 }
@@ -170,7 +170,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// When it can't have its ports or its data.
+    /// If a port cannot be bound, or the data cannot be opened.
     #[must_use]
     pub fn start(options: Options) -> Boxed<'static, Result<Self, StartError>> {
         Box::pin(async move {
@@ -352,13 +352,13 @@ impl Server {
         })
     }
 
-    /// Where other regions reach it, if they can reach this machine's addresses.
+    /// The address of the replication port.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where clients reach its actors.
+    /// The addresses of its actors.
     #[must_use]
     pub fn actors(&self) -> &[SocketAddr] {
         &self.actors
@@ -370,13 +370,13 @@ impl Server {
         self.resp_address
     }
 
-    /// The store, for a program that has the region inside itself.
+    /// In-process access to the store.
     #[must_use]
     pub fn local(&self) -> Local {
         Local::new(self.queries[0].clone(), self.started)
     }
 
-    /// An actor that answers clients, for a program that has the region inside itself.
+    /// A query actor, for a program that embeds the region.
     ///
     /// # Panics
     ///
@@ -406,7 +406,7 @@ impl Server {
 
     /// Returns when the region has failed.
     pub async fn failed(&mut self) {
-        // There is never a message: the end of the sender is the news.
+        // No message is ever sent: the sender is dropped when the hub ends.
         let _ended = (&mut self.failed).await.is_err();
     }
 
@@ -483,7 +483,7 @@ const fn part_of(writer: u64, at: usize) -> u64 {
     writer ^ (at as u64) << 48
 }
 
-/// Starts the actors: first those that answer, then the hub, which has their addresses.
+/// Starts the query actors, and then the hub, which needs their addresses.
 fn spawn(
     options: &Options,
     config: Config,
@@ -530,7 +530,7 @@ fn spawn(
     let mut parts = Some((config, state, Arc::new(net)));
     let make = move || {
         let (config, state, net) = parts.take().expect("without a budget it is made once");
-        // The system's time begins with it.
+        // The actor system's time starts at its creation.
         Hub::new(
             config,
             state,
@@ -548,7 +548,7 @@ fn spawn(
     (system, hub, actors)
 }
 
-/// Waits until the others have confirmed what the region knows of itself, and notes it.
+/// Marks the directory as proven once the region's peers have confirmed that it is current.
 async fn confirm(hub: ActorRef<HubMessage>, place: Place) {
     while let Ok((status, _)) = hub.ask(HubMessage::Status).await {
         if status.is_confirmed {
@@ -564,7 +564,7 @@ async fn confirm(hub: ActorRef<HubMessage>, place: Place) {
     }
 }
 
-/// Other regions over the network.
+/// The network transport to other regions.
 struct Wires {
     node: Node,
     routes: Mutex<BTreeMap<Box<str>, RemoteRef<HubMessage>>>,

@@ -12,7 +12,7 @@ use super::proto::remote_server::Remote;
 use super::proto::{Frame, Letter, Receipt};
 use super::{Delivered, Names, Target, VERSION};
 
-/// Senders that are remembered: those that wrote last.
+/// The limit on remembered senders. The most recent ones are kept.
 const SENDERS_MAX: usize = 4_096;
 
 /// Receives messages from other nodes.
@@ -28,12 +28,12 @@ struct Senders {
     streams: u64,
 }
 
-/// What has come from one sender.
+/// The state kept for one sender.
 #[derive(Default)]
 struct Inbox {
-    /// Letters up to this number are in their mailboxes.
+    /// Messages up to this number have been delivered.
     through: u64,
-    /// The latest stream: what older ones still hold is not taken any more.
+    /// The latest stream. Messages from older ones are ignored.
     stream: u64,
 }
 
@@ -45,7 +45,7 @@ impl Inbound {
         }
     }
 
-    /// Where letters of a sender go, and a number for its new stream.
+    /// A sender's state, and the number of its new stream.
     fn inbox(&self, sender: u64) -> (u64, Arc<AsyncMutex<Inbox>>) {
         let mut senders = self.senders.lock();
         senders.streams += 1;
@@ -84,7 +84,7 @@ impl Inbound {
         {
             let mut inbox = inbox.lock().await;
             inbox.stream = stream;
-            // What came before is known here, or was for a process that is no more.
+            // Earlier messages were delivered here, or to an earlier process.
             inbox.through = inbox.through.max(frame.first.saturating_sub(1));
         }
         loop {
@@ -98,7 +98,7 @@ impl Inbound {
                 self.hand_out(frame, &mut inbox).await?;
                 inbox.through
             };
-            // One receipt covers all before it: one that finds no room is made good by the next.
+            // Acknowledgements are cumulative, so one that finds no room can be dropped.
             match receipts.try_send(Ok(Receipt { through })) {
                 Err(mpsc::error::TrySendError::Closed(_)) => return Ok(()),
                 Err(mpsc::error::TrySendError::Full(receipt)) => {

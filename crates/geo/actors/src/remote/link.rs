@@ -30,7 +30,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Frames that are ready before the connection takes them.
 const FRAMES_AHEAD: usize = 2;
 
-/// What is counted for a letter besides its body.
+/// The overhead counted for each message.
 const LETTER_BYTES: usize = 64;
 
 /// One message in flight.
@@ -55,14 +55,14 @@ pub(crate) struct Link {
 }
 
 struct Queue {
-    /// Letters without a receipt. Their numbers follow on each other.
+    /// Unacknowledged messages, numbered consecutively.
     letters: VecDeque<Letter>,
     bytes: usize,
     /// The number of the first of them, or of the next one to come.
     first: u64,
-    /// So many of them were sent over the present connection.
+    /// How many of them were sent on the current connection.
     sent: usize,
-    /// The task waits for letters.
+    /// The task is waiting for messages.
     idle: bool,
 }
 
@@ -109,7 +109,7 @@ impl Link {
         &self.address
     }
 
-    /// Waits until the queue has a letter that `from` letters before it don't hide.
+    /// Waits until the queue has more than `from` messages.
     async fn letters_after(&self, from: impl Fn(&Queue) -> usize) {
         loop {
             {
@@ -123,7 +123,7 @@ impl Link {
         }
     }
 
-    /// The letters that the present connection hasn't carried yet, as many as fit a frame.
+    /// The messages not yet sent on the current connection that fit a frame.
     fn next_frame(&self) -> Frame {
         let mut queue = self.queue.lock();
         let first = queue.first + queue.sent as u64;
@@ -165,7 +165,7 @@ impl Link {
     }
 }
 
-/// Keeps a connection as long as there is something to say.
+/// Keeps a connection open while there are messages to send.
 pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
     let mut pause = PAUSE_MIN;
     let mut complained = false;

@@ -21,7 +21,7 @@ const BACKLOG_DIVISOR: usize = 8;
 const SHARED_KEYS_MIN: usize = 1 << 10;
 
 impl Region {
-    /// Tells the region's actors what is new.
+    /// Queues the updates that are due for the region's actors.
     pub(super) fn inform(&mut self, moment: Moment) {
         let known = Arc::new(self.known.clone());
         let confirmed = self.confirmed;

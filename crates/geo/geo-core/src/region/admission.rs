@@ -150,7 +150,8 @@ impl Region {
         if is_new || self.is_related(&hello.known) {
             return true;
         }
-        // A joining region commits to the first store that answers, not to one that merely dials it.
+        // A joining region commits to the first store that answers, not to one that merely dials
+        // it.
         let is_chosen =
             hello.dialed.is_empty() || self.seeds.iter().any(|it| it.is_answered_by(hello));
         let mut stores = (self.peers.values())

@@ -8,7 +8,7 @@ use crate::region::Region;
 use crate::replica::is_own;
 
 impl Region {
-    /// Takes out what would replace own parts.
+    /// Removes the changes that would replace this region's own parts.
     pub(super) fn refuse_claims(&mut self, changes: &mut Vec<Change>) {
         let claims = changes.extract_if(.., |change| {
             let key = &change.key;
@@ -17,7 +17,7 @@ impl Region {
             }
             let present = self.table.row(key.space, &key.name);
             let present = present.map(|row| row.to_entry());
-            // Until then others may know more of this region's accounts than itself.
+            // Until then, peers may have newer parts of this region's accounts.
             (key.space == Space::Count || self.confirmed)
                 && present.is_some_and(|present| {
                     present.value != change.entry.value && change.entry.beats(&present)

@@ -16,16 +16,16 @@ use crate::region::peer::Peer;
 use crate::region::{AHEAD_MAX_MS, Moment};
 use crate::stamp::Time;
 
-/// Stamps that are further ahead are moved.
+/// Timestamps that are further ahead are corrected.
 pub(super) const WRONG_MS: u64 = AHEAD_MAX_MS + 1_000;
 
-/// A difference below this may be the network's.
+/// A smaller offset may be network asymmetry.
 const TOLERANCE_MS: i64 = 250;
 
-/// Measurements that are compared: the one that took the shortest way counts.
+/// The number of samples kept. The one with the shortest round trip counts.
 const SAMPLES: usize = 8;
 
-/// A clock that steps back by so much was put right.
+/// A larger change of the wall clock is a step.
 const STEP_MS: i64 = 1_000;
 
 /// The offset that turns the wall clock into the region's reference time.
@@ -53,14 +53,14 @@ pub(super) struct Clocks {
     correction_ms: i64,
     /// A peer's clock was compared with ours.
     is_compared: bool,
-    /// The wall's clock less the one that never jumps, and when it was last set.
+    /// The wall clock less the monotonic clock, and when that last stepped.
     base_ms: i64,
     set_at: Instant,
-    /// How far this region's time was ahead before it was put right.
+    /// How far this region's time was ahead before it stepped back.
     stepped_back_ms: i64,
-    /// The wall's clock has jumped far forward: from the latest stamp before that to the first one afterwards.
+    /// The size of a large forward jump: from the latest stamp before it to the first one after it.
     jump_ms: Option<i64>,
-    /// When time was last looked at, and the latest stamp then.
+    /// The last tick, and the latest stamp at that time.
     ticked: (Instant, Time),
     /// The latest stamp of all.
     latest: Time,
@@ -68,10 +68,10 @@ pub(super) struct Clocks {
     loaded: Time,
 }
 
-/// What is known of another region's clock.
+/// Measurements of a peer's clock offset.
 #[derive(Debug, Default)]
-pub(super) struct Distance {
-    /// How long there and back, and how far its clock is ahead of ours.
+pub(super) struct OffsetSamples {
+    /// The round-trip time, and how far its clock is ahead.
     samples: VecDeque<(u64, i64)>,
 }
 
@@ -142,7 +142,7 @@ impl Clocks {
         (moment.wall_ms).saturating_add_signed(self.correction().at(moment))
     }
 
-    /// Whether a stamp can't have been made yet.
+    /// Whether a timestamp is too far in the future.
     pub(super) fn is_future(&self, moment: Moment, time: Time) -> bool {
         time.millis() > self.reference_ms(moment).saturating_add(AHEAD_MAX_MS)
     }
@@ -158,7 +158,8 @@ impl Clocks {
         let (base, before) = (base_of(moment), self.base_ms + self.correction_ms);
         let (ticked_at, latest) = core::mem::replace(&mut self.ticked, (moment.now, self.latest));
         if (base - self.base_ms).min(base - before) > signed(AHEAD_MAX_MS) {
-            // It has happened at some moment since the last look, and either may have been stamped then.
+            // The jump happened since the last tick, and writes may have been stamped on either
+            // side.
             let since = i64::try_from(moment.now.since(ticked_at).as_millis()).unwrap_or(i64::MAX);
             let first = signed(moment.wall_ms) - since;
             let jump = first - signed(latest.millis()) - since;
@@ -169,10 +170,10 @@ impl Clocks {
             }
         }
         if (base - self.base_ms).abs() > STEP_MS {
-            // What was measured with the clock as it was is worth nothing now.
+            // A step invalidates all measurements.
             (self.set_at, self.correction_ms) = (moment.now, 0);
             for peer in peers.values_mut() {
-                peer.distance = Distance::default();
+                peer.offsets = OffsetSamples::default();
             }
         }
         self.base_ms = base;
@@ -199,8 +200,8 @@ impl Clocks {
         };
         let back = before - (self.base_ms + self.correction_ms);
         if back > signed(AHEAD_MAX_MS) {
-            // In whole seconds, so that regions which were wrong together go back together. Rather too little: what
-            // was written last has to stay behind everything that its writer had seen.
+            // In whole seconds, so that regions which were wrong together move back together.
+            // Rounded down: the last write must stay after everything that its writer had seen.
             self.stepped_back_ms = (back + TOLERANCE_MS) / STEP_MS * STEP_MS;
         }
         if !self.is_future(moment, self.latest) {
@@ -208,10 +209,9 @@ impl Clocks {
         }
     }
 
-    /// By how much stamps are ahead that can't have been made yet, if there are such and the clock can be
-    /// trusted again.
+    /// How far the latest timestamps are in the future, if the clock can be trusted again.
     pub(super) fn ahead_ms(&self, moment: Moment) -> Option<u64> {
-        // What is hardly too far ahead becomes right by itself.
+        // Timestamps that are barely too far ahead soon become valid.
         let limit = self.reference_ms(moment).saturating_add(WRONG_MS);
         if self.latest.millis() <= limit {
             return None;
@@ -223,12 +223,12 @@ impl Clocks {
         } else {
             return None;
         };
-        // Nothing may go back behind what was stamped before the clock went wrong.
+        // Nothing may move before a timestamp from before the jump.
         let by = self.jump_ms.map_or(by, |jump| by.min(jump));
         u64::try_from(by).ok().filter(|by| *by > 0)
     }
 
-    /// All stamps were put right; this is the latest now.
+    /// Records a correction, after which `latest` is the latest timestamp.
     pub(super) fn settle(&mut self, latest: Time) {
         self.latest = latest;
         self.loaded = self.loaded.min(latest);
@@ -240,13 +240,13 @@ impl Clocks {
 impl Peer {
     /// How far its clock is ahead of the wall clock, if it is heard.
     pub(super) fn offset_ms(&self, moment: Moment) -> Option<i64> {
-        (self.distance.ahead_ms()).filter(|_| self.is_heard(moment.now))
+        (self.offsets.ahead_ms()).filter(|_| self.is_heard(moment.now))
     }
 }
 
-impl Distance {
-    /// A packet left there when its clock showed `theirs`. `echo` is what ours showed when the packet before
-    /// it left here, and how long it lay there.
+impl OffsetSamples {
+    /// Adds a sample. `theirs` is the peer's clock when it sent the packet. `echo` is our clock in
+    /// the last packet that it had received, and the time since then.
     pub(super) fn measure(&mut self, moment: Moment, theirs: u64, echo: Option<(u64, u64)>) {
         let Some((left, lay)) = echo else {
             return;
@@ -264,7 +264,7 @@ impl Distance {
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }
-        // A clock that was set makes what was measured before worthless.
+        // A step of either clock invalidates the earlier samples.
         let is_new = |(_, before): &(u64, i64)| (before - ahead).abs() > STEP_MS + signed(trip);
         if self.samples.back().is_some_and(is_new) {
             self.samples.clear();

@@ -34,10 +34,9 @@ struct Cut {
 }
 
 impl Region {
-    /// Puts stamps right that can't have been made yet.
+    /// Corrects timestamps that are in the future.
     pub(super) fn exchange(&mut self, moment: Moment) {
-        // One at a time, and not before all actors have done the last one.
-        // Only another clock can tell whether a step back was right.
+        // One correction at a time: all actors must have applied the previous one.
         let mut peers = self.peers.values();
         if peers.len() > 0 && peers.all(|peer| peer.offset_ms(moment).is_none()) {
             return;
@@ -147,7 +146,7 @@ impl Region {
         is_behind(0) && offsets.all(|offset| offset.is_some_and(is_behind))
     }
 
-    /// The disk has it: now everything is put right. Other regions are told all of it, as something new.
+    /// Applies a durable correction. Peers get the corrected writes as new ones.
     pub(super) fn shift(&mut self, shift: Shift) {
         let (moved, latest) = self.table.shift(&shift);
         self.exchanged += moved.len() as u64;
@@ -239,7 +238,7 @@ fn find_gap(floor: Time, spans: &[Span], wrong: Time, by_ms: u64) -> Option<(Tim
 }
 
 impl Local {
-    /// Whether it has done everything that it was told.
+    /// Whether it has applied every message that it was sent.
     const fn is_settled(&self) -> bool {
         !self.has_joined || self.shift.is_none() && self.taken == self.number
     }

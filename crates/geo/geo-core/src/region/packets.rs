@@ -25,13 +25,13 @@ use crate::stamp::{Life, Origin, Time};
 use crate::table::{Row, Table};
 use crate::vector::Vector;
 
-/// Between two packets to a region when there is nothing to say.
+/// The heartbeat interval.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Packets without a receipt.
+/// The limit on unacknowledged packets.
 const FLIGHTS_MAX: usize = 12;
 
-/// Positions of the feed that are looked at for one packet.
+/// Feed positions examined for one packet.
 const SCAN_MAX: usize = 1 << 18;
 
 impl Region {
@@ -40,7 +40,7 @@ impl Region {
         if !self.admit(moment, &packet, marks) {
             return Ok(());
         }
-        // What it hears from us it doesn't hear from others.
+        // The peer gets this region's writes directly.
         packet.hears.retain(|life| *life != self.config.life);
         let peer = self.peers.entry(packet.from.clone()).or_default();
         peer.on_admitted(moment.now, &packet, marks);
@@ -52,7 +52,7 @@ impl Region {
         peer.observe(moment.now, &packet);
         peer.knows_us = packet.to == self.config.life;
         let echo = (packet.echo).filter(|(left, _)| self.clocks.is_continuous(moment, *left));
-        peer.distance.measure(moment, packet.wall_ms, echo);
+        peer.offsets.measure(moment, packet.wall_ms, echo);
         if !peer.knows_us {
             peer.greet = true;
             return Ok(());
@@ -64,7 +64,7 @@ impl Region {
         Ok(())
     }
 
-    /// Has the content of a packet written to the disk, if it is the next one.
+    /// Logs the payload of a packet, if it is the next in its session.
     fn arrive(&mut self, moment: Moment, from: Box<str>, life: Life, mut data: Data) {
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
@@ -75,7 +75,7 @@ impl Region {
         }
         let is_future = |change: &Change| self.clocks.is_future(moment, change.entry.stamp.time);
         if data.changes.iter().chain(&data.repairs).any(is_future) {
-            // As if it were lost. Its sender puts its clock right, and sends it again.
+            // Treated as lost. The sender corrects its timestamps and retransmits.
             peer.refused = true;
             return;
         }
@@ -124,8 +124,8 @@ impl Region {
         self.land_all(data.changes, data.repairs, known, Some(arrival));
     }
 
-    /// In a session that brings everything: what it didn't bring, though its sender knows it, was deleted there so
-    /// long ago that the deletion is forgotten. So it is deleted here.
+    /// Ends a full resync. A key that the sender's vector covers but the sender did not send was
+    /// deleted there and its tombstone collected, so it is deleted here.
     fn gone(&mut self, from: &str, changes: &[Change], ends: bool, told: &Vector) -> Vec<Change> {
         let Some(peer) = self.peers.get_mut(from) else {
             return Vec::new();
@@ -147,7 +147,7 @@ impl Region {
             if !told.covers(entry.stamp) {
                 return None;
             }
-            // The same write, but deleted: that wins against the write, and against nothing newer.
+            // A tombstone with the write's own stamp beats that write, and no newer one.
             entry.value = None;
             Some(Change::new(key, entry))
         });
@@ -168,7 +168,7 @@ impl Region {
         }
     }
 
-    /// Says to every region what is due.
+    /// Sends every peer the packet that is due.
     pub(super) fn speak(&mut self, moment: Moment) {
         self.dial(moment);
         let heard = self.peers.values().filter(|peer| peer.is_heard(moment.now));
@@ -188,7 +188,7 @@ impl Region {
         }
     }
 
-    /// Introduces this region where others should be.
+    /// Sends greetings to the `--join` addresses.
     fn dial(&mut self, moment: Moment) {
         for at in 0..self.seeds.len() {
             let seed = &self.seeds[at];
@@ -275,7 +275,7 @@ impl Region {
         Some((address, packet))
     }
 
-    /// What a region lacks, if it is time to say it.
+    /// The next payload for a peer, if one is due.
     fn fill(&mut self, name: &str, moment: Moment) -> Option<Data> {
         let peer = self.peers.get_mut(name)?;
         let life = peer.life?;
@@ -302,7 +302,7 @@ impl Region {
             self.config.packet_bytes,
         );
         let out = &mut peer.out;
-        // In a session that brings everything nothing was left out.
+        // A full resync omits nothing.
         let except = || {
             if out.full {
                 Vec::new()
@@ -348,7 +348,8 @@ impl Region {
     }
 }
 
-/// Goes on through the feed for a region: what it has to be told, as much as fits a packet, and whether that is all.
+/// Reads the feed for a peer. Returns the changes that fit a packet, and whether the feed has
+/// ended.
 fn lacking(
     peer: &mut Peer,
     life: Life,
@@ -360,7 +361,7 @@ fn lacking(
         if peer.known.covers(stamp) || stamp.origin.life() == life {
             return true;
         }
-        // What it doesn't get from its writer it must be able to take for known when it has this session.
+        // With this session, the peer must be able to count as known what it does not get directly.
         let lacks = |(origin, time): (Origin, Time)| {
             let writer = origin.life();
             !peer.hears.contains(&writer)
@@ -386,12 +387,12 @@ fn lacking(
     (changes, cursor == table.position())
 }
 
-/// Whether something was said a moment ago.
+/// Whether a packet was sent too recently for another.
 fn is_early(peer: &Peer, now: Instant) -> bool {
     peer.sent_at.is_some_and(|at| now.since(at) < GAP)
 }
 
-/// What was missed, as much as fits a packet.
+/// The anti-entropy repairs that fit a packet.
 fn repairs(table: &Table, keys: &mut BTreeSet<Key>, bytes_max: usize) -> Vec<Change> {
     let (mut changes, mut bytes) = (Vec::new(), 0);
     while bytes < bytes_max

@@ -9,22 +9,21 @@ use crate::change::Key;
 use crate::marks::{Marks, Stage};
 use crate::message::{Data, Hello, Listing, Note, Packet};
 use crate::region::admission::Rival;
-use crate::region::clocks::Distance;
+use crate::region::clocks::OffsetSamples;
 use crate::stamp::{Life, Time};
 use crate::vector::Vector;
 
-/// Who is silent for so long isn't heard any more.
+/// After this much silence, a peer counts as unreachable.
 pub(super) const SILENCE: Duration = Duration::from_secs(3);
 
-/// A packet without a receipt for so long is lost, and so is everything after it. At least: a region with much to do
-/// takes its time.
+/// The minimum retransmission timeout. A busy peer gets longer.
 const ACK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const ACK_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-/// Conflicts that wait to be told.
+/// The limit on conflicts queued for a peer.
 const NOTES_MAX: usize = 256;
 
-/// An address to begin with: some region will answer there.
+/// A `--join` address.
 #[derive(Debug)]
 pub(super) struct Seed {
     pub(super) address: Box<str>,
@@ -56,13 +55,13 @@ impl Seed {
     reason = "independent facts about one peer"
 )]
 pub(super) struct Peer {
-    /// Where it is reached. Unknown until it has said so.
+    /// Its address, once it is known.
     pub(super) address: Option<Box<str>>,
-    /// Its present life; without one nothing was heard of it yet.
+    /// Its current incarnation; `None` before its first packet.
     pub(super) life: Option<Life>,
-    /// What it knows durably, as far as it has said so.
+    /// Its durable version vector, as it last reported it.
     pub(super) known: Vector,
-    /// What it knew when it introduced itself.
+    /// Its version vector in its greeting.
     pub(super) knew: Vector,
     /// Its stage in that greeting.
     pub(super) stage: Stage,
@@ -77,53 +76,53 @@ pub(super) struct Peer {
     pub(super) is_clock_suspect: bool,
     /// The latest timestamp that it may have accepted from us without saying so yet.
     pub(super) offered: Time,
-    /// The lives that it hears by itself.
+    /// The incarnations from which it receives directly.
     pub(super) hears: Vec<Life>,
     pub(super) heard_at: Option<Instant>,
-    pub(super) distance: Distance,
-    /// Its clock in its last packet, and when that came.
+    pub(super) offsets: OffsetSamples,
+    /// Its wall clock in its last packet, and when that arrived.
     pub(super) echo: Option<(u64, Instant)>,
     pub(super) sent_at: Option<Instant>,
-    /// It has asked who we are.
+    /// It has requested a greeting.
     pub(super) greet: bool,
-    /// The address by which it was reached, to be told in the next greeting.
+    /// The address that it dialled, which the next greeting echoes.
     pub(super) reached: Box<str>,
-    /// A receipt is due.
+    /// An acknowledgement is due.
     pub(super) owes: bool,
-    /// What it has that we lack, by its own count.
+    /// This region's lag behind it, as it reports it.
     pub(super) lacks: (u64, u64),
-    /// The root of its tree, when it was last heard.
+    /// Its Merkle root in its last packet.
     pub(super) root: u64,
     pub(super) compared_at: Option<Instant>,
-    /// Its changes come from the far future.
+    /// Its timestamps are too far in the future.
     pub(super) refused: bool,
     pub(super) out: Outgoing,
     pub(super) coming: Incoming,
 }
 
-/// What is sent to it.
+/// The outgoing replication stream.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     pub(super) session: u64,
     pub(super) number: u64,
-    /// Positions in the feed: sent through here, and confirmed through here.
+    /// Positions in the feed: sent through here, and acknowledged through here.
     pub(super) cursor: u64,
     pub(super) confirmed: u64,
     pub(super) flights: VecDeque<Flight>,
-    /// What this session has said that we know.
+    /// The version vector sent in this session so far.
     pub(super) told: Vector,
-    /// It gets everything, whatever it knows.
+    /// The session is a full resync.
     pub(super) full: bool,
     pub(super) end: End,
     /// The session has begun.
     pub(super) is_open: bool,
     losses: u32,
-    /// How long the last receipt took.
+    /// The last round-trip time.
     trip: Duration,
-    /// The session before, if packets of it were given up: their receipts may only be late.
+    /// The previous session, if its packets timed out: their acknowledgements may only be late.
     former: (u64, VecDeque<Flight>),
-    /// Up to this position it has confirmed everything, but for what these lives have written. It heard them by
-    /// itself then, and doesn't any more.
+    /// It has acknowledged everything up to this position, except the writes of these incarnations,
+    /// from which it no longer receives directly.
     settled: u64,
     left_out: BTreeSet<Life>,
     pub(super) repairs: BTreeSet<Key>,
@@ -132,36 +131,36 @@ pub(super) struct Outgoing {
     pub(super) listings: Vec<Listing>,
 }
 
-/// Whether a region knows that it has all.
+/// Whether the peer knows that it has the whole feed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum End {
     #[default]
     Told,
-    /// It has got a part, and is told when it has the rest: also if nothing else is to be said.
+    /// It has a part, and must be told when it has the rest, even in an otherwise empty packet.
     Owed,
 }
 
-/// A packet without a receipt.
+/// An unacknowledged packet.
 #[derive(Debug)]
 pub(super) struct Flight {
     pub(super) number: u64,
     pub(super) through: u64,
     pub(super) sent_at: Instant,
-    /// Conflicts that it tells of.
+    /// The conflicts that it reports.
     pub(super) notes: Vec<Note>,
 }
 
-/// What comes from it.
+/// The incoming replication stream.
 #[derive(Debug, Default)]
 pub(super) struct Incoming {
     pub(super) session: u64,
-    /// The number that is next.
+    /// The number of the next expected packet.
     pub(super) next: u64,
     /// The last one that is durable.
     pub(super) durable: u64,
-    /// What it knows, as this session has said.
+    /// The peer's version vector, as sent in this session.
     pub(super) told: Vector,
-    /// Keys that it hasn't brought yet in a session that brings everything.
+    /// The local keys that a full resync has not sent yet.
     pub(super) missing: Option<BTreeSet<Key>>,
 }
 
@@ -214,10 +213,10 @@ impl Peer {
         self.address = Some(hello.address.clone());
     }
 
-    /// It has restarted, or was never heard before.
+    /// It has restarted, or this is its first packet.
     fn begin(&mut self, life: Life, known: &Vector) {
         self.life = Some(life);
-        // Less than before, if it was restored from an old copy.
+        // This is less than before if it was restored from an old copy.
         self.known = known.clone();
         self.knew = known.clone();
         self.out.restart_from(0);
@@ -225,14 +224,14 @@ impl Peer {
         self.coming = Incoming::default();
     }
 
-    /// Remembers to tell it of a conflict.
+    /// Queues a conflict for it.
     pub(super) fn tell(&mut self, note: &Note) {
         if self.out.notes.len() < NOTES_MAX {
             self.out.notes.push_back(note.clone());
         }
     }
 
-    /// Takes receipts.
+    /// Processes an acknowledgement.
     pub(super) fn on_receipt(&mut self, now: Instant, (session, number): (u64, u64)) {
         let out = &mut self.out;
         let flights = if session == out.session {
@@ -248,7 +247,7 @@ impl Peer {
             out.losses = 0;
         }
         if !out.full {
-            // What was given up has arrived after all.
+            // Packets that timed out have arrived after all.
             out.cursor = out.cursor.max(out.confirmed);
         }
     }
@@ -273,7 +272,7 @@ impl Peer {
         data.session == self.coming.session && data.number == self.coming.next
     }
 
-    /// Notes what a packet says about its sender.
+    /// Records the sender's state from a packet.
     pub(super) fn observe(&mut self, now: Instant, packet: &Packet) {
         // A peer that is back need not wait out the backoff of its absence.
         if !self.is_heard(now) {
@@ -284,7 +283,7 @@ impl Peer {
         self.lacks = packet.behind;
         self.root = packet.root;
         self.greet |= packet.asks;
-        // Whom it doesn't hear any more it has to hear of from us.
+        // Writes that it no longer receives directly must be forwarded.
         let heard = self.hears.iter().copied();
         let lost: Vec<Life> = heard.filter(|life| !packet.hears.contains(life)).collect();
         if !lost.is_empty() {
@@ -295,7 +294,7 @@ impl Peer {
 }
 
 impl Outgoing {
-    /// Begins a session; a full one with the first change that there is.
+    /// Begins a session. A full resync starts at the beginning of the feed.
     pub(super) fn open(&mut self, now: Instant, full: bool) {
         (self.is_open, self.number, self.full) = (true, 0, full);
         self.end = End::Told;
@@ -306,7 +305,7 @@ impl Outgoing {
         }
     }
 
-    /// Begins a new session behind a position of the feed.
+    /// Begins a new session after a position in the feed.
     pub(super) fn restart_from(&mut self, position: u64) {
         self.tell_again();
         self.is_open = false;
@@ -317,7 +316,7 @@ impl Outgoing {
         self.cursor = position;
     }
 
-    /// Begins again with what wasn't confirmed.
+    /// Retransmits from the last acknowledged position.
     pub(super) fn recover(&mut self) {
         self.tell_again();
         self.losses += 1;
@@ -327,7 +326,7 @@ impl Outgoing {
         self.former = former;
     }
 
-    /// Nothing else repeats the conflicts that packets without a receipt tell of.
+    /// Requeues the conflicts in unacknowledged packets, since nothing else repeats them.
     fn tell_again(&mut self) {
         for flight in &mut self.flights {
             let room = NOTES_MAX.saturating_sub(self.notes.len());
@@ -335,7 +334,7 @@ impl Outgoing {
         }
     }
 
-    /// Begins again with what was left to these lives to tell.
+    /// Resends the writes that were left to these incarnations to send.
     fn make_up(&mut self, lives: Vec<Life>) {
         if self.confirmed >= self.settled {
             (self.settled, self.left_out) = (self.confirmed, BTreeSet::new());
@@ -344,7 +343,7 @@ impl Outgoing {
         self.restart_from(0);
     }
 
-    /// Whether it has confirmed what a life wrote at a position of the feed.
+    /// Whether it has acknowledged an incarnation's write at a position in the feed.
     pub(super) fn has_had(&self, position: u64, life: Life) -> bool {
         position <= self.settled && !self.left_out.contains(&life)
     }

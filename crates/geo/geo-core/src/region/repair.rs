@@ -13,15 +13,16 @@ use crate::region::{Moment, Region};
 use crate::stamp::Stamp;
 use crate::tree::{hash_of, leaf_of};
 
-/// Between two comparisons with a region, when nothing changes, and while much does: then trees differ all the time.
+/// The interval between comparisons with a peer: when idle, and under load, when the trees always
+/// differ.
 const PAUSE_AT_REST: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Leaves that are looked into at once.
+/// Leaves that are compared at once.
 const LISTINGS_MAX: usize = 8;
 
 impl Region {
-    /// Has trees compared where it is time.
+    /// Starts the comparisons that are due.
     pub(super) fn suspect(&mut self, moment: Moment) {
         let root = self.tree.root();
         let is_at_rest =
@@ -41,7 +42,7 @@ impl Region {
         }
     }
 
-    /// Looks at what a region has sent of its tree.
+    /// Compares the leaves or listings that a peer has sent.
     pub(super) fn compare(&mut self, from: &str, leaves: &[u64], listings: &[Listing]) {
         if leaves.is_empty() && listings.is_empty() {
             return;
@@ -96,7 +97,7 @@ impl Region {
         items.into_iter().map(listing).collect()
     }
 
-    /// The keys under some leaves: their hashes, their stamps, and whether they hold something.
+    /// The keys under some leaves: their hashes, their stamps, and whether they are live.
     fn under(&self, leaves: &[usize]) -> Vec<(Key, u64, Stamp, bool)> {
         if leaves.is_empty() {
             return Vec::new();

@@ -7,16 +7,16 @@ use crate::region::admission::Ignored;
 use crate::region::standing::Standing;
 use crate::region::{Moment, Region};
 
-/// A region and those that it knows.
+/// The status of a region and its peers.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Status {
     /// Its name.
     pub region: Box<str>,
     /// Its advertised address.
     pub address: Box<str>,
-    /// Keys that clients have put.
+    /// The number of live values.
     pub keys: u64,
-    /// Keys of all kinds that were deleted, and not yet everywhere.
+    /// The number of uncollected tombstones, in all spaces.
     pub deleted: u64,
     /// The offset added to the wall clock to follow other regions, in milliseconds.
     pub correction_ms: i64,
@@ -24,17 +24,17 @@ pub struct Status {
     pub exchanged: u64,
     /// Conflicts that are remembered.
     pub conflicts: u64,
-    /// Another region has the same name: one of them has to get another.
+    /// Another region has the same name.
     pub namesake: bool,
-    /// Bytes told to its own actors, and to other regions.
+    /// Bytes sent to its own actors, and to other regions.
     pub told_bytes: (u64, u64),
     /// Packets sent to other regions.
     pub packets: u64,
     /// It may spend: no other region knows of payments that it lacks.
     pub is_confirmed: bool,
-    /// The others.
+    /// The other regions.
     pub peers: Vec<PeerStatus>,
-    /// Addresses to begin with at which no region has answered yet.
+    /// The `--join` addresses at which no region has answered yet.
     pub silent: Vec<Box<str>>,
 }
 
@@ -45,17 +45,17 @@ pub struct PeerStatus {
     pub region: Box<str>,
     /// Its address.
     pub address: Box<str>,
-    /// Milliseconds since it was last heard; nothing if it never was.
+    /// Milliseconds since its last packet, if there was one.
     pub heard_ms: Option<u64>,
-    /// It was heard a moment ago.
+    /// It is reachable.
     pub is_heard: bool,
-    /// Changes that it has not confirmed, and for how many milliseconds.
+    /// The number of changes that it has not acknowledged, and their age in milliseconds.
     pub lacks: (u64, u64),
     /// This region's lag behind it, as it reports: changes and milliseconds.
     pub has: (u64, u64),
     /// Its clock's offset from ours, in milliseconds. Positive if it is ahead.
     pub ahead_ms: Option<i64>,
-    /// Its changes are refused, because they come from the far future.
+    /// Its changes are refused, because their timestamps are too far in the future.
     pub is_refused: bool,
 }
 
@@ -164,7 +164,7 @@ impl Region {
                 is_heard: peer.is_heard(moment.now),
                 lacks: self.behind(name, moment.now),
                 has: peer.lacks,
-                ahead_ms: peer.distance.ahead_ms(),
+                ahead_ms: peer.offsets.ahead_ms(),
                 is_refused: peer.refused,
             }
         });

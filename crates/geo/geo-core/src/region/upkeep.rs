@@ -11,10 +11,10 @@ use crate::region::{Moment, Region};
 use crate::stamp::Stamp;
 use crate::vector::Vector;
 
-/// Between two rounds.
+/// The interval between rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Deletions that are forgotten in one round.
+/// Tombstones collected in one round.
 const COLLECTED_MAX: usize = 100_000;
 
 /// An idempotency record is kept this long, unless there are more than [`RECEIPTS_MAX`].
@@ -23,7 +23,7 @@ const RECEIPTS_MAX: usize = 1_000_000;
 /// Idempotency records that expire in one tick.
 const EXPIRED_MAX: usize = 20_000;
 
-/// Moments whose position in the feed is remembered.
+/// The limit on samples of the feed's position.
 const MARKS_MAX: usize = 4_096;
 
 impl Region {
@@ -82,8 +82,8 @@ impl Region {
 
     /// Collects the tombstones that every region has durably.
     ///
-    /// Whatever a region sent before it said that it has the deletion has been taken in by then, as its packets come in
-    /// order. So nothing older can come any more, and the key can't return.
+    /// Packets are ordered, so everything that a peer sent before it reported the tombstone has
+    /// been merged. No older write can arrive, and the key cannot return.
     fn collect(&mut self) {
         // Data in flight to disk has arrived but does not count yet. And a region that was never
         // met may have something older.
@@ -132,7 +132,7 @@ impl Region {
         self.records.push_back((self.tickets, record));
     }
 
-    /// Whether a region that is at an address to begin with is among those that are waited for.
+    /// Whether collection already waits for the region at a `--join` address.
     fn is_tracked(&self, seed: &Seed) -> bool {
         let address = Some(&seed.address);
         !self.awaits(seed) || (self.peers.values()).any(|peer| peer.address.as_ref() == address)
@@ -146,7 +146,8 @@ impl Region {
         here && (planted!(self.config, EarlyCollection) || self.peers.values().all(has))
     }
 
-    /// How many changes a region has yet to confirm, and how old the oldest is, in milliseconds.
+    /// The number of changes that a peer has not acknowledged, and the age of the oldest in
+    /// milliseconds.
     pub(super) fn behind(&self, name: &str, now: Instant) -> (u64, u64) {
         let Some(peer) = self.peers.get(name) else {
             return (0, 0);

@@ -45,7 +45,8 @@ struct Part {
     given: BTreeMap<Box<str>, u64>,
 }
 
-/// This region's parts, with writes that aren't durable yet, and the wishes that it has answered.
+/// This region's parts, including writes that are not durable yet, and the requests for coins that
+/// it has answered.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     parts: BTreeMap<Bytes, Part>,
@@ -53,12 +54,12 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
-    /// This region's part, as it will be.
+    /// This region's part, including writes that are not durable yet.
     pub(super) fn latest(&self, name: &Bytes) -> Option<Bytes> {
         self.parts.get(name).map(Part::encode)
     }
 
-    /// Wishes that were answered keep their place in time.
+    /// Applies a timestamp correction to the answered requests.
     pub(super) fn shift(&mut self, shift: &Shift) {
         for answered in self.answered.values_mut() {
             *answered = shift.stamp(*answered);
@@ -69,25 +70,25 @@ impl Accounts {
 /// An account's balance.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Balance {
-    /// In all regions together, as far as is known here.
+    /// The total over all regions, as far as this one knows.
     pub total: u64,
-    /// Of it, what this region can spend at once.
+    /// This region's share, which it can spend at once.
     pub here: u64,
 }
 
 /// The reason for refusing an operation on an account.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 pub enum AccountError {
-    /// There is less on it.
+    /// The balance is too low.
     #[error("there is only {0} on the account")]
     TooLittle(u64),
-    /// There is enough on it, but other regions have to hand it over first.
+    /// The balance suffices, but other regions must first grant from their shares.
     #[error("only {0} of it can be spent in this region at the moment")]
     Elsewhere(u64),
-    /// More than 64 bits hold.
+    /// The balance would overflow 64 bits.
     #[error("the account would overflow 64 bits")]
     Overflow,
-    /// This region's data may be an old copy, and others have yet to say that it isn't.
+    /// This region's data may be an old copy, and its peers have not ruled that out yet.
     #[error("this region cannot spend until it has synchronized with every other region")]
     Unconfirmed,
 }
@@ -173,7 +174,7 @@ impl Replica {
         Ok(self.write_part(wall_ms, account, part))
     }
 
-    /// Takes something from an account.
+    /// Stamps a payment from this region's share.
     ///
     /// # Errors
     ///
@@ -202,7 +203,7 @@ impl Replica {
         Ok(self.write_part(wall_ms, account, part))
     }
 
-    /// Says that this region lacks something on an account.
+    /// Stamps a request for coins from other regions.
     pub fn wish(&mut self, wall_ms: u64, account: &[u8], missing: u64) -> Change {
         let key = Key {
             space: Space::Wish,
@@ -212,7 +213,7 @@ impl Replica {
         self.write(wall_ms, key, Some(value), Time::ZERO)
     }
 
-    /// Answers another region's wish with what this one can do without. Each is answered once.
+    /// Answers another region's request for coins with a grant. Each request is answered once.
     pub fn grant(&mut self, wall_ms: u64, name: &Bytes) -> Option<Change> {
         let row = self.table.row(Space::Wish, name)?;
         let missing = u64::from_le_bytes(row.value?.try_into().ok()?);

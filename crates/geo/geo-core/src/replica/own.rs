@@ -14,11 +14,11 @@ use crate::replica::account::holder;
 use crate::replica::{Identity, Replica};
 use crate::stamp::Time;
 
-/// Own parts in whose place an old copy is.
+/// Own parts that a stale copy has replaced in the table.
 #[derive(Debug, Default)]
 pub(super) struct Overruled(BTreeMap<Key, Truth>);
 
-/// What such a key holds in truth.
+/// The key's true value.
 #[derive(Clone, Debug)]
 struct Truth {
     value: Option<Bytes>,
@@ -40,7 +40,7 @@ impl Overruled {
         }
     }
 
-    /// The owner has written a key, and that counts, or it came too late.
+    /// Records that the owner has written a key, and whether that write won.
     pub(super) fn settle(&mut self, key: &Key, counts: bool) {
         if counts {
             self.0.remove(key);
@@ -60,7 +60,7 @@ impl Overruled {
         self.0.is_empty()
     }
 
-    /// What a key holds in truth, if it is another thing than the table says.
+    /// A key's true value, if it differs from the table's.
     pub(super) fn value(&self, space: Space, name: &Bytes) -> Option<&Bytes> {
         if self.0.is_empty() {
             return None;
@@ -138,7 +138,7 @@ mod tests {
         while replica.merge(10, |_, _| {}) {}
     }
 
-    /// The same write as another region has it, which has put its stamp right by itself.
+    /// Another region's copy of a write, with a separately corrected timestamp.
     fn copied(change: &Change, ms: u64) -> Change {
         let stamp = Stamp {
             time: Time::of_millis(ms),
@@ -172,7 +172,7 @@ mod tests {
             vec![copied(&old, 1_000), copied(&poor, 1_000)],
         );
         assert_eq!(replica.count(b"visits"), 5);
-        // What was counted on may not reach the disk, and is known nevertheless.
+        // The true value survives a failed write.
         replica.recount();
         assert_eq!(replica.balance(b"ann").here, 100);
         let back = replica.take_back(60);

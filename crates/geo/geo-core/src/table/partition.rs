@@ -92,8 +92,8 @@ impl Partition {
         (slot.map(|slot| Source::Change(&slot.change))).or_else(|| self.segment.probe(hash))
     }
 
-    /// Stores a change if it beats the key's entry, or if that is forced. Then it returns the change,
-    /// and the result of `inspect` for it and the row that it replaced.
+    /// Stores a change if it beats the key's entry, or if that is forced. Then it returns the
+    /// change, and the result of `inspect` for it and the row that it replaced.
     #[inline]
     pub(super) fn store<T>(
         &mut self,

@@ -1,4 +1,5 @@
-//! Tables against a model. Unit tests have segments of 16 rows, so that splits and joins are common.
+//! Tables against a model. Unit tests have segments of 16 rows, so that splits and joins are
+//! common.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -161,7 +161,7 @@ fn much_comes_in_parts_and_the_last_one_says_what_is_known() {
         let downs = tick(&mut region, ms);
         assert_eq!(downs.iter().filter(|(at, _)| *at == 1).count(), count);
     }
-    // Who starts anew gets everything at once.
+    // A restarted actor gets the whole table.
     region.on_up(1, says(2, 0, Vec::new()));
     let downs = tick(&mut region, 660);
     let (_, down) = downs.iter().find(|(at, _)| *at == 1).unwrap();

@@ -13,7 +13,8 @@ fn status(world: &World, region: &str) -> Status {
     world.pairs[region].region.status(world.moment_of(region))
 }
 
-/// What a key holds in a region, and how many milliseconds later that was written by its stamp than in truth.
+/// What a key holds in a region, and how many milliseconds later that was written by its stamp than
+/// in truth.
 fn stands(world: &World, region: &str, name: &str, written_ms: u64) -> (String, i64) {
     let entry = world.pairs[region].replica.get(name.as_bytes()).unwrap();
     let value = String::from_utf8(entry.value.clone().unwrap().into()).unwrap();
@@ -52,7 +53,7 @@ fn others_refuse_what_is_from_the_future_and_take_it_when_it_is_put_right() {
     assert!(status(&world, "a").exchanged >= 2);
     assert_eq!(world.pairs["a"].region.shifts().count(), 1);
     assert_eq!(status(&world, "b").exchanged, 0);
-    // Whoever writes now writes later.
+    // Any new write is stamped later.
     for (region, value) in [("b", "later"), ("a", "last")] {
         let written_ms = world.moment().wall_ms;
         world.put(region, "k", Some(value));
@@ -159,8 +160,8 @@ fn what_is_written_later_stands_later_when_a_clock_is_set_back_too_far() {
     assert!((first..first + 200).contains(&second), "{first}, {second}");
 }
 
-/// Each region puts the stamps that it has right by itself, and another one's copy may come out later. The owner may
-/// crash so many steps after that copy could reach it.
+/// Each region puts the stamps that it has right by itself, and another one's copy may come out
+/// later. The owner may crash so many steps after that copy could reach it.
 fn claim(crash_after: u32) -> World {
     let mut world = World::new(&["a", "b"]);
     world.run(5 * SECOND);

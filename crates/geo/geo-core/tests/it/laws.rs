@@ -1,9 +1,10 @@
-//! Merging: whatever the order, and however often, the same comes out. Checked for every small case.
+//! Merging: whatever the order, and however often, the same comes out. Checked for every small
+//! case.
 
 use geo_core::{Change, Entry, Key, Life, Origin, Space, Stamp, State, Table, Time, Vector};
 
-/// Every write that can be made of few times, writers and values. One stamp has one value in life; here it may have
-/// several, as an order has to be one whatever comes.
+/// Every write that can be made of few times, writers and values. One stamp has one value in life;
+/// here it may have several, as an order has to be one whatever comes.
 fn entries() -> Vec<Entry> {
     let mut entries = Vec::new();
     for time in 1..=3 {

@@ -1,4 +1,5 @@
-//! The store's laws on small states, all of them; and two regions that talk without anything in between.
+//! The store's laws on small states, all of them; and two regions that talk without anything in
+//! between.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

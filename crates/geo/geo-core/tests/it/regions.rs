@@ -43,7 +43,8 @@ impl Pair {
         }
     }
 
-    /// Begins again with what is on the disk, and nothing else. If that is an old copy, its part of counters is a new one.
+    /// Begins again with what is on the disk, and nothing else. If that is an old copy, its part of
+    /// counters is a new one.
     fn restart(&mut self, mut config: Config, moment: Moment) {
         let life = config.life;
         if !config.proven {
@@ -133,9 +134,9 @@ pub(crate) struct World {
     pub(crate) strangers: Option<[&'static str; 2]>,
     /// Every packet arrives twice.
     pub(crate) is_doubled: bool,
-    /// This one hears nobody.
+    /// This region receives no packets.
     pub(crate) deaf: Option<&'static str>,
-    /// How long a packet takes, and those under way.
+    /// The latency, and the packets in flight.
     pub(crate) trip: Duration,
     under_way: VecDeque<(Instant, Box<str>, Bytes)>,
     packet_bytes: usize,

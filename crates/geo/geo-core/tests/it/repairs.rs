@@ -9,7 +9,7 @@ use crate::regions::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// What somebody has written who is long gone, as far as it is on one region's disk: names, when, and values.
+/// The writes of a long-gone writer on one region's disk: names, times and values.
 struct Disk(Vec<(String, u64, Option<Bytes>)>);
 
 impl Disk {
@@ -26,7 +26,7 @@ impl Disk {
             Change::new(Key { space, name }, entry)
         };
         let mut changes: Vec<Change> = self.0.into_iter().map(change).collect();
-        // Somebody who never was there, so that no deletion is forgotten.
+        // A member that never answers, so that no tombstone is collected.
         let away = Entry {
             value: Some("nowhere".into()),
             ..changes[0].entry.clone()

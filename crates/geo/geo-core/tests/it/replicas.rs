@@ -1,4 +1,5 @@
-//! What clients ask of one replica: counters, sets, accounts, and writes that come after what was seen.
+//! What clients ask of one replica: counters, sets, accounts, and writes that come after what was
+//! seen.
 
 use std::sync::Arc;
 

@@ -42,7 +42,7 @@ fn put_many(world: &mut World, count: usize) -> usize {
     changed
 }
 
-/// Lets time pass until everybody has so many keys. Bytes that all have sent then.
+/// Runs until every region has this many keys. Returns the bytes sent until then.
 #[track_caller]
 fn sent_until(world: &mut World, count: usize) -> usize {
     for _ in 0..100 {
@@ -76,7 +76,7 @@ fn a_region_that_joins_while_much_changes_is_told_of_it_once() {
 fn packets_that_are_only_late_are_hardly_sent_again() {
     let mut world = World::with_packets_of(16 << 10, &["a", "b"]);
     world.run(Duration::from_secs(3));
-    // A receipt takes longer than anybody waits for it who doesn't know better.
+    // An acknowledgement takes longer than the initial retransmission timeout.
     world.trip = Duration::from_millis(1_500);
     let changed = put_many(&mut world, 10_000);
     let sent = sent_until(&mut world, 10_000);

@@ -1,4 +1,4 @@
-//! Regions in trouble: seeds that must pass, runs that can be repeated, and bugs that must be found.
+//! Seeds that must pass, runs that must be reproducible, and planted bugs that must be found.
 
 mod planted;
 mod unchanged;
@@ -21,17 +21,17 @@ fn regions_agree_after_any_trouble() {
 
 /// Seeds that have failed once.
 const REGRESSIONS: [u64; 17] = [
-    // A region whose clock had been an hour ahead moved the stamps of a former life to a new writer. That one never
-    // wrote anything else, so nobody ever knew all of it, and a deletion among it was kept for ever.
+    // A correction moved an earlier incarnation's stamps to a new origin, which never wrote again.
+    // Its vector entry did not advance, and one of its tombstones was never collected.
     0x17c,
-    // Regions that hadn't met yet forgot deletions, and got what was older from each other afterwards.
+    // Regions collected tombstones before they had met, and then got older writes from each other.
     0xd54, 0x1325, 0x18f7,
-    // The simulated disk refused a record before it had finished those before it, which no log does. So an actor waited for
-    // ever, and nobody could forget a deletion.
+    // The simulated disk failed a record before earlier ones had completed, which the log never
+    // does. An actor then waited forever, and no tombstone was collected.
     0xf70, 0xc96,
-    // After two clocks had been an hour ahead, an old copy of a counter's part won against the part.
+    // After two clocks had been an hour ahead, a stale copy of a counter's part beat the part.
     0x1079,
-    // Two clocks that are far ahead at once: the order of writes is only as exact as both are put right.
+    // Two clocks far ahead at once: the order of writes is only as exact as their corrections.
     0x1b4, 0x1866,
     // Clock offsets that were measured before a step outweighed those measured after it.
     0xa8,

@@ -1,4 +1,5 @@
-//! Bugs on purpose: each is found within a stated number of seeds, and by a property that it breaks.
+//! Bugs on purpose: each is found within a stated number of seeds, and by a property that it
+//! breaks.
 
 use core::time::Duration;
 
@@ -45,7 +46,8 @@ fn sim_finds_a_clock_that_nobody_sets() {
     finds(
         PlantedBug::WallClockOnly,
         plant!(WallClockOnly),
-        // Deletions are never forgotten either: who doesn't set its clock may still write something older.
+        // Deletions are never forgotten either: who doesn't set its clock may still write something
+        // older.
         &[AGREE, LAST, SESSION],
         50,
     );

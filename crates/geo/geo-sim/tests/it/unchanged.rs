@@ -1,5 +1,5 @@
-//! Drawn runs stay as they are, event by event, until somebody changes the protocol on purpose. Then
-//! `cargo xtask bless -p geo-sim` writes down what they are now.
+//! Seeded runs stay the same, event by event. After a deliberate change of the protocol, `cargo
+//! xtask bless -p geo-sim` records them again.
 
 use core::fmt::Write as _;
 

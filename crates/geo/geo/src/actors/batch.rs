@@ -14,20 +14,21 @@ pub struct Event {
     pub key: Bytes,
     /// Its current value.
     pub value: Option<Bytes>,
-    /// It follows a write of this actor's own clients. There is one for each, also for one that came too late.
+    /// It reports a write by this actor's own clients. Each such write has an event, even one that
+    /// lost.
     pub is_own: bool,
-    /// The key holds something else than before.
+    /// The key's entry has changed.
     pub is_news: bool,
 }
 
-/// Some operations of one client, and where the answers go.
+/// One client's operations, and the channel for their answers.
 #[derive(Debug)]
 pub struct Batch {
     /// The client's session.
     pub session: Session,
     /// The operations, in order.
     pub operations: Vec<Operation>,
-    /// One answer for each, and the session that they belong to.
+    /// Receives one answer per operation, and the updated session.
     pub reply: Reply<Answers>,
 }
 
@@ -39,23 +40,23 @@ pub type Answers = Result<(Vec<Answer>, Session), Refusal>;
 pub enum Operation {
     /// A key's value.
     Get(Bytes),
-    /// Another value, or none.
+    /// Stores a value, or deletes the key.
     Put(Bytes, Option<Bytes>),
-    /// Keys by prefix, behind another key, so many.
+    /// Lists keys: their prefix, the key to start after, and a limit.
     List(Bytes, Option<Bytes>, usize),
-    /// More in a counter.
+    /// Adds to a counter.
     Add(Bytes, i64),
     /// A counter's value.
     Count(Bytes),
-    /// A member of a set, or not.
+    /// Adds a member to a set, or removes it.
     Member(Bytes, Bytes, bool),
-    /// The members of a set, behind another one.
+    /// One page of a set's members, after the given one.
     Members(Bytes, Option<Bytes>),
-    /// More on an account.
+    /// Deposits into an account.
     Deposit(Bytes, u64),
-    /// Less on an account. True: ask the others for what is lacking here.
+    /// Spends from an account. If true, missing coins are requested from other regions.
     Spend(Bytes, u64, bool),
-    /// From one account to another.
+    /// Moves coins from one account to another, with the flag of `Spend`.
     Transfer(Bytes, Bytes, u64, bool),
     /// An account's balance.
     Balance(Bytes),
@@ -77,7 +78,7 @@ pub enum Collection {
 /// The result of an operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// It is done.
+    /// A write has succeeded.
     Done,
     /// A key's value.
     Value(Option<Bytes>),
@@ -92,22 +93,22 @@ pub enum Answer {
 /// The reason for refusing a batch.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum Refusal {
-    /// It was started a moment ago.
+    /// The actor's replica is not ready yet.
     #[error("the region is starting: try again in a moment")]
     Starting,
-    /// It hasn't got what the session has seen.
+    /// The actor lacks writes that the session has seen.
     #[error("writes that this session has seen did not reach this region within 2 s")]
     Behind,
     /// Too much is in flight.
     #[error("too many requests in flight: slow down and try again")]
     Busy,
-    /// The disk takes nothing.
+    /// The log write failed.
     #[error("cannot write to the disk: {0}")]
     Disk(Arc<str>),
     /// The counter or account would be too large.
     #[error("{0}")]
     Overflow(Box<str>),
-    /// The account can't.
+    /// The account refused the operation.
     #[error(transparent)]
     Account(#[from] AccountError),
     /// The region is stopping.
@@ -128,7 +129,7 @@ pub enum Refusal {
 }
 
 impl Operation {
-    /// The key, if it is about the value of one.
+    /// The key of a `Get` or `Put`.
     pub(crate) fn key(&self) -> Option<&[u8]> {
         match self {
             Self::Get(key) | Self::Put(key, _) => Some(key),

@@ -45,22 +45,22 @@ pub struct Snapshot {
     pub(crate) vectors: Record,
 }
 
-/// What the hub can be told.
+/// A message for the hub.
 #[derive(Debug)]
 pub enum HubMessage {
-    /// News of one of the region's actors.
+    /// A report from one of the region's actors.
     Up(usize, Up),
     /// A packet of another region.
     Packet(Bytes),
-    /// A record is on the disk, or can't be written.
+    /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
-    /// Some time has passed.
+    /// The periodic timer.
     Tick,
     /// Requests the region's status.
     Status(Reply<(Status, u64)>),
-    /// What was decided?
+    /// Requests the resolved conflicts.
     Notes(Reply<Vec<Note>>),
-    /// A region will never return.
+    /// Removes a region permanently.
     Forget(Box<str>, Reply<bool>),
     /// Requests the region's condition.
     Health(Reply<Health>),
@@ -70,7 +70,7 @@ pub enum HubMessage {
     Snapshot(Reply<Snapshot>),
 }
 
-/// Only packets travel.
+/// Only packets are sent between processes.
 impl Wire for HubMessage {
     fn encode(&self) -> Bytes {
         match self {
@@ -96,7 +96,7 @@ pub struct Hub {
     /// The records being written to disk, and those that it refused.
     writing: VecDeque<(u64, Bytes)>,
     refused: VecDeque<(u64, Bytes)>,
-    /// After a refusal nothing is written until some time has passed.
+    /// After a failed write, nothing is logged until the next tick.
     pauses: bool,
     checkpoint: Checkpoint,
     /// Requests for snapshots that wait for the actors to report their writes.
@@ -108,7 +108,7 @@ pub struct Hub {
     warned: (BTreeSet<Warning>, stdx::Instant),
 }
 
-/// How far the present checkpoint is.
+/// The progress of the current checkpoint.
 #[derive(Debug)]
 enum Checkpoint {
     None,
@@ -119,7 +119,7 @@ enum Checkpoint {
 }
 
 impl Hub {
-    /// The hub of a region with what it had before.
+    /// The hub of a region, with its recovered state.
     #[must_use]
     pub fn new(
         config: Config,
@@ -150,7 +150,7 @@ impl Hub {
         }
     }
 
-    /// The region, to look at.
+    /// The region's state machine.
     #[must_use]
     pub const fn region(&self) -> &Region {
         &self.region
@@ -179,7 +179,7 @@ impl Hub {
         self.warned = (warnings, moment.now);
     }
 
-    /// Carries out what the region wants done.
+    /// Drains the state machine's outputs.
     fn carry_out(&mut self, context: &Context<'_, HubMessage>) {
         while let Some((ticket, record)) = self.region.poll_record() {
             if self.journal.is_some() {
@@ -214,7 +214,8 @@ impl Hub {
         }
     }
 
-    /// Lets what is on the disk take effect. After a refusal everything from there on is written again, in order.
+    /// Applies a durable record. After a failure, that record and all later ones are written again,
+    /// in order.
     fn on_written(&mut self, ticket: u64, outcome: Result<(), Arc<str>>) -> Result<(), Failure> {
         let record = self.writing.pop_front();
         match outcome {
@@ -229,7 +230,7 @@ impl Hub {
         outcome.map_err(|error| format!("cannot log changes from other regions: {error}").into())
     }
 
-    /// Writes some of the state down, if it is time. What changes meanwhile is in records that stay.
+    /// Writes the next piece of a checkpoint, if one is due. Concurrent changes stay in the log.
     fn write_checkpoint(&mut self) -> Work {
         let Some(journal) = &self.journal else {
             return Work::Done;
@@ -292,7 +293,7 @@ fn vectors(region: &Region) -> Record {
     }
 }
 
-/// Hands a record to the disk; false when that has no room.
+/// Queues a record for the log. Returns false if the queue is full.
 fn append(
     context: &Context<'_, HubMessage>,
     journal: &dyn Journal,

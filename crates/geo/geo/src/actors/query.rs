@@ -32,16 +32,16 @@ const STEP_CHANGES: usize = 256;
 /// Bytes of changes in one record, unless one call has more.
 const RECORD_BYTES: usize = 8 << 20;
 
-/// What may wait for room in the disk's queue.
-const GATHERED_BYTES_MAX: usize = 32 << 20;
+/// The limit on bytes that wait for room in the log's queue.
+const QUEUED_BYTES_MAX: usize = 32 << 20;
 
-/// Writes that wait to be told to the region; then new ones are refused.
+/// The limit on writes not yet reported to the hub. Beyond it, writes are refused.
 const UNSENT_MAX: usize = 1 << 21;
 
-/// After so long a region that still lacks coins may ask the others again.
+/// The interval at which a region that still lacks coins repeats its request.
 pub const WISH_AGAIN: Duration = Duration::from_secs(1);
 
-/// What an actor that answers clients can be told.
+/// A message for a query actor.
 #[derive(Debug)]
 pub enum QueryMessage {
     /// Operations of the program that embeds the region. They do not wait for the store to load.
@@ -53,26 +53,26 @@ pub enum QueryMessage {
     Update(Down, Share, Access),
     /// Writes that sessions need not wait for.
     Lost(LostWrites),
-    /// News of the region.
+    /// An update from the hub.
     Down(Down),
-    /// A record is on the disk, or can't be written.
+    /// The outcome of a log write.
     Written(u64, Result<(), Arc<str>>),
     /// Subscribes to the changes of a prefix.
     Watch(Bytes, mpsc::Sender<Event>),
-    /// Has it got everything?
+    /// Replies once the replica is ready.
     IsReady(Reply<()>),
-    /// A copy of everything, for tests of all kinds.
+    /// Requests a clone of the table, for tests.
     Inspect(Reply<geo_core::Table>),
     /// Runs a function on the Redis keyspace.
     Transact(Transaction),
     /// Replaces the subscriber that is notified when users may have changed.
     WatchUsers(mpsc::Sender<()>),
-    /// Some time has passed.
+    /// The periodic timer.
     Tick,
 }
 
-/// Durable writes that the region hasn't been told yet. It outlives an actor that panics: what a client was promised
-/// stays.
+/// Durable writes not yet reported to the hub. They outlive a panic of the actor, because they were
+/// acknowledged.
 pub type Unsent = Arc<Mutex<Vec<Change>>>;
 
 /// Runs a [`Replica`].
@@ -85,17 +85,17 @@ pub struct Query {
     wall: Wall,
     unsent: Unsent,
     joins: bool,
-    /// The last message of the region that it was told is merged.
+    /// The last merged update, as reported to the hub.
     told_taken: u64,
-    /// The region was told that nothing older than this will be written.
+    /// The low-water mark, as reported to the hub.
     told_clear: Time,
-    /// Batches whose writes gather for the next record.
-    gathered: Vec<Pending>,
-    gathered_bytes: usize,
+    /// The batches for the next record.
+    queued: Vec<Pending>,
+    queued_bytes: usize,
     /// The records being written to disk.
     writing: VecDeque<(u64, Vec<Pending>)>,
     tickets: u64,
-    /// The disk has refused something, and what came after it has yet to fail, too.
+    /// A log write has failed, and the records queued after it have yet to fail.
     is_failing: bool,
     waiting: Vec<Call>,
     inquired_at: Instant,
@@ -107,7 +107,7 @@ pub struct Query {
     watchers: Vec<(Bytes, mpsc::Sender<Event>)>,
     transactions: Transactions,
     waiting_for_ready: Vec<Reply<()>>,
-    /// Other regions' wishes that have come.
+    /// Unanswered requests for coins from other regions.
     wishes: BTreeSet<Bytes>,
     /// Client operations since the last merge step.
     served: usize,
@@ -125,7 +125,7 @@ struct Pending {
 
 #[derive(Debug)]
 enum Step {
-    /// Takes effect, with another one or alone, and then this is the answer.
+    /// One or two changes, and the answer once they are committed.
     Write(Change, Option<Change>, Answer),
     Read(Operation),
 }
@@ -158,10 +158,10 @@ impl Query {
             joins: true,
             told_taken: 0,
             told_clear: Time::ZERO,
-            gathered: Vec::new(),
-            gathered_bytes: 0,
+            queued: Vec::new(),
+            queued_bytes: 0,
             writing: VecDeque::new(),
-            // Receipts of before a panic match no record of now.
+            // Outcomes of writes from before a panic match no current record.
             tickets: start << 32,
             is_failing: false,
             waiting: Vec::new(),
@@ -202,7 +202,7 @@ impl Query {
             reply: Some(batch.reply),
             idempotency_key,
         };
-        self.gather(context, pending);
+        self.enqueue(context, pending);
     }
 
     /// Takes changes from the region. A restriction applies at once, a relaxation only when the
@@ -216,8 +216,8 @@ impl Query {
         }
     }
 
-    /// Answers at once what only reads, or has no disk to wait for.
-    fn gather(&mut self, context: &Context<'_, QueryMessage>, pending: Pending) {
+    /// Queues a batch for the log, or finishes it at once if it has nothing to log.
+    fn enqueue(&mut self, context: &Context<'_, QueryMessage>, pending: Pending) {
         if self.journal.is_none() {
             return self.finish(pending);
         }
@@ -225,9 +225,9 @@ impl Query {
         if bytes == 0 {
             return self.finish(pending);
         }
-        self.gathered_bytes += bytes;
-        self.gathered.push(pending);
-        if self.gathered_bytes >= RECORD_BYTES {
+        self.queued_bytes += bytes;
+        self.queued.push(pending);
+        if self.queued_bytes >= RECORD_BYTES {
             self.write(context);
         }
     }
@@ -235,7 +235,7 @@ impl Query {
     /// Stamps the writes of a batch. They take effect later.
     fn steps(&mut self, operations: Vec<Operation>, after: Time) -> Result<Vec<Step>, Refusal> {
         let writes = operations.iter().any(Operation::writes);
-        let is_full = self.gathered_bytes >= GATHERED_BYTES_MAX;
+        let is_full = self.queued_bytes >= QUEUED_BYTES_MAX;
         if writes && (is_full || self.is_failing || self.unsent.lock().len() >= UNSENT_MAX) {
             return Err(Refusal::Busy);
         }
@@ -285,7 +285,7 @@ impl Query {
                 Step::Write(change, None, Answer::Balance(balance))
             }
             Operation::Transfer(source, target, amount, asks) => {
-                // Nothing is taken if it can't be put down.
+                // Nothing is spent unless the deposit can succeed.
                 replica.can_earn(&target, amount)?;
                 let taken = self.spend(wall, &source, amount, asks)?;
                 let put = self.replica.earn(wall, &target, amount)?;
@@ -296,7 +296,7 @@ impl Query {
         })
     }
 
-    /// Spends, or has the others asked for what is lacking here.
+    /// Spends, or requests the missing coins from other regions.
     fn spend(
         &mut self,
         wall: u64,
@@ -309,13 +309,13 @@ impl Query {
             && asks
         {
             let wish = self.replica.wish(wall, account, amount - here);
-            self.gathered_bytes += wish.bytes();
-            self.gathered.push(Pending::own(wish));
+            self.queued_bytes += wish.bytes();
+            self.queued.push(Pending::own(wish));
         }
         Ok(spent?)
     }
 
-    /// Lets writes take effect, and answers, in the order of the operations.
+    /// Commits a batch's writes and answers its operations, in order.
     fn finish(&mut self, pending: Pending) {
         let Pending {
             steps,
@@ -358,16 +358,16 @@ impl Query {
         // The key's current value, whichever write produced it.
         let row = self.replica.table().row(key.space, &key.name);
         let value = row.and_then(|row| row.to_value());
-        tell_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
+        notify_watchers(&mut self.watchers, &key, value.as_ref(), (true, is_news));
     }
 
-    /// Hands the gathered writes to the disk as one record.
+    /// Logs the queued batches as one record.
     fn write(&mut self, context: &Context<'_, QueryMessage>) {
-        if self.gathered.is_empty() || self.is_failing {
+        if self.queued.is_empty() || self.is_failing {
             return;
         }
         let Some(journal) = &self.journal else {
-            let batches = core::mem::take(&mut self.gathered);
+            let batches = core::mem::take(&mut self.queued);
             return batches.into_iter().for_each(|pending| self.finish(pending));
         };
         // Parts of counters and accounts are running totals. If a record with an idempotency key
@@ -376,7 +376,7 @@ impl Query {
         if !self.keys_in_flight.is_empty() && writing.any(|it| it.idempotency_key.is_some()) {
             return;
         }
-        let steps = self.gathered.iter().flat_map(|pending| &pending.steps);
+        let steps = self.queued.iter().flat_map(|pending| &pending.steps);
         let changes: Vec<Change> = steps.flat_map(Step::changes).cloned().collect();
         let stamps = changes.iter().map(|change| change.entry.stamp);
         let record = Record {
@@ -384,7 +384,7 @@ impl Query {
             changes,
             ..Record::default()
         };
-        // Without a place for the answer, or room for the record, it is tried again when something has happened.
+        // If the mailbox or the log's queue is full, this is retried after the next message.
         let Ok(place) = context.myself().place() else {
             return;
         };
@@ -392,8 +392,8 @@ impl Query {
         let told = move |outcome| place.tell(QueryMessage::Written(ticket, outcome));
         if journal.append(record.encode(), Box::new(told)).is_ok() {
             self.tickets = ticket;
-            self.gathered_bytes = 0;
-            let batches = core::mem::take(&mut self.gathered);
+            self.queued_bytes = 0;
+            let batches = core::mem::take(&mut self.queued);
             self.writing.push_back((ticket, batches));
         }
     }
@@ -411,19 +411,19 @@ impl Query {
         }
         self.is_failing |= outcome.is_err();
         if self.is_failing && self.writing.is_empty() {
-            // What was counted on was not written.
+            // The queued batches depend on writes that failed.
             self.is_failing = false;
-            for pending in core::mem::take(&mut self.gathered) {
+            for pending in core::mem::take(&mut self.queued) {
                 pending.refuse(&Refusal::Busy);
             }
-            self.gathered_bytes = 0;
+            self.queued_bytes = 0;
             self.keys_in_flight.clear();
             self.replica.recount();
         }
         self.restage();
     }
 
-    /// Tells the region what is new here.
+    /// Reports new writes and merge progress to the hub.
     fn report(&mut self, context: &Context<'_, QueryMessage>) {
         let taken = self.replica.taken();
         let mut unsent = self.unsent.lock();
@@ -431,11 +431,11 @@ impl Query {
             return;
         };
         let writing = self.writing.iter().flat_map(|(_, batches)| batches);
-        let waiting = writing.chain(&self.gathered);
+        let waiting = writing.chain(&self.queued);
         let waiting = waiting.flat_map(|pending| &pending.steps);
         let clear = (self.replica).clear_before(waiting.flat_map(Step::changes));
         // Failed writes are reported too, so that the hub stops waiting for them.
-        let is_at_rest = self.writing.is_empty() && self.gathered.is_empty();
+        let is_at_rest = self.writing.is_empty() && self.queued.is_empty();
         let is_clear = is_at_rest && clear != self.told_clear;
         let has_news = !unsent.is_empty() || taken != self.told_taken || is_clear;
         if !self.joins && !has_news {
@@ -465,7 +465,7 @@ impl Query {
         }
     }
 
-    /// Merges some of what has come.
+    /// Merges the next changes from the hub. Returns true if more remain.
     fn merge(&mut self) -> bool {
         let (watchers, wishes) = (&mut self.watchers, &mut self.wishes);
         let answers_wishes = self.at == 0;
@@ -478,7 +478,7 @@ impl Query {
                 self.transactions.notify();
             }
             if !watchers.is_empty() {
-                tell_watchers(watchers, key, entry.value.as_ref(), (false, true));
+                notify_watchers(watchers, key, entry.value.as_ref(), (false, true));
             }
         });
         let taken = self.replica.taken();
@@ -498,20 +498,20 @@ impl Query {
         self.replica.on_time(Moment { now, wall_ms });
     }
 
-    /// Gives other regions coins that they lack.
+    /// Answers other regions' requests for coins.
     fn grant(&mut self, context: &Context<'_, QueryMessage>) {
         for name in core::mem::take(&mut self.wishes) {
             if let Some(change) = self.replica.grant((self.wall)(), &name) {
-                self.gather(context, Pending::own(change));
+                self.enqueue(context, Pending::own(change));
             }
         }
     }
 
-    /// Puts right what only this actor writes, where an old copy has come.
+    /// Restamps this actor's parts that a stale copy has replaced.
     fn take_back(&mut self, context: &Context<'_, QueryMessage>) {
         if !self.is_failing {
             for change in self.replica.take_back((self.wall)()) {
-                self.gather(context, Pending::own(change));
+                self.enqueue(context, Pending::own(change));
             }
         }
     }
@@ -625,8 +625,8 @@ impl Step {
     }
 }
 
-/// Tells who watches a key. Who is too slow is left, which ends the watch.
-fn tell_watchers(
+/// Notifies a key's watchers. One that is too slow is dropped, which ends its watch.
+fn notify_watchers(
     watchers: &mut Vec<(Bytes, mpsc::Sender<Event>)>,
     key: &Key,
     value: Option<&Bytes>,

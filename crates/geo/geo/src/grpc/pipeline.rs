@@ -15,7 +15,7 @@ const BATCHES_MAX: usize = 64;
 
 type Response = Result<pb::PipelineResponse, Status>;
 
-/// Begins to answer.
+/// Starts the response stream.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
     caller: Caller,
@@ -38,7 +38,7 @@ pub(super) fn start(
     answers
 }
 
-/// Hands requests to the actor, and on what will be answered.
+/// Passes requests to the actor, and their pending replies to the response stream.
 async fn ask(
     actor: ActorRef<QueryMessage>,
     caller: Caller,

@@ -9,12 +9,13 @@ use crate::actors::{Answer, Batch, Event, Operation, QueryMessage};
 use crate::proto as pb;
 use crate::users::Caller;
 
-/// Changes that wait for one client. One that is slower loses its watch, and begins again.
+/// The limit on changes queued for one client. A slower client loses its watch, and must restart
+/// it.
 const EVENTS_MAX: usize = 1 << 16;
 
 type Response = Result<pb::WatchResponse, Status>;
 
-/// Begins to tell.
+/// Starts the event stream.
 pub(super) fn start(
     actor: ActorRef<QueryMessage>,
     caller: Caller,
@@ -42,7 +43,7 @@ async fn tell(
     to: &mpsc::Sender<Response>,
 ) -> Result<(), Status> {
     let stopping = |_| Status::unavailable("the region is stopping");
-    // Changes first: whatever happens while the list is read comes after it.
+    // Subscribes first, so that changes made during the listing follow it.
     let (watcher, mut changes) = mpsc::channel::<Event>(EVENTS_MAX);
     let watch = QueryMessage::Watch(request.prefix.clone(), watcher);
     actor.send(watch).await.map_err(stopping)?;
@@ -90,7 +91,7 @@ async fn tell(
     }
 }
 
-/// Sends a page, and says where the next one begins.
+/// Sends a page, and returns where the next one begins.
 async fn list(
     actor: &ActorRef<QueryMessage>,
     prefix: &Bytes,

@@ -18,7 +18,7 @@ use stdx::LogIndex;
 
 use crate::journal::{Item, JournalError, Shared};
 
-/// What the file begins with, and its version.
+/// The magic number. Its last byte is the version.
 const MAGIC: &[u8; 8] = b"KTGEO\0\0\x01";
 const NAME: &str = "state";
 const NAME_STAGED: &str = "state.new";
@@ -26,10 +26,10 @@ const NAME_STAGED: &str = "state.new";
 /// The most memory reserved for a record before it is read: its length may be damaged.
 const READ_BYTES: u64 = 4 << 20;
 
-/// Pieces that wait to be written. Beginning and end find room beside them.
+/// The limit on queued records. The begin and end markers have room beyond it.
 const PIECES_MAX: usize = 16;
 
-/// Reads the state file into a state; its length.
+/// Loads the checkpoint into a state, and returns its size.
 pub(super) fn load(dir: &Path, state: &mut State) -> Result<u64, JournalError> {
     let staged = dir.join(NAME_STAGED);
     if let Err(error) = fs::remove_file(&staged)
@@ -63,7 +63,7 @@ pub(super) fn load(dir: &Path, state: &mut State) -> Result<u64, JournalError> {
         let length = read(4)?.and_then(|bytes| bytes.try_into().ok());
         let length = u64::from(u32::from_le_bytes(length.ok_or_else(|| damaged(offset))?));
         if length == 0 {
-            // Written last, so everything is there.
+            // The end marker is written last, so the file is complete.
             return read(1)?.map_or(Ok(offset + 4), |_| Err(damaged(offset + 4)));
         }
         let record = read(length)?.and_then(|bytes| Record::decode(&bytes).ok());
@@ -72,7 +72,7 @@ pub(super) fn load(dir: &Path, state: &mut State) -> Result<u64, JournalError> {
     }
 }
 
-/// Where the state goes while the region goes on.
+/// The handle of the thread that writes checkpoints.
 #[derive(Debug)]
 pub(super) struct StateFile {
     pieces: SyncSender<Piece>,
@@ -81,14 +81,14 @@ pub(super) struct StateFile {
 
 #[derive(Debug)]
 enum Piece {
-    /// The state will have every record up to here.
+    /// The checkpoint will cover every record up to this index.
     Begin(LogIndex),
     Record(Bytes),
     End,
 }
 
 impl StateFile {
-    /// Starts the thread. It says to `log` which records can go.
+    /// Starts the thread. It tells `log` up to where to compact.
     pub(super) fn start(
         dir: &Path,
         log: SyncSender<Item>,
@@ -110,13 +110,13 @@ impl StateFile {
         Ok(Self { pieces, waiting })
     }
 
-    /// Begins a state. False if the last one isn't complete.
+    /// Begins a checkpoint. Returns false if the previous one is incomplete.
     pub(super) fn begin(&self, position: u64) -> bool {
         let piece = Piece::Begin(LogIndex::new(position));
         self.pieces.try_send(piece).is_ok()
     }
 
-    /// Adds a piece. False when too many wait.
+    /// Adds a record. Returns false if the queue is full.
     pub(super) fn add(&self, record: &Bytes) -> bool {
         if self.waiting.load(Ordering::Acquire) >= PIECES_MAX {
             return false;
@@ -129,7 +129,7 @@ impl StateFile {
         added
     }
 
-    /// Marks the state as complete. Returns false if the writer has stopped.
+    /// Marks the checkpoint as complete. Returns false if the writer has stopped.
     pub(super) fn end(&self) -> bool {
         self.pieces.try_send(Piece::End).is_ok()
     }
@@ -143,7 +143,7 @@ struct Writer {
     shared: Weak<Shared>,
 }
 
-/// A state in the making.
+/// An incomplete checkpoint.
 struct Staged {
     file: File,
     position: LogIndex,
@@ -183,7 +183,7 @@ impl Writer {
                 });
             }
             Piece::Record(record) => {
-                // One that failed goes on to its end unheard.
+                // The remaining records of a failed checkpoint are discarded.
                 if let Some(staged) = &mut self.staged {
                     staged.add(&record)?;
                 }
@@ -197,7 +197,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Puts the state in the place of the one before.
+    /// Replaces the previous checkpoint.
     fn finish(&self, mut staged: Staged) -> io::Result<()> {
         staged.file.write_all(&0_u32.to_le_bytes())?;
         staged.file.sync_all()?;
@@ -209,7 +209,7 @@ impl Writer {
         };
         fs::rename(self.dir.join(NAME_STAGED), &path)?;
         files::sync_names_around(&path)?;
-        let cut = self.log.send(Item::Cut(staged.position, staged.bytes));
+        let cut = self.log.send(Item::Compact(staged.position, staged.bytes));
         cut.map_err(|_| io::Error::other("the log has ended"))?;
         if let Some(Err(error)) = before.map(|before| files::let_go(&before)) {
             tracing::warn!("cannot release the previous checkpoint gradually: {error}");

@@ -1,4 +1,4 @@
-//! Counters, sets and coins: what several regions do at once, cut off from each other.
+//! Counters, sets and accounts under concurrent changes in partitioned regions.
 
 use std::time::Duration;
 
@@ -166,7 +166,7 @@ async fn coins_are_spent_in_two_regions_at_once_and_none_twice() {
     .await;
     // All coins are the first region's: the second gets some when it needs them.
     assert_eq!(pay(&regions[1], 1, 30).await.unwrap().total, 70);
-    // Cut off, each spends its own, and no more.
+    // In a partition, each spends only its own share.
     cut(&regions, true);
     let mut spent = 30;
     for region in &regions {

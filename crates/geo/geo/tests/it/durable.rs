@@ -8,7 +8,8 @@ use tokio::time::sleep;
 
 use crate::regions::{REMOTE, Region, all_see, eventually, everything};
 
-/// Starts a region again whose last process, here a part of this one, may not have let go of its directory yet.
+/// Starts a region again whose last process, here a part of this one, may not have let go of its
+/// directory yet.
 async fn reopen(name: &str, actors: usize, joins: &[&Region], dir: &Path) -> Region {
     let start = std::time::Instant::now();
     loop {
@@ -80,7 +81,7 @@ async fn a_region_that_was_away_gets_what_it_missed_and_brings_what_it_had() {
     stays.meet(1).await;
     stays.client(0).put("k", "1").await.unwrap();
     all_see(&goes.clients(), "k", "1", REMOTE).await;
-    // Written, and gone before anybody else has it.
+    // The region stops before the write has replicated.
     goes.client(0).put("l", "last words").await.unwrap();
     drop(goes);
     stays.client(0).put("k", "2").await.unwrap();

@@ -1,4 +1,5 @@
-//! What one actor of a region takes, the others have within half a second, with few and small messages.
+//! What one actor of a region takes, the others have within half a second, with few and small
+//! messages.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Regions as clients see them: the original course's tests with their limits, and what a product owes besides.
+//! Regions as clients see them: the original course's tests with their limits, and what a product
+//! owes besides.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -103,7 +103,8 @@ impl Region {
         .await;
     }
 
-    /// The most messages a second from one of its actors to another, or to itself, as the original counts them.
+    /// The most messages a second from one of its actors to another, or to itself, as the original
+    /// counts them.
     pub(crate) fn rate(&self, alive: Duration) -> f64 {
         let messages = self
             .server

@@ -18,7 +18,7 @@ async fn a_deleted_key_stays_deleted_when_a_region_returns_with_an_old_write() {
     let clients: Vec<Client> = regions.iter().map(|region| region.client(0)).collect();
     clients[0].put("k", "old").await.unwrap();
     all_see(&clients, "k", "old", REMOTE).await;
-    // The first region is cut off with a write that only it has; the others delete the key.
+    // The first region is partitioned with a write that only it has; the others delete the key.
     for region in &regions {
         region.relay.block(true);
     }
@@ -95,7 +95,7 @@ async fn a_stamp_from_the_future_poisons_nothing() {
     clients[2].put("l", "from the future").await.unwrap();
     sleep(LATENCY).await;
     regions[2].clock_ms.store(0, Ordering::Relaxed);
-    // Elsewhere, before anybody can have heard of the first value.
+    // In another region, before the first value can have replicated.
     clients[0].put("k", "now").await.unwrap();
     sleep(REMOTE * 2).await;
     all_see(&clients, "k", "now", REMOTE).await;

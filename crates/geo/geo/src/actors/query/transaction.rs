@@ -7,7 +7,7 @@ use geo_core::{Access, Change, Session};
 use geo_redis::{Cursors, Keyspace, Staged, View};
 use tokio::sync::mpsc;
 
-use super::{GATHERED_BYTES_MAX, Pending, Step, UNSENT_MAX};
+use super::{Pending, QUEUED_BYTES_MAX, Step, UNSENT_MAX};
 use crate::actors::{Answer, Answers, Operation, Query, QueryMessage, Refusal};
 
 /// A function that runs without interruption. Its writes are logged in one record.
@@ -84,7 +84,7 @@ impl Query {
 
     fn refusal(&self, mode: Mode) -> Option<Refusal> {
         let is_busy = || {
-            self.gathered_bytes >= GATHERED_BYTES_MAX
+            self.queued_bytes >= QUEUED_BYTES_MAX
                 || self.is_failing
                 || self.unsent.lock().len() >= UNSENT_MAX
         };
@@ -113,9 +113,9 @@ impl Query {
         };
         if pending.steps.is_empty() {
             // It may have read staged writes, so it waits behind them.
-            return self.gathered.push(pending);
+            return self.queued.push(pending);
         }
-        self.gather(context, pending);
+        self.enqueue(context, pending);
         if self.journal.is_none() {
             self.transactions.staged.clear();
         }
@@ -129,7 +129,7 @@ impl Query {
         }
         staged.clear();
         let writing = self.writing.iter().flat_map(|(_, batches)| batches);
-        let steps = writing.chain(&self.gathered).flat_map(|it| &it.steps);
+        let steps = writing.chain(&self.queued).flat_map(|it| &it.steps);
         (steps.flat_map(Step::changes)).for_each(|change| staged.push(change.clone()));
     }
 
