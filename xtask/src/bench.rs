@@ -63,7 +63,7 @@ enum Bench {
     Miner,
     /// The actors' runtime beside kameo, ractor and a bare channel.
     Actors,
-    /// The geo store: inside its process, through gRPC beside Redis, and three regions.
+    /// The geo store: inside its process, beside Redis and Valkey, and in three regions.
     GeoStore,
     /// The text game with 5,000 players, and Evennia with its own bots.
     Mud,
@@ -120,6 +120,9 @@ pub(crate) struct BenchArgs {
     /// Of `geo`: only these lease policies.
     #[arg(long, value_enum, value_delimiter = ',')]
     policy: Vec<geo::Policy>,
+    /// Of `geo-store`: only the comparison with Valkey.
+    #[arg(long)]
+    beside_valkey: bool,
     /// Of `mud`: so many players.
     #[arg(long, default_value_t = 5_000)]
     players: u64,
@@ -150,7 +153,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
         Bench::Kmeans => vec![kmeans::run(args)?],
         Bench::Miner => vec![miner::run(args)?],
         Bench::Actors => vec![actors::run(args)?],
-        Bench::GeoStore => vec![geo_store::run(args)?],
+        Bench::GeoStore => geo_store::run(args)?,
         Bench::Mud => vec![mud::run(args)?],
         Bench::Shard => vec![shard::run(args)?],
         Bench::Market => vec![market::run(args)?],

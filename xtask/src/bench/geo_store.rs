@@ -28,10 +28,19 @@ processes on one machine, and each takes a third of the writes. Then\n\
 a million keys are put in one region while a third region joins and a\n\
 client reads continuously in the second.";
 
-pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
-    let program = build_peer("geo-bench")?;
+pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let directory = bench::directory()?.join("geo-store");
     fs::create_dir_all(&directory)?;
+    let mut tables = Vec::new();
+    if !args.beside_valkey {
+        tables.push(native(args, &directory)?);
+    }
+    tables.push(scale::run(args, &directory)?);
+    Ok(tables)
+}
+
+fn native(args: &BenchArgs, directory: &Path) -> Result<Table> {
+    let program = build_peer("geo-bench")?;
     let seconds = if args.quick { "2" } else { "8" };
     let mut results: [Vec<f64>; 9] = Default::default();
     for round in 1..=args.rounds {
@@ -40,9 +49,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             Command::new(&program).args(["inside", "--seconds", seconds]),
             "per_second",
         )?;
-        let streams = streams(&program, &directory, seconds)?;
-        let redis = redis(&directory, args.quick)?;
-        let (rate, converged) = regions(&program, &directory, seconds)?;
+        let streams = streams(&program, directory, seconds)?;
+        let redis = redis(directory, args.quick)?;
+        let (rate, converged) = regions(&program, directory, seconds)?;
         eprintln!(
             "  inside {inside:.0}/s, streams {streams:.0}/s, Redis {redis:.0}/s; regions {rate:.0}/s, {converged:.0} ms"
         );
@@ -55,17 +64,16 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
             results.push(value);
         }
     }
-    let (scale_rows, scale_method) = scale::run(args, &directory)?;
     Ok(Table {
         name: "geo-store",
         title: "The geo store",
-        method: format!("{METHOD}\n\n{scale_method}"),
-        rows: [rows(results.map(median)), scale_rows].concat(),
+        method: METHOD.to_owned(),
+        rows: rows(results.map(median)),
         command: format!("cargo xtask bench geo-store --rounds {}", args.rounds),
     })
 }
 
-/// The rows of the summary: gRPC streams beside Redis.
+/// The rows of the summary: gRPC streams beside Redis, and the Redis frontend beside Valkey.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let program = build_peer("geo-bench")?;
     let directory = bench::directory()?.join("geo-store");
@@ -76,7 +84,9 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
         theirs.push(redis(&directory, args.quick)?);
     }
     let pair = (median(ours), median(theirs));
-    Ok(vec![Row::at_least(STREAMS, pair, "Redis", 1.0)])
+    let mut rows = scale::headlines(args, &directory)?;
+    rows.push(Row::at_least(STREAMS, pair, "Redis", 1.0));
+    Ok(rows)
 }
 
 /// Operations per second through two streams.
@@ -188,8 +198,8 @@ fn regions(program: &Path, directory: &Path, seconds: &str) -> Result<(f64, f64)
     Ok((field("per_second")?, field("converged_ms")?))
 }
 
-/// Seconds until all agree, milliseconds of a slow read, megabytes of the largest region, and how often each byte that
-/// changed was sent to each region.
+/// Seconds to convergence, the p99 of reads in milliseconds, the peak memory of a region in
+/// megabytes, and the bytes sent to each region per changed byte.
 fn many(program: &Path, quick: bool) -> Result<[f64; 4]> {
     let mut command = Command::new(program);
     command.args(["many", "--port", &(PORT + 40).to_string()]);
@@ -209,7 +219,7 @@ fn many(program: &Path, quick: bool) -> Result<[f64; 4]> {
     Ok(values)
 }
 
-/// The middle of what Redis does with reads and with writes; nothing without it.
+/// Redis's rate for equally many reads and writes; 0 if it is not installed.
 fn redis(directory: &Path, quick: bool) -> Result<f64> {
     if !sh::have("redis-server", &["--version"]) || !sh::have("redis-benchmark", &["--version"]) {
         eprintln!("skip: Redis is not installed");

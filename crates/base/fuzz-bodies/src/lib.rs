@@ -9,6 +9,7 @@
 //! `docs/internals/fuzzing.md`.
 
 mod commands;
+mod geo_requests;
 mod messages;
 mod mutate;
 mod protobuf;
@@ -27,7 +28,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 29] = [
+pub const TARGETS: [Target; 33] = [
     Target {
         name: "wal_recover",
         run: wal::fuzz_recover,
@@ -147,6 +148,26 @@ pub const TARGETS: [Target; 29] = [
         name: "peer_frames",
         run: kv::fuzz_frames,
         samples: kv::fuzz_frames_samples,
+    },
+    Target {
+        name: "geo_packets",
+        run: geo_core::fuzz_decode,
+        samples: geo_core::fuzz::samples,
+    },
+    Target {
+        name: "geo_segments",
+        run: geo_core::fuzz::segments,
+        samples: geo_core::fuzz::samples,
+    },
+    Target {
+        name: "geo_requests",
+        run: geo_requests::run,
+        samples: geo_requests::samples,
+    },
+    Target {
+        name: "geo_backup",
+        run: geo::backup::fuzz::backup,
+        samples: geo::backup::fuzz::samples,
     },
     Target {
         name: "miner_codec",

@@ -32,7 +32,7 @@ pub(crate) struct Reader<'a> {
 }
 
 /// Bytes of a frame's head: its version and the checksum of the rest.
-const HEAD_BYTES: usize = 5;
+pub(crate) const HEAD_BYTES: usize = 5;
 
 impl Writer {
     /// Starts a frame with a version.

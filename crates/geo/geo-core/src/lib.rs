@@ -14,7 +14,8 @@
 mod change;
 mod codec;
 mod counter;
-mod fuzz;
+#[doc(hidden)]
+pub mod fuzz;
 mod marks;
 mod message;
 mod meta;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::change::Change;
 use crate::codec::Record;
+use crate::meta;
 use crate::shift::Shift;
 use crate::stamp::{Origin, Time};
 use crate::table::{TOGETHER, Table};
@@ -75,6 +76,14 @@ impl State {
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
+    }
+
+    /// Whether this region is the only one that was ever a member. False for an empty state.
+    #[must_use]
+    pub fn has_only_region(&self, region: &str) -> bool {
+        meta::regions(&self.table)
+            .map(|(name, _)| name)
+            .eq([region])
     }
 
     /// Packs during recovery, so that it needs no more memory than the running region.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use geo_core::{Change, CounterPart, Key, Replica, Space, Time, member};
 
+use crate::renewal::{Renewal, renewal_name};
 use crate::scan::Cursors;
 use crate::view::{Staged, View, expiry_name};
 
@@ -58,14 +59,25 @@ impl<'a> Keyspace<'a> {
         self.view_without_values()
     }
 
-    /// Deletes what is left of a key if it has expired, so that a write starts a new one. Returns
+    /// Hides what is left of a key if it has expired, so that a write starts a new one. Returns
     /// true if it had expired.
-    pub fn purge_expired(&mut self, key: &[u8]) -> bool {
-        let is_expired = self.view().is_expired(key);
-        while is_expired && self.delete(key).is_err() {
-            self.bytes = 0;
-        }
-        is_expired
+    pub fn renew(&mut self, key: &[u8]) -> bool {
+        let view = self.view();
+        let head = view.head(key);
+        let Some(expiry) = head.expiry.filter(|_| head.is_expired(view.now_ms)) else {
+            return false;
+        };
+        let members = view.members(key, None).map(|cell| cell.time);
+        let observed = Renewal {
+            head: expiry.time,
+            members: members.max().unwrap_or(Time::ZERO),
+        };
+        let renewal = view.renewal(key).map_or(observed, |it| it.join(observed));
+        self.reset_counter(key);
+        let record = renewal_name(key, &self.replica.writer().to_be_bytes());
+        self.write(Space::Wish, record, Some(renewal.encode()));
+        self.write(Space::Wish, renewal_name(key, b""), Some(Bytes::new()));
+        true
     }
 
     /// As [`view`](Self::view), but staged values may be missing.
@@ -107,18 +119,10 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Prepares to create a counter or set under a key that does not exist.
-    pub(crate) fn vacate(&mut self, key: &[u8]) -> Result<(), BatchFull> {
-        let view = self.view();
-        if view.expiry_record(key).is_none() {
-            return Ok(());
+    pub(crate) fn vacate(&mut self, key: &[u8]) {
+        if !self.renew(key) && self.view().head(key).expiry.is_some() {
+            self.persist(key);
         }
-        let has_value = view.get(Space::Value, key).is_some();
-        self.clear_collections(key)?;
-        if has_value {
-            self.write(Space::Value, Bytes::copy_from_slice(key), None);
-        }
-        self.persist(key);
-        Ok(())
     }
 
     pub(crate) fn expire(&mut self, key: &[u8], deadline_ms: i64) {
@@ -127,7 +131,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) fn persist(&mut self, key: &[u8]) {
-        if self.view_without_values().expiry_record(key).is_some() {
+        if self.view_without_values().get_expiry(key).is_some() {
             self.write(Space::Wish, expiry_name(key).into(), None);
         }
     }

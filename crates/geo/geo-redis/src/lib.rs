@@ -14,6 +14,7 @@ mod introspection;
 mod keyspace;
 mod pipeline;
 mod reclaim;
+mod renewal;
 mod scan;
 mod session;
 mod users;

@@ -1,4 +1,4 @@
-//! Frees the memory of expired keys and of counter parts that have been reset.
+//! Frees the memory of expired keys, also renewed ones, and of counter parts that were reset.
 //!
 //! An ordinary tombstone would beat a concurrent `SET` in another region. These tombstones are
 //! stamped in the past instead, at a *horizon* up to which this region has every region's writes,
@@ -11,9 +11,10 @@ use geo_core::{
 };
 
 use crate::keyspace::Keyspace;
+use crate::renewal::{RENEWAL_PREFIX, marked_key};
 use crate::view::{EXPIRY_PREFIX, View, expiry_name};
 
-/// Expiry records, and counter registers, that one step examines.
+/// Registers of each kind that one step examines.
 const STEP_KEYS: usize = 1_024;
 
 /// Members of one set that one step deletes.
@@ -30,6 +31,7 @@ pub struct Reclaimer {
     writer: u16,
     clock: Clock,
     after_expiry: Option<Bytes>,
+    after_renewal: Option<Bytes>,
     after_counter: Option<Bytes>,
 }
 
@@ -54,6 +56,7 @@ impl Reclaimer {
             writer: u16::MAX,
             clock: Clock::default(),
             after_expiry: None,
+            after_renewal: None,
             after_counter: None,
         }
     }
@@ -80,6 +83,13 @@ impl Reclaimer {
                 progress.expired += 1;
             }
             deleted += self.delete(keys, victims, horizon_ms);
+        }
+        let after = &mut self.after_renewal;
+        for marker in page(keys.view(), Space::Wish, RENEWAL_PREFIX, after) {
+            if !keys.is_full() {
+                let victims = renewed(keys.view(), marker, horizon);
+                deleted += self.delete(keys, victims, horizon_ms);
+            }
         }
         let names = page(keys.view(), Space::Count, b"", &mut self.after_counter);
         let mut counters: Vec<&[u8]> = names
@@ -131,11 +141,12 @@ fn page(
 /// The registers of a key with an expiry record that can go, and whether that ends an expired key.
 fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
     let is_old = |time: Time| time < horizon;
-    if !view.expiry_record(key).is_some_and(|it| is_old(it.time)) {
+    let head = view.head(key);
+    if !head.expiry.is_some_and(|it| is_old(it.time)) {
         return (Vec::new(), false);
     }
     let record = (Space::Wish, Bytes::from(expiry_name(key)));
-    let Some(deadline) = view.deadline(key) else {
+    let Some(deadline) = head.deadline() else {
         // A later value has cancelled it.
         return (vec![record], false);
     };
@@ -155,6 +166,39 @@ fn expired(view: View<'_>, key: &[u8], horizon: Time) -> (Vec<Victim>, bool) {
     }
     victims.push(record);
     (victims, true)
+}
+
+/// The hidden registers of a renewed key that can go. Its marker and records follow the last one.
+fn renewed(view: View<'_>, marker: Bytes, horizon: Time) -> Vec<Victim> {
+    let Some(key) = marked_key(&marker) else {
+        return Vec::new();
+    };
+    let mut victims = Vec::new();
+    if let Some(renewal) = view.renewal(key) {
+        let can_go = |time: Time, through: Time| time <= through && time < horizon;
+        if renewal.members > Time::ZERO {
+            let members = view.elements(Space::Member, key, None);
+            let hidden = members.filter(|cell| can_go(cell.time, renewal.members));
+            let names = hidden.map(|cell| (Space::Member, member(key, cell.name).name));
+            victims.extend(names.take(STEP_MEMBERS));
+        }
+        for (space, name) in [(Space::Value, key), (Space::Wish, &expiry_name(key)[..])] {
+            if (view.get(space, name)).is_some_and(|cell| can_go(cell.time, renewal.head)) {
+                victims.push((space, Bytes::copy_from_slice(name)));
+            }
+        }
+    }
+    let records = view.range(Space::Wish, marker, None);
+    let records: Vec<_> = records.filter(|cell| cell.value.is_some()).collect();
+    if victims.len() < STEP_MEMBERS && records.iter().all(|cell| cell.time < horizon) {
+        // The sweep finds the records by their marker, so that goes last.
+        let names = records
+            .iter()
+            .rev()
+            .map(|it| Bytes::copy_from_slice(it.name));
+        victims.extend(names.map(|name| (Space::Wish, name)));
+    }
+    victims
 }
 
 /// The registers of parts whose increments were all reset before the horizon. A part comes before

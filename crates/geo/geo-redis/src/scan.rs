@@ -102,12 +102,16 @@ impl<'a> View<'a> {
         }
         for cell in self.range(Space::Wish, EXPIRY_PREFIX.into(), None) {
             let key = &cell.name[EXPIRY_PREFIX.len()..];
-            if self.is_expired(key) {
-                keys = keys.saturating_sub(self.get(Space::Value, key).is_some().into());
+            let head = self.head(key);
+            if head.is_expired(self.now_ms) {
+                keys = keys.saturating_sub(head.value.is_some().into());
             } else {
-                expiring += usize::from(self.deadline(key).is_some() && self.exists(key));
+                expiring += usize::from(head.deadline().is_some() && self.exists(key));
             }
         }
+        let is_hidden =
+            |key: &&[u8]| self.get(Space::Value, key).is_some() && self.head(key).value.is_none();
+        keys = keys.saturating_sub(self.renewed_keys().filter(is_hidden).count());
         (keys, expiring)
     }
 
@@ -116,7 +120,7 @@ impl<'a> View<'a> {
         match content {
             Content::Missing => None,
             Content::Set => Some(Space::Member),
-            Content::Number(_) if self.get(Space::Value, key).is_none() => Some(Space::Count),
+            Content::Number(_) if self.head(key).value.is_none() => Some(Space::Count),
             Content::Number(_) | Content::Text(_) => Some(Space::Value),
         }
     }

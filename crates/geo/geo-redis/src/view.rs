@@ -8,6 +8,8 @@ use bytes::Bytes;
 use geo_core::{Change, CounterPart, Key, Replica, Row, Space, Time, member};
 use resp::parse_i64;
 
+use crate::renewal::RENEWAL_PREFIX;
+
 /// The prefix of expiry records in [`Space::Wish`]. No request for coins has such a name.
 pub(crate) const EXPIRY_PREFIX: &[u8] = &[0, 0xfe];
 
@@ -66,6 +68,13 @@ pub(crate) struct Cell<'a> {
     pub(crate) value: Option<&'a [u8]>,
 }
 
+/// The registers of a key that a single lookup finds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head<'a> {
+    pub(crate) value: Option<Cell<'a>>,
+    pub(crate) expiry: Option<Cell<'a>>,
+}
+
 /// What a Redis key holds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Content<'a> {
@@ -107,27 +116,45 @@ impl<'a> View<'a> {
         self.deadline(key).is_some_and(|it| it < self.now_ms)
     }
 
-    /// A key's deadline in Unix milliseconds. A later write of its value cancels it.
-    pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
-        let expiry = self.expiry_record(key)?;
-        let value = self.get(Space::Value, key);
-        if value.is_some_and(|value| value.time > expiry.time) {
-            return None;
-        }
-        Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
+    /// Whether a key's value register must not be shown: the key has expired, or was renewed.
+    #[must_use]
+    pub fn hides_value(self, key: &[u8]) -> bool {
+        let head = self.head(key);
+        head.value.is_none() || head.is_expired(self.now_ms)
     }
 
-    pub(crate) fn expiry_record(self, key: &[u8]) -> Option<Cell<'a>> {
+    /// A key's deadline in Unix milliseconds.
+    pub(crate) fn deadline(self, key: &[u8]) -> Option<i64> {
+        self.get_expiry(key)?;
+        self.head(key).deadline()
+    }
+
+    /// A key's value and expiry record, unless a renewal hides them.
+    #[inline]
+    pub(crate) fn head(self, key: &[u8]) -> Head<'a> {
+        let (value, expiry) = (self.get(Space::Value, key), self.get_expiry(key));
+        let renewal = value.or(expiry).and_then(|_| self.renewal(key));
+        let is_shown = |cell: &Cell<'_>| renewal.is_none_or(|it| cell.time > it.head);
+        Head {
+            value: value.filter(is_shown),
+            expiry: expiry.filter(is_shown),
+        }
+    }
+
+    /// A key's expiry record, even if it is cancelled or hidden.
+    #[inline]
+    pub(crate) fn get_expiry(self, key: &[u8]) -> Option<Cell<'a>> {
         self.has_expiries()
             .then(|| self.get(Space::Wish, &expiry_name(key)))?
     }
 
     /// A string hides a counter unless it is an integer, and both hide a set.
     pub(crate) fn content(self, key: &[u8]) -> Content<'a> {
-        if self.is_expired(key) {
+        let head = self.head(key);
+        if head.is_expired(self.now_ms) {
             return Content::Missing;
         }
-        let text = self.get(Space::Value, key).and_then(|cell| cell.value);
+        let text = head.value.and_then(|cell| cell.value);
         if self.has_any(Space::Count)
             && let Some(base) = text.map_or(Some(0), parse_i64)
             && let Some(added) = self.added(key)
@@ -159,17 +186,22 @@ impl<'a> View<'a> {
         CounterPart::collect(cells.filter_map(|cell| Some((cell.name, cell.time, cell.value?))))
     }
 
-    /// The members of a set that follow `after`, whether or not the set is hidden or expired.
+    /// The members of a set that follow `after`, even if it has expired or a string hides it.
     pub(crate) fn members(
         self,
         key: &[u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Cell<'a>> + use<'a> {
-        self.elements(Space::Member, key, after)
+        let renewal = self.has_any(Space::Member).then(|| self.renewal(key));
+        let cells = self.elements(Space::Member, key, after);
+        cells.filter(move |cell| renewal.flatten().is_none_or(|it| cell.time > it.members))
     }
 
-    pub(crate) fn is_member(self, key: &[u8], name: &[u8]) -> bool {
-        self.get(Space::Member, &member(key, name).name).is_some()
+    /// Whether a set has a member, even if the set has expired or a string hides it.
+    #[must_use]
+    pub fn is_member(self, key: &[u8], name: &[u8]) -> bool {
+        let cell = self.get(Space::Member, &member(key, name).name);
+        cell.is_some_and(|cell| self.renewal(key).is_none_or(|it| cell.time > it.members))
     }
 
     /// The live registers of a counter or set, named by what follows the key.
@@ -235,6 +267,21 @@ impl<'a> View<'a> {
     }
 }
 
+impl Head<'_> {
+    /// The deadline in Unix milliseconds. A later write of the value cancels it.
+    pub(crate) fn deadline(self) -> Option<i64> {
+        let expiry = self.expiry?;
+        if self.value.is_some_and(|value| value.time > expiry.time) {
+            return None;
+        }
+        Some(i64::from_le_bytes(expiry.value?.try_into().ok()?))
+    }
+
+    pub(crate) fn is_expired(self, now_ms: i64) -> bool {
+        self.deadline().is_some_and(|it| it < now_ms)
+    }
+}
+
 impl<'a> Cell<'a> {
     const fn of_row(row: Row<'a>) -> Self {
         Self {
@@ -253,10 +300,11 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// Whether a register of [`Space::Wish`] holds an expiry.
+/// Whether a register of [`Space::Wish`] holds an expiry, or the renewal of an expired key.
 #[must_use]
 pub fn is_expiry_record(key: &Key) -> bool {
-    key.space == Space::Wish && key.name.starts_with(EXPIRY_PREFIX)
+    let prefixes = [EXPIRY_PREFIX, RENEWAL_PREFIX];
+    key.space == Space::Wish && prefixes.iter().any(|it| key.name.starts_with(it))
 }
 
 pub(crate) fn expiry_name(key: &[u8]) -> Vec<u8> {

@@ -7,6 +7,9 @@
 //! a copy: it writes new counter and account parts, synchronizes with every other region before it
 //! spends, and drops the keys that were deleted since.
 
+#[doc(hidden)]
+pub mod fuzz;
+
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};

@@ -440,9 +440,17 @@ async fn load(
     let (Some(dir), region) = (options.data_dir.clone(), options.region.clone()) else {
         return Ok((None, None, State::new(seed)));
     };
+    let has_joins = !options.joins.is_empty();
     let opened = tokio::task::spawn_blocking(move || {
         let place = Place::open(&dir, &region, writer)??;
         let (disk, state) = journal::open(&dir, seed)?;
+        if !has_joins && !place.is_proven && state.has_only_region(&region) {
+            tracing::warn!(
+                "{} may be a copy, and knows no other region: it will spend as the only one. If \
+                 the store has other regions, restart with --join",
+                dir.display()
+            );
+        }
         Ok((Some(place), Some(disk), state))
     });
     opened.await.map_err(|_| StartError::Ended)?

@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 
 use crate::bench::measure::{RedisLoad, Tools};
 use crate::bench::process::{Server, resident_bytes};
-use crate::bench::report::{Row, median};
+use crate::bench::report::{Row, Table, median, number};
 use crate::bench::systems::{clean, free_ports};
 use crate::bench::{BenchArgs, build_kontiki, version_of};
 use crate::sh;
@@ -48,6 +48,7 @@ enum Figure {
 
 struct Bench {
     kontiki: PathBuf,
+    systems: Vec<System>,
     tools: Tools,
     directory: PathBuf,
     port: u16,
@@ -55,43 +56,70 @@ struct Bench {
     samples: BTreeMap<(System, Figure), Vec<f64>>,
 }
 
-/// The rows, and a paragraph on the method. Without Valkey, its column is empty.
-pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<(Vec<Row>, String)> {
-    ensure!(
-        sh::have("redis-benchmark", &["--version"]),
-        "redis-benchmark is not installed: it is in Debian's redis-tools"
-    );
-    let mut systems = vec![System::Kontiki(1)];
-    if sh::have(VALKEY, &["--version"]) {
-        systems.push(System::Valkey);
-    } else {
-        eprintln!("skip: {VALKEY} is not in PATH");
-    }
-    let kontiki = build_kontiki()?;
-    let mut bench = Bench {
-        tools: Tools::new(kontiki.clone()),
-        kontiki,
-        directory: directory.join("data"),
-        port: free_ports()?,
-        keys: if args.quick { 100_000 } else { 1_000_000 },
-        samples: BTreeMap::new(),
-    };
+/// Without Valkey, its column is empty.
+pub(super) fn run(args: &BenchArgs, directory: &Path) -> Result<Table> {
+    let mut bench = Bench::new(args, directory)?;
     for round in 1..=args.rounds {
         eprintln!("round {round} beside Valkey");
-        for &system in &systems {
+        // Memory hardly varies, and its pauses would take most of the time.
+        let with_memory = round == 1;
+        for system in bench.systems.clone() {
             bench.restart(system)?;
-            bench.load(system, true)?;
-            bench.load(system, false)?;
+            bench.load(system, true, with_memory)?;
+            bench.load(system, false, false)?;
         }
-        for actors in [4, 16] {
-            bench.filled(System::Kontiki(actors), true)?;
+    }
+    for system in [4, 16].map(System::Kontiki) {
+        let server = bench.start_with_keys(system, true, bench.keys)?;
+        bench.note_memory(system, Figure::Memory, &server);
+    }
+    clean(&bench.directory)?;
+    let rounds = args.rounds;
+    Ok(Table {
+        name: "geo-store-valkey",
+        title: "The geo store beside Valkey",
+        method: bench.method(),
+        rows: bench.rows(),
+        command: format!("cargo xtask bench geo-store --beside-valkey --rounds {rounds}"),
+    })
+}
+
+/// The rows of the summary. Only throughput with fsync is measured.
+pub(super) fn headlines(args: &BenchArgs, directory: &Path) -> Result<Vec<Row>> {
+    let mut bench = Bench::new(args, directory)?;
+    for _ in 0..args.rounds {
+        for system in bench.systems.clone() {
+            bench.load(system, true, false)?;
         }
     }
     clean(&bench.directory)?;
-    Ok((bench.rows(), bench.method()))
+    Ok(bench.rows())
 }
 
 impl Bench {
+    fn new(args: &BenchArgs, directory: &Path) -> Result<Self> {
+        ensure!(
+            sh::have("redis-benchmark", &["--version"]),
+            "redis-benchmark is not installed: it is in Debian's redis-tools"
+        );
+        let mut systems = vec![System::Kontiki(1)];
+        if sh::have(VALKEY, &["--version"]) {
+            systems.push(System::Valkey);
+        } else {
+            eprintln!("skip: {VALKEY} is not in PATH");
+        }
+        let kontiki = build_kontiki()?;
+        Ok(Self {
+            tools: Tools::new(kontiki.clone()),
+            kontiki,
+            systems,
+            directory: directory.join("data"),
+            port: free_ports()?,
+            keys: if args.quick { 100_000 } else { 1_000_000 },
+            samples: BTreeMap::new(),
+        })
+    }
+
     fn note(&mut self, system: System, figure: Figure, value: f64) {
         eprintln!("  {system:?} {figure:?}: {value:.2}");
         let samples = self.samples.entry((system, figure)).or_default();
@@ -151,14 +179,6 @@ impl Bench {
         Ok(server)
     }
 
-    fn filled(&mut self, system: System, is_durable: bool) -> Result<Server> {
-        let server = self.start_with_keys(system, is_durable, self.keys)?;
-        if is_durable {
-            self.note_memory(system, Figure::Memory, &server);
-        }
-        Ok(server)
-    }
-
     fn restart(&mut self, system: System) -> Result<()> {
         let seconds = |keys| {
             drop(self.start_with_keys(system, true, keys)?);
@@ -174,8 +194,11 @@ impl Bench {
         Ok(())
     }
 
-    fn load(&mut self, system: System, is_durable: bool) -> Result<()> {
-        let server = self.filled(system, is_durable)?;
+    fn load(&mut self, system: System, is_durable: bool, with_memory: bool) -> Result<()> {
+        let server = self.start_with_keys(system, is_durable, self.keys)?;
+        if with_memory {
+            self.note_memory(system, Figure::Memory, &server);
+        }
         for command in ["set", "get"] {
             let load = RedisLoad {
                 command,
@@ -189,7 +212,7 @@ impl Bench {
             self.note(system, Figure::Rate(command, is_durable), sample.per_second);
             self.note(system, Figure::Cpu(command, is_durable), sample.cpu_us);
         }
-        if is_durable {
+        if with_memory {
             self.note_memory(system, Figure::MemoryAfterLoad, &server);
         }
         Ok(())
@@ -234,14 +257,14 @@ impl Bench {
         let version = version_of(VALKEY, &["--version"]);
         let version = version.split(' ').find_map(|word| word.strip_prefix("v="));
         format!(
-            "The rows beside Valkey {} use one region's Redis frontend, with {} keys\n\
+            "One region's Redis frontend runs beside one Valkey {}, with {} keys\n\
              of 16 B and {VALUE_BYTES} B values. Both systems sync every write before they\n\
              acknowledge it (`--data-dir`; `--appendfsync always`), or have no persistence.\n\
              The load is redis-benchmark with 50 connections and pipelines of 64. Memory\n\
-             is the resident set {} s after the last request. A restart follows `kill -9`\n\
-             and ends with the first successful read.",
+             is the resident set {} s after the last request, measured once. A restart\n\
+             follows `kill -9` and ends with the first successful read.",
             version.unwrap_or("(not installed)"),
-            self.keys,
+            number(Some(self.keys as f64)),
             REST.as_secs(),
         )
     }

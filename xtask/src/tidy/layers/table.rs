@@ -299,8 +299,8 @@ pub(super) const LAYERS: &[Layer] = &[
     // Beside them: every decoder of bytes from outside, for the fuzzer.
     Layer {
         name: "fuzz-bodies",
-        uses: "backup bytes kmeans kv kv-core kv-proto lsp-core mapreduce mapreduce-data \
-            miner-core prost raft resp stdx wal",
+        uses: "backup bytes geo geo-core geo-redis kmeans kv kv-core kv-proto lsp-core \
+            mapreduce mapreduce-data miner-core prost raft resp stdx wal",
         tests_use: "",
     },
     // The binary, and the tools beside it.

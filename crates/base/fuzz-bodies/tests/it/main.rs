@@ -113,6 +113,10 @@ targets! {
     kv_resp_commands
     kv_lines
     peer_frames
+    geo_packets
+    geo_segments
+    geo_requests
+    geo_backup
     miner_codec
     miner_header
     miner_pool

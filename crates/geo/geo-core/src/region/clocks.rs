@@ -7,6 +7,8 @@
 //!
 //! A clock that is far behind its own region's timestamps is suspect: it has stepped back. It gets
 //! no vote as long as there is a clock that is not suspect.
+//!
+//! While no peer is reachable the last correction is held over, until the wall clock steps.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -180,6 +182,7 @@ impl Clocks {
         let vote = |peer: &Peer| Some((peer.offset_ms(moment)?, peer.is_clock_suspect));
         let mut votes: Vec<(i64, bool)> = peers.values().filter_map(vote).collect();
         self.is_compared |= !votes.is_empty();
+        let is_holdover = votes.is_empty() && !peers.is_empty();
         let agrees = |(ms, _): &(i64, bool)| ms.abs() <= signed(AHEAD_MAX_MS);
         if !votes.is_empty() && votes.iter().all(agrees) && !self.is_suspect(moment) {
             self.jump_ms = None;
@@ -193,10 +196,10 @@ impl Clocks {
         let middle = ahead[(ahead.len() - 1) / 2];
         let plausible = |ahead: &&i64| **ahead <= middle + signed(AHEAD_MAX_MS);
         let furthest = ahead.iter().rev().find(plausible).copied().unwrap_or(0);
-        self.correction_ms = if furthest.abs() < TOLERANCE_MS {
-            0
-        } else {
-            furthest
+        self.correction_ms = match furthest {
+            _ if is_holdover => self.correction_ms,
+            ms if ms.abs() < TOLERANCE_MS => 0,
+            ms => ms,
         };
         let back = before - (self.base_ms + self.correction_ms);
         if back > signed(AHEAD_MAX_MS) {

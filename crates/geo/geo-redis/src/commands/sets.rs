@@ -89,7 +89,7 @@ fn change(call: &mut Call<'_, '_>, arguments: Arguments<'_>, is_in: bool) -> Out
         return Err("ERR too many members for so long a key: split the command".into());
     }
     if !exists(call.keys.view(), key)? {
-        call.keys.vacate(key)?;
+        call.keys.vacate(key);
     }
     let mut changed = 0;
     for name in arguments.rest(1) {

@@ -4,4 +4,5 @@
 
 mod generated;
 mod region;
+mod renewals;
 mod stories;

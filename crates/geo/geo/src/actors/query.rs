@@ -184,7 +184,7 @@ impl Query {
         batch: Batch,
         once: Option<(Bytes, Vec<u8>)>,
     ) {
-        self.purge_expired(context, &batch.operations);
+        self.renew_expired(context, &batch.operations);
         let mut steps = match self.steps(batch.operations, batch.session.latest()) {
             Ok(steps) => steps,
             Err(refusal) => return batch.reply.send(Err(refusal)),

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,7 +11,7 @@ use resp::{Value, ValueDecoder, encode_request};
 use testkit::clock::{go_virtual, within};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::regions::{REMOTE, Region, eventually, everything};
 
@@ -171,6 +172,43 @@ async fn both_protocols_share_values_counters_sets_and_expiry() {
     assert_eq!(everything(&client).await, [("z".into(), "kept".into())]);
     assert_eq!(add(3).await, 3);
     assert_eq!(redis.ask("GET n; TTL n").await, "3; -1");
+}
+
+#[tokio::test]
+async fn native_reads_do_not_show_what_a_renewed_key_held_before() {
+    go_virtual();
+    let region = start("eu", &[], None).await;
+    let (mut redis, client) = (Redis::of(&region).await, region.client(0));
+    redis.ask("SET n 7 EX 1; SADD s a b; EXPIRE s 1").await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(redis.ask("INCR n; SADD s b c").await, "1; 2");
+    assert_eq!(client.get("n").await.unwrap(), None);
+    assert_eq!(everything(&client).await, []);
+    let request = pb::MembersRequest {
+        set: "s".into(),
+        ..Default::default()
+    };
+    let page = client.stub().unwrap().members(request).await.unwrap();
+    assert_eq!(page.into_inner().members, ["b", "c"]);
+}
+
+#[tokio::test]
+async fn a_slow_clock_stays_corrected_for_expiries_in_a_partition() {
+    go_virtual();
+    let regions = pair().await;
+    let [eu, us] = &regions;
+    let (mut at_eu, mut at_us) = (Redis::of(eu).await, Redis::of(us).await);
+    us.clock_ms.store(-8_000, Ordering::Relaxed);
+    sleep(Duration::from_secs(5)).await;
+    partition(&regions, true);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(at_us.ask("SET k v EX 100").await, "OK");
+    let set_at = Instant::now();
+    partition(&regions, false);
+    at_eu.await_replies("GET k", "v").await;
+    let left: u64 = at_eu.ask("TTL k").await.parse().unwrap();
+    let lasts = left + set_at.elapsed().as_secs();
+    assert!((98..=101).contains(&lasts), "{lasts} s");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::Ordering;
 
 use testkit::peers;
 
@@ -35,6 +36,8 @@ async fn through_a_partition(interpreter: &OsStr, script: &str) {
         .await_replies("DBSIZE; ACL USERS", "2; [app default]")
         .await;
     partition(&regions, true);
+    // Makes the writes in `us` the later ones, even if the measured clock offset is off.
+    regions[1].clock_ms.store(5_000, Ordering::Relaxed);
     phase("partitioned").await;
     partition(&regions, false);
     for redis in &mut redis {

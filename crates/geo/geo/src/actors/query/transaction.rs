@@ -3,6 +3,7 @@
 use core::fmt;
 
 use actors::{Context, Reply};
+use bytes::Bytes;
 use geo_core::{Access, Change, Session};
 use geo_redis::{Cursors, Keyspace, Staged, View};
 use tokio::sync::mpsc;
@@ -133,8 +134,8 @@ impl Query {
         (steps.flat_map(Step::changes)).for_each(|change| staged.push(change.clone()));
     }
 
-    /// Deletes the expired counters and sets that native operations are about to add to.
-    pub(super) fn purge_expired(
+    /// Renews the expired counters and sets that native operations are about to add to.
+    pub(super) fn renew_expired(
         &mut self,
         context: &Context<'_, QueryMessage>,
         operations: &[Operation],
@@ -148,7 +149,7 @@ impl Query {
                     staged, cursors, ..
                 } = &mut self.transactions;
                 let mut keys = Keyspace::new(&mut self.replica, staged, cursors, (self.wall)());
-                if keys.purge_expired(key) {
+                if keys.renew(key) {
                     let changes = keys.into_changes();
                     self.log(context, changes, None);
                 }
@@ -166,25 +167,29 @@ impl Query {
 
     /// Runs a native read, without the keys that have expired.
     pub(super) fn read_unexpired(&self, operation: Operation, session: &mut Session) -> Answer {
+        if !self.has_expiries() {
+            return self.read(operation, session);
+        }
+        let view = View::new(&self.replica, (self.wall)());
         match operation {
-            _ if !self.has_expiries() => self.read(operation, session),
-            Operation::Get(key) if self.is_expired(&key) => Answer::Value(None),
-            Operation::Count(key) if self.is_expired(&key) => Answer::Number(0),
-            Operation::Members(key, _) if self.is_expired(&key) => {
+            Operation::Get(key) if view.hides_value(&key) => {
+                // The session must still see a deletion.
+                self.read(Operation::Get(key), session);
+                Answer::Value(None)
+            }
+            Operation::Count(key) if view.is_expired(&key) => Answer::Number(0),
+            Operation::Members(key, _) if view.is_expired(&key) => {
                 Answer::Entries(Vec::new(), false)
             }
-            Operation::List(prefix, mut after, limit) => loop {
-                let list = Operation::List(prefix.clone(), after, limit);
-                let Answer::Entries(mut page, more) = self.read(list, session) else {
-                    unreachable!("a list has entries");
-                };
-                after = page.last().map(|(key, _)| key.clone());
-                page.retain(|(key, _)| !self.is_expired(key));
-                // The client continues after the last key of a page, so it needs one.
-                if !page.is_empty() || !more || after.is_none() {
-                    return Answer::Entries(page, more);
-                }
-            },
+            Operation::Members(key, after) => {
+                let read = |after| self.read(Operation::Members(key.clone(), after), session);
+                filtered_page(after, read, |name| view.is_member(&key, name))
+            }
+            Operation::List(prefix, after, limit) => {
+                let read =
+                    |after| self.read(Operation::List(prefix.clone(), after, limit), session);
+                filtered_page(after, read, |key| !view.hides_value(key))
+            }
             _ => self.read(operation, session),
         }
     }
@@ -195,6 +200,24 @@ impl Query {
 
     fn is_expired(&self, key: &[u8]) -> bool {
         self.has_expiries() && View::new(&self.replica, (self.wall)()).is_expired(key)
+    }
+}
+
+/// The first page that has entries to show, since a client continues after a page's last entry.
+fn filtered_page(
+    mut after: Option<Bytes>,
+    mut read: impl FnMut(Option<Bytes>) -> Answer,
+    is_shown: impl Fn(&[u8]) -> bool,
+) -> Answer {
+    loop {
+        let Answer::Entries(mut page, more) = read(after) else {
+            unreachable!("a listing has entries");
+        };
+        after = page.last().map(|(name, _)| name.clone());
+        page.retain(|(name, _)| is_shown(name));
+        if !page.is_empty() || !more || after.is_none() {
+            return Answer::Entries(page, more);
+        }
     }
 }
 

@@ -1,0 +1,53 @@
+//! A write to an expired key starts a new one, and defeats no concurrent write.
+
+use crate::region::{Region, heal};
+
+#[test]
+fn renewing_an_expired_key_loses_no_concurrent_write() {
+    // Each case: a key that expires at 5 ms; writes in `eu` at 10 ms, and at 16 ms; a write in `us`
+    // at 20 ms; a query and its reply.
+    for case in [
+        "SET k old PX 5 | SET k new | PING | INCR k | GET k | new",
+        "SET k old PX 5 | SET k new | PING | SADD k a | GET k; DBSIZE | new; 1",
+        "SET k 7 PX 5 | SET k 10 | PING | INCR k | GET k | 11",
+        "SET k 7 PX 5 | SET k 10 EX 9 | PING | INCR k | GET k; TTL k | 11; 9",
+        "SET k 7 PX 5 | SET k 10 | PING | INCR k; EXPIRE k 9 | GET k; TTL k | 11; 9",
+        "SET k 7 PX 5 | INCR k | PING | INCR k | GET k; DBSIZE; KEYS * | 2; 1; [k]",
+        "SET k 7 PX 5 | SET k 10 PX 1 | INCR k | INCR k | GET k; TTL k | 2; -1",
+        "SET k 7 PX 5 | PING | PING | SADD k a; SREM k a | EXISTS k; DBSIZE | 0; 0",
+        "INCR k; PEXPIRE k 5 | SET k v EX 9 | PING | INCR k | GET k; TTL k | v; 9",
+        "SADD k a b; PEXPIRE k 5 | SADD k a | PING | SADD k c | SMEMBERS k | [a c]",
+        "SADD k a b; PEXPIRE k 5 | SADD k a | PING | SREM k c | SMISMEMBER k a b | [1 0]",
+    ] {
+        let words: Vec<_> = case.split(" | ").collect();
+        let [before, first, second, at_us, query, expected] = words[..] else {
+            panic!("{case}");
+        };
+        let (mut eu, mut us) = (Region::new(0), Region::new(1));
+        eu.run(0, before);
+        heal(&mut [&mut eu, &mut us]);
+        eu.run(10, first);
+        eu.run(16, second);
+        us.run(20, at_us);
+        for horizon_ms in [0, 12, 25] {
+            eu.reclaim(30, horizon_ms);
+            heal(&mut [&mut eu, &mut us]);
+            let replies = [eu.run(30, query), us.run(30, query)];
+            assert_eq!(replies, [expected; 2], "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_set_that_is_renewed_all_the_time_is_reclaimed_meanwhile() {
+    let mut eu = Region::new(0);
+    eu.run(0, "SET k old PX 5");
+    for ms in (10..1_000).step_by(10) {
+        let replies = eu.run(ms, &format!("SADD k {ms}; PEXPIRE k 5; SMEMBERS k"));
+        assert_eq!(replies, format!("1; 1; [{ms}]"));
+        eu.reclaim(ms, ms - 9);
+        assert!(eu.live_registers() <= 5, "at {ms}");
+    }
+    eu.reclaim(2_000, 1_500);
+    assert_eq!(eu.live_registers(), 0);
+}

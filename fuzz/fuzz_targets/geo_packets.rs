@@ -1,0 +1,4 @@
+//! See `geo_packets` in the crate `fuzz-bodies`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fuzz_bodies::run("geo_packets", bytes));
