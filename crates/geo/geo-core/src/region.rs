@@ -20,7 +20,7 @@ use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Life, Origin, Stamp, Time};
 use crate::state::{State, is_forgotten};
-use crate::table::{Applied, Row, TOGETHER, Table};
+use crate::table::{Row, TOGETHER, Table};
 use crate::tree::{Tree, hash_of};
 use crate::vector::Vector;
 
@@ -392,10 +392,10 @@ impl Region {
                 if planted!(self.config, OldNewsTaken)
                     || !is_forgotten(&self.table, &self.known, change)
                 {
-                    self.take_in(change.clone());
+                    self.take_in(change);
                 }
             }
-            for change in landing.repairs {
+            for change in &landing.repairs {
                 self.take_in(change);
             }
             self.known.join(&landing.known);
@@ -455,7 +455,7 @@ impl Region {
         }
         let stamp = change.entry.stamp;
         self.settle_claim(&change);
-        self.take_in(change);
+        self.take_in(&change);
         // Sessions may have seen it as it was.
         self.known.raise(said.origin, said.time);
         if stamp != said {
@@ -464,7 +464,7 @@ impl Region {
     }
 
     /// Applies a change, and updates everything that is derived from the table.
-    fn take_in(&mut self, change: Change) {
+    fn take_in(&mut self, change: &Change) {
         let stamp = change.entry.stamp;
         self.clocks.see(stamp.time);
         let is_own = stamp.origin.life() == self.config.life;
@@ -475,17 +475,20 @@ impl Region {
         // After a jump, `Clocks` limits a correction to the size of the jump.
         let (tracks, seen) = (!self.clocks.has_jumped(), change.entry.seen);
         let mark = self.table.position() + 1;
-        let note = match self.table.merge(change, mark, Replaced::of) {
-            Ok((winner, before)) => {
-                let key = &winner.key;
+        let note = match self
+            .table
+            .merge(change, mark, |row| Replaced::of(change, row))
+        {
+            Ok(before) => {
+                let key = &change.key;
                 let hash = hash_of(key.space, &key.name);
-                if winner.entry.value.is_some() {
+                if change.entry.value.is_some() {
                     self.tree.toggle(hash, stamp);
                     if is_idempotency_record(key.space, &key.name) {
-                        self.receipts.push_back((self.upkept, winner.clone()));
+                        self.receipts.push_back((self.upkept, change.clone()));
                     }
                 } else if key.space != Space::Region {
-                    self.tombstones.push_back(winner.clone());
+                    self.tombstones.push_back(change.clone());
                 }
                 if let Some(before) = &before {
                     let hidden = before.stamp;
@@ -513,13 +516,13 @@ impl Region {
                 }
                 note
             }
-            Err(Applied::Lost(loser)) => {
+            Err(winner) if winner != stamp => {
                 // The next local write to the key may come from a session that has seen the loser.
                 if tracks && !is_own {
                     self.exposed.raise(stamp.origin, stamp.time);
                 }
-                let winner = self.table.row(loser.key.space, &loser.key.name);
-                winner.and_then(|winner| judge(&winner.to_change(), &loser))
+                let winner = self.table.row(change.key.space, &change.key.name);
+                winner.and_then(|winner| judge(&winner.to_change(), change))
             }
             Err(_) => None,
         };
@@ -552,7 +555,7 @@ impl Region {
         self.advance_standing(moment);
         self.upkeep(moment);
         self.speak(moment);
-        self.table.pack_some();
+        self.table.pack_some(self.actors.len());
         self.inform(moment);
     }
 

@@ -225,7 +225,7 @@ impl Replica {
     pub fn commit_blind(&mut self, change: Change) {
         if self.shifts.is_empty() && self.overruled.is_empty() {
             self.clock.observe(change.entry.stamp.time);
-            drop(self.table.merge(change, 0, |_, _| ()));
+            let _has_lost = self.table.merge(&change, 0, |_| ()).is_err();
         } else {
             self.commit(change);
         }
@@ -284,16 +284,16 @@ impl Replica {
                 if !planted!(self.identity, WallClockOnly) {
                     self.clock.observe(change.entry.stamp.time);
                 }
-                let own_part = |change: &Change, before: Option<Row<'_>>| {
+                let own_part = |before: Option<Row<'_>>| {
                     let before = before.filter(|_| self.identity.owns(&change.key));
                     before.map(|row| row.to_change())
                 };
-                if let Ok((change, before)) = self.table.merge(change, 0, own_part) {
+                if let Ok(before) = self.table.merge(&change, 0, own_part) {
                     // Until then, peers may have newer parts of this region.
                     if let Some(before) = before
                         && self.confirmed
                     {
-                        self.overruled.note(&before, change);
+                        self.overruled.note(&before, &change);
                     }
                     seen(&change.key, &change.entry);
                 }

@@ -44,8 +44,8 @@ impl State {
     /// Loads a record of a checkpoint. Its changes apply even if the version vector covers them.
     pub fn load(&mut self, record: Record) {
         self.make_room(&record);
-        for change in record.changes {
-            self.table.apply(change, 0);
+        for change in &record.changes {
+            self.merge(change);
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
@@ -67,12 +67,12 @@ impl State {
                     change.mend(|entry| shift.apply_late(entry));
                 }
                 if !is_forgotten(&self.table, &self.known, &change) {
-                    self.table.apply(change, 0);
+                    self.merge(&change);
                 }
             }
         }
-        for change in record.repairs {
-            self.table.apply(change, 0);
+        for change in &record.repairs {
+            self.merge(change);
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
@@ -84,6 +84,10 @@ impl State {
         meta::regions(&self.table)
             .map(|(name, _)| name)
             .eq([region])
+    }
+
+    fn merge(&mut self, change: &Change) {
+        let _has_lost = self.table.merge(change, 0, |_| ()).is_err();
     }
 
     /// Packs during recovery, so that it needs no more memory than the running region.

@@ -3,9 +3,11 @@
 //! Each space is partitioned by key range. A partition is an immutable, packed segment, which the
 //! replicas of a process share, and a private delta of the changes made since it was packed.
 
+mod delta;
 mod feed;
 mod packing;
 mod partition;
+mod record;
 mod row;
 mod segment;
 #[cfg(test)]
@@ -121,27 +123,33 @@ impl Table {
     /// Applies a change if it is newer than the key's entry. `mark` is its position in the change
     /// feed, or 0 for none.
     pub fn apply(&mut self, change: Change, mark: u64) -> Applied {
-        let merged = self.merge(change, mark, |_, before| before.map(|row| row.to_change()));
-        merged.map_or_else(|lost| lost, |(_, before)| Applied::Won(before))
+        match self.merge(&change, mark, |before| before.map(|row| row.to_change())) {
+            Ok(before) => Applied::Won(before),
+            Err(winner) if winner == change.entry.stamp => Applied::Same,
+            Err(_) => Applied::Lost(change),
+        }
     }
 
-    /// As [`apply`](Self::apply), without copying the replaced row. If the change wins, returns it
-    /// and the result of `inspect` for it and that row.
+    /// As [`apply`](Self::apply), without copying the replaced row. If the change wins, returns the
+    /// result of `inspect` for that row, and otherwise the row's stamp.
     #[inline]
     pub(crate) fn merge<T>(
         &mut self,
-        change: Change,
+        change: &Change,
         mark: u64,
-        inspect: impl FnOnce(&Change, Option<Row<'_>>) -> T,
-    ) -> Result<(&Change, T), Applied> {
-        let keys = &mut self.spaces[change.key.space.number()];
-        let at = keys.locate(&change.key.name);
-        keys.partitions[at].store(&self.hasher, change, (mark, false), |winner, before| {
+        inspect: impl FnOnce(Option<Row<'_>>) -> T,
+    ) -> Result<T, Stamp> {
+        let (keys, name) = (
+            &mut self.spaces[change.key.space.number()],
+            &change.key.name[..],
+        );
+        let (at, hash) = (keys.locate(name), self.hasher.hash_one(name));
+        keys.partitions[at].store(hash, change, (mark, false), |before| {
             keys.count += usize::from(before.is_none());
-            keys.deleted += usize::from(winner.entry.value.is_none());
+            keys.deleted += usize::from(change.entry.value.is_none());
             keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
             self.position = self.position.max(mark);
-            inspect(winner, before)
+            inspect(before)
         })
     }
 
@@ -160,16 +168,17 @@ impl Table {
             latest = latest.max(stamp.time);
         }
         for (change, _) in &moved {
-            self.put(change.clone(), 0);
+            self.put(change, 0);
         }
         (moved, latest)
     }
 
     /// Stores a change whatever its timestamp, and leaves the counts as they are.
-    fn put(&mut self, change: Change, mark: u64) {
+    fn put(&mut self, change: &Change, mark: u64) {
         let keys = &mut self.spaces[change.key.space.number()];
         let at = keys.locate(&change.key.name);
-        let stored = keys.partitions[at].store(&self.hasher, change, (mark, true), |_, _| ());
+        let hash = self.hasher.hash_one(&change.key.name[..]);
+        let stored = keys.partitions[at].store(hash, change, (mark, true), |_| ());
         stored.expect("a forced change is always stored");
     }
 

@@ -153,7 +153,7 @@ impl Region {
         for (change, before) in moved {
             let stamp = change.entry.stamp;
             self.moved.raise(stamp.origin, stamp.time);
-            self.table.republish(change.clone());
+            self.table.republish(&change);
             if change.entry.value.is_some() {
                 let hash = hash_of(change.key.space, &change.key.name);
                 self.tree.toggle(hash, before);

@@ -33,7 +33,7 @@ impl Table {
     }
 
     /// Moves a key to the end of the feed. `change` is the key's current change.
-    pub(crate) fn republish(&mut self, change: Change) {
+    pub(crate) fn republish(&mut self, change: &Change) {
         self.position += 1;
         self.put(change, self.position);
     }
@@ -44,7 +44,7 @@ impl Table {
         self.position = 0;
         for partition in self.spaces.iter_mut().flat_map(|it| &mut it.partitions) {
             let first = self.position + 1;
-            self.position += partition.segment.offsets.len() as u64;
+            self.position += u64::from(partition.segment.len());
             let marks: Vec<u64> = (first..=self.position).collect();
             *partition = Partition::new(Arc::clone(&partition.segment), &marks);
         }
@@ -71,7 +71,7 @@ impl Table {
     fn chunk(&self, start: u64) -> (Vec<(u64, Source<'_>)>, u64) {
         let (mut found, mut range) = (Vec::new(), start..u64::MAX);
         for partition in self.partitions() {
-            partition.marked(&self.hasher, &range, &mut found);
+            partition.marked(&range, &mut found);
             if found.len() >= 2 * CHUNK_ROWS {
                 range.end = found.select_nth_unstable_by_key(CHUNK_ROWS, |it| it.0).1.0;
                 found.truncate(CHUNK_ROWS);

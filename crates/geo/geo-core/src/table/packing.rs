@@ -10,8 +10,9 @@ use std::sync::Arc;
 use crate::change::Space;
 use crate::table::Table;
 use crate::table::partition::Partition;
+use crate::table::record::record_bytes;
 use crate::table::row::Row;
-use crate::table::segment::{Segment, record_bytes};
+use crate::table::segment::Segment;
 
 /// The size of a segment. This many rows fill a hash table of 4,096 buckets.
 const SEGMENT_ROWS_MAX: usize = if cfg!(test) { 16 } else { 3_584 };
@@ -30,6 +31,8 @@ const IDLE_DIVISOR: usize = 16;
 
 /// Rows that are packed in one tick, which takes about 10 ms.
 const TICK_ROWS_MAX: usize = 1 << 18;
+/// Patching a segment takes this fraction of the time of packing its rows.
+const PATCH_DIVISOR: usize = 2;
 
 /// The segments of a table at one moment.
 #[derive(Clone, Debug)]
@@ -73,17 +76,17 @@ impl Table {
         }
     }
 
-    /// Does one tick's worth of packing.
-    pub(crate) fn pack_some(&mut self) {
+    /// Does one tick's worth of packing. Each of the `actors` has a copy of the deltas.
+    pub(crate) fn pack_some(&mut self, actors: usize) {
         for partition in self.spaces.iter_mut().flat_map(|it| &mut it.partitions) {
             partition.idle_ticks = partition.idle_ticks.saturating_add(1);
         }
-        self.pack_wasteful(TICK_ROWS_MAX);
+        self.pack_wasteful(TICK_ROWS_MAX, 1 + actors / 2);
     }
 
     /// Packs until the waste is within its limit.
     pub(crate) fn pack_excess(&mut self) {
-        self.pack_wasteful(usize::MAX);
+        self.pack_wasteful(usize::MAX, 1);
     }
 
     pub(super) fn pack_all(&mut self) {
@@ -99,13 +102,14 @@ impl Table {
     }
 
     /// Packs idle partitions, and busy ones while there is excess waste, most wasteful first.
-    fn pack_wasteful(&mut self, mut rows_max: usize) {
+    /// The process wastes `weight` times as much as this table and one actor.
+    fn pack_wasteful(&mut self, mut rows_max: usize, weight: usize) {
         let packed: usize = self.partitions().map(|it| it.segment.bytes).sum();
         let waste: usize = self.partitions().map(|it| it.waste).sum();
-        let mut excess = waste.saturating_sub(WASTE_BYTES_MIN.max(packed / BUSY_DIVISOR));
+        let mut excess = waste.saturating_sub(WASTE_BYTES_MIN.max(packed / BUSY_DIVISOR) / weight);
         let is_due = |partition: &Partition, excess: usize| {
             (excess > 0 || partition.idle_ticks >= IDLE_TICKS)
-                && partition.waste * IDLE_DIVISOR > partition.segment.bytes
+                && partition.waste * weight * IDLE_DIVISOR > partition.segment.bytes
         };
         let mut due = Vec::new();
         for (space, keys) in Space::ALL.into_iter().zip(&self.spaces) {
@@ -126,9 +130,18 @@ impl Table {
     }
 
     /// Packs one partition, which splits it or joins it with the next ones as its size requires.
-    /// Returns the number of rows.
+    /// Returns the cost in rows.
     fn pack(&mut self, space: Space, at: usize) -> usize {
+        self.generation += 1;
         let keys = &mut self.spaces[space.number()];
+        let segment = &keys.partitions[at].segment;
+        let count = usize::from(segment.len());
+        if !is_small(count, segment.bytes)
+            && let Some(patched) = keys.partitions[at].patched()
+        {
+            keys.partitions[at] = patched;
+            return count / PATCH_DIVISOR;
+        }
         let (mut rows, mut marks, mut bytes, mut end) = (Vec::new(), Vec::new(), 0, at);
         for partition in &keys.partitions[at..] {
             for (row, mark) in partition.rows(&self.hasher, Bound::Unbounded) {
@@ -137,9 +150,7 @@ impl Table {
                 marks.push(mark);
             }
             end += 1;
-            if rows.len() * SMALL_DIVISOR >= SEGMENT_ROWS_MAX
-                || bytes * SMALL_DIVISOR >= SEGMENT_BYTES_MAX
-            {
+            if !is_small(rows.len(), bytes) {
                 break;
             }
         }
@@ -157,7 +168,6 @@ impl Table {
             (start, first) = (next.name, last);
         }
         keys.replace(at..end, packed);
-        self.generation += 1;
         count
     }
 
@@ -184,6 +194,13 @@ impl Table {
     }
 
     fn rebase(&mut self, space: usize, at: usize, count: usize, new: &[Arc<Segment>]) -> usize {
+        let first = &mut self.spaces[space].partitions[at];
+        if let ([segment], 1) = (new, count)
+            && let Some((rebased, rows)) = first.rebased(&self.hasher, segment)
+        {
+            *first = rebased;
+            return rows;
+        }
         let (mut rebased, mut differences) = (Vec::new(), Vec::new());
         {
             let old = self.spaces[space].partitions[at..at + count].iter();
@@ -191,15 +208,15 @@ impl Table {
             let mut old = old.map(|(row, _)| row).peekable();
             for segment in new {
                 let mut partition = Partition::new(Arc::clone(segment), &[]);
-                for &offset in &segment.offsets {
-                    let record = segment.row(offset);
+                for ordinal in 0..segment.len() {
+                    let record = segment.row_at(ordinal);
                     while let Some(row) = old.next_if(|row| row.name < record.name) {
                         differences.push(row.to_change());
                     }
                     match old.next_if(|row| row.name == record.name) {
                         Some(row) if row.has_entry_of(&record) => {}
                         Some(row) => differences.push(row.to_change()),
-                        None => partition.remove_record(offset),
+                        None => partition.remove_record(ordinal),
                     }
                 }
                 rebased.push(partition);
@@ -208,10 +225,14 @@ impl Table {
         }
         self.spaces[space].replace(at..at + count, rebased);
         for change in differences {
-            self.put(change, 0);
+            self.put(&change, 0);
         }
-        new.iter().map(|segment| segment.offsets.len()).sum()
+        new.iter().map(|segment| usize::from(segment.len())).sum()
     }
+}
+
+const fn is_small(rows: usize, bytes: usize) -> bool {
+    rows * SMALL_DIVISOR < SEGMENT_ROWS_MAX && bytes * SMALL_DIVISOR < SEGMENT_BYTES_MAX
 }
 
 /// The number of leading rows that make a segment of about `bytes_max`.

@@ -2,22 +2,22 @@
 
 use core::cmp::Ordering;
 use core::hash::BuildHasher as _;
+use core::hint::black_box;
 use core::ops::{Bound, Range};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry as Slots;
 
 use crate::change::{Change, Space};
 use crate::names::Names;
 use crate::stamp::Stamp;
-use crate::table::Applied;
+use crate::table::delta::{Delta, Slot};
 use crate::table::row::{Row, Source};
-use crate::table::segment::Segment;
+use crate::table::segment::{Location, Segment};
 
-/// The approximate memory that an unpacked change takes beyond its name and value.
+/// The approximate memory that a changed key takes in the hub and one actor, beyond one copy of
+/// its name and value.
 const CHANGE_OVERHEAD_BYTES: usize = 192;
 
 /// The log is trimmed when it has this many items for each key in the delta.
@@ -30,10 +30,12 @@ pub(super) struct Partition {
     /// The marks of the segment's records, if they have any, and the largest.
     marks: Arc<[u64]>,
     mark_max: u64,
-    /// The offsets of records whose keys were dropped.
-    removed: BTreeSet<u32>,
-    /// Changes that supersede a record, or have none.
-    delta: HashTable<Slot>,
+    /// The ordinals of records whose keys were dropped.
+    removed: BTreeSet<u16>,
+    /// A bitmap of the ordinals that the delta supersedes. It spares a scan most lookups.
+    superseded: Vec<u64>,
+    /// Rows that supersede a record, or have none.
+    delta: Delta,
     /// The names in the delta that have no record, or a removed one.
     added: Names,
     /// Marks given to the delta, ascending, with their keys' hashes. Some are superseded.
@@ -44,12 +46,6 @@ pub(super) struct Partition {
     pub(super) idle_ticks: u32,
 }
 
-#[derive(Clone, Debug)]
-struct Slot {
-    change: Change,
-    mark: u64,
-}
-
 impl Partition {
     pub(super) fn empty(space: Space) -> Self {
         let segment = Segment::new(&FixedState::default(), space, b"", &[]);
@@ -58,11 +54,12 @@ impl Partition {
 
     pub(super) fn new(segment: Arc<Segment>, marks: &[u64]) -> Self {
         Self {
+            delta: Delta::new(segment.space),
             segment,
             marks: marks.into(),
             mark_max: marks.iter().copied().max().unwrap_or(0),
             removed: BTreeSet::new(),
-            delta: HashTable::new(),
+            superseded: Vec::new(),
             added: Names::default(),
             log: Vec::new(),
             waste: 0,
@@ -72,96 +69,132 @@ impl Partition {
 
     #[inline]
     pub(super) fn row(&self, hash: u64, name: &[u8]) -> Option<Row<'_>> {
-        match self.slot(hash, name) {
-            Some(slot) => Some((&slot.change).into()),
+        match self.delta.find(hash, name) {
+            Some(slot) => Some(self.delta.row(slot)),
             None => Some(self.segment.row(self.record(hash, name)?)),
         }
     }
 
     pub(super) fn mark(&self, hash: u64, name: &[u8]) -> Option<u64> {
-        match self.slot(hash, name) {
+        match self.delta.find(hash, name) {
             Some(slot) => Some(slot.mark),
-            None => Some(self.record_mark(self.segment.ordinal(self.record(hash, name)?))),
+            None => Some(self.record_mark(self.record(hash, name)?.ordinal())),
         }
     }
 
     /// The row that probably has this hash, without reading it.
     #[inline]
     pub(super) fn probe(&self, hash: u64) -> Option<Source<'_>> {
-        let slot = self.delta.find(hash, |_| true);
-        (slot.map(|slot| Source::Change(&slot.change))).or_else(|| self.segment.probe(hash))
+        self.delta.probe(hash).or_else(|| self.segment.probe(hash))
     }
 
-    /// Stores a change if it beats the key's entry, or if that is forced. Then it returns the
-    /// change, and the result of `inspect` for it and the row that it replaced.
+    /// Stores a change if it beats the key's entry, or if that is forced, and returns the result of
+    /// `inspect` for the row that it replaced. Otherwise returns the stamp of the key's entry.
     #[inline]
     pub(super) fn store<T>(
         &mut self,
-        hasher: &FixedState,
-        change: Change,
+        hash: u64,
+        change: &Change,
         (mark, is_forced): (u64, bool),
-        inspect: impl FnOnce(&Change, Option<Row<'_>>) -> T,
-    ) -> Result<(&Change, T), Applied> {
+        inspect: impl FnOnce(Option<Row<'_>>) -> T,
+    ) -> Result<T, Stamp> {
         if self.log.len() > self.delta.len() * LOG_ITEMS_PER_KEY {
-            let is_current = |&(mark, hash): &_| marked(&self.delta, mark, hash).is_some();
-            self.log.retain(is_current);
+            (self.log).retain(|&(mark, hash)| self.delta.marked(mark, hash).is_some());
         }
-        let name = &change.key.name[..];
-        let hash = hasher.hash_one(name);
+        let row = Row::from(change);
+        let slot = self.delta.find(hash, row.name);
+        let (before, location) = if let Some(slot) = slot {
+            (Some(self.delta.row(slot)), None)
+        } else {
+            let location = self.record(hash, row.name);
+            (location.map(|it| self.segment.row(it)), location)
+        };
         // Equal stamps are rare, and only they need the values.
-        let loses = |before: &Row<'_>| match change.entry.stamp.cmp(&before.stamp) {
-            _ if is_forced => false,
-            Ordering::Equal => !change.entry.beats(&before.to_entry()),
-            order => order.is_lt(),
+        let wins = |before: &Row<'_>| match row.stamp.cmp(&before.stamp) {
+            Ordering::Equal => change.entry.beats(&before.to_entry()),
+            order => order.is_gt(),
         };
-        let rehash = |slot: &Slot| hasher.hash_one(&slot.change.key.name[..]);
-        let (inspected, slot) = match self.delta.entry(hash, |slot| slot.has(name), rehash) {
-            Slots::Occupied(occupied) => {
-                let slot = occupied.into_mut();
-                let before = Row::from(&slot.change);
-                if loses(&before) {
-                    return Err(defeat(change, before.stamp));
-                }
-                let inspected = inspect(&change, Some(before));
-                *slot = Slot { change, mark };
-                (inspected, slot)
+        if let Some(before) = before.as_ref().filter(|it| !is_forced && !wins(it)) {
+            return Err(before.stamp);
+        }
+        let freed = before.as_ref().map_or(0, Row::bytes);
+        let inspected = inspect(before);
+        if slot.is_some() {
+            self.delta.replace(hash, &row, mark);
+        } else {
+            if location.is_none() {
+                self.added.insert(row.name);
             }
-            Slots::Vacant(vacant) => {
-                let record = self.segment.find(hash, name);
-                let record = record.filter(|offset| !self.removed.contains(offset));
-                let before = record.map(|offset| self.segment.row(offset));
-                match &before {
-                    Some(before) if loses(before) => return Err(defeat(change, before.stamp)),
-                    Some(_) => {}
-                    None => self.added.insert(name),
-                }
-                let bytes = before.as_ref().map_or(0, Row::bytes).max(change.bytes());
-                self.waste += CHANGE_OVERHEAD_BYTES + bytes;
-                let inspected = inspect(&change, before);
-                (inspected, vacant.insert(Slot { change, mark }).into_mut())
-            }
-        };
+            self.waste += freed.saturating_sub(row.bytes());
+            self.insert(hash, &row, location.map(Location::ordinal), mark);
+        }
         if mark > 0 {
             self.log.push((mark, hash));
         }
         self.idle_ticks = 0;
-        Ok((&slot.change, inspected))
+        Ok(inspected)
     }
 
     pub(super) fn remove(&mut self, hash: u64, name: &[u8]) {
-        if let Ok(slot) = self.delta.find_entry(hash, |slot| slot.has(name)) {
-            slot.remove();
-        }
+        self.delta.remove(hash, name);
         match self.record(hash, name) {
-            Some(offset) => self.remove_record(offset),
+            Some(location) => self.remove_record(location.ordinal()),
             None => self.added.remove(name),
         }
     }
 
-    pub(super) fn remove_record(&mut self, offset: u32) {
-        self.removed.insert(offset);
+    pub(super) fn remove_record(&mut self, ordinal: u16) {
+        self.removed.insert(ordinal);
         self.waste += CHANGE_OVERHEAD_BYTES;
         self.idle_ticks = 0;
+    }
+
+    /// Packs the delta by patching the segment. Returns `None` if that is not possible, which
+    /// includes keys that were added or dropped.
+    pub(super) fn patched(&self) -> Option<Self> {
+        if !self.removed.is_empty() {
+            return None;
+        }
+        let mut marks = self.marks.to_vec();
+        marks.resize(self.segment.len().into(), 0);
+        let mut patches = Vec::with_capacity(self.delta.len());
+        for slot in self.delta.slots() {
+            let ordinal = slot.ordinal()?;
+            patches.push((ordinal, self.delta.record(slot)?));
+            marks[usize::from(ordinal)] = slot.mark;
+        }
+        patches.sort_unstable_by_key(|(ordinal, _)| *ordinal);
+        let segment = self.segment.patch(&patches)?;
+        Some(Self::new(Arc::new(segment), &marks))
+    }
+
+    /// The same rows on a segment that was recently patched from this one, and the number of rows
+    /// compared. Returns `None` for any other segment.
+    pub(super) fn rebased(&self, hasher: &FixedState, new: &Arc<Segment>) -> Option<(Self, usize)> {
+        let patched = new.patched_since(&self.segment)?;
+        let mut next = Self::new(Arc::clone(new), &[]);
+        (self.removed.iter()).for_each(|ordinal| next.remove_record(*ordinal));
+        next.added = self.added.clone();
+        let slots: Vec<&Slot> = self.delta.slots().collect();
+        let locations = slots
+            .iter()
+            .filter_map(|it| Some(new.location(it.ordinal()?)));
+        black_box(locations.fold(0, |all, location| all ^ new.touch(location)));
+        let mut count = slots.len();
+        for slot in slots {
+            let row = self.delta.row(slot);
+            if !(slot.ordinal()).is_some_and(|it| row.has_entry_of(&new.row_at(it))) {
+                next.insert(slot.hash, &row, slot.ordinal(), 0);
+            }
+        }
+        for ordinal in patched {
+            if self.is_current(ordinal) && next.is_current(ordinal) {
+                let row = self.segment.row_at(ordinal);
+                next.insert(hasher.hash_one(row.name), &row, Some(ordinal), 0);
+                count += 1;
+            }
+        }
+        Some((next, count))
     }
 
     /// The rows from a bound on, in order, with their marks.
@@ -170,21 +203,25 @@ impl Partition {
         hasher: &'a FixedState,
         start: Bound<&[u8]>,
     ) -> impl Iterator<Item = (Row<'a>, u64)> + use<'a> {
-        let records = self.segment.offsets.iter().enumerate();
-        let records = records.skip(self.segment.rank(start));
-        let records = records.filter(|(_, offset)| !self.removed.contains(offset));
-        let mut records = (records.map(|(at, offset)| (at, self.segment.row(*offset)))).peekable();
+        let ordinals = self.segment.rank(start)..self.segment.len();
+        let mut ordinals = ordinals.filter(|it| !self.removed.contains(it)).peekable();
         let mut added = self.added.listed(start).peekable();
         core::iter::from_fn(move || {
-            let next = added.peek();
-            let slot = match records.next_if(|(_, row)| next.is_none_or(|next| row.name < *next)) {
-                Some((at, row)) => match self.superseding(hasher, row.name) {
-                    Some(slot) => slot,
-                    None => return Some((row, self.record_mark(at))),
-                },
-                None => (self.superseding(hasher, added.next()?)).expect("added to the delta"),
+            let record = ordinals.peek().map(|it| (*it, self.segment.row_at(*it)));
+            let next = added.peek().copied();
+            let name = match record.filter(|(_, row)| next.is_none_or(|next| row.name < next)) {
+                Some((ordinal, row)) => {
+                    ordinals.next();
+                    if !self.is_superseded(ordinal) {
+                        return Some((row, self.record_mark(ordinal)));
+                    }
+                    row.name
+                }
+                None => added.next()?,
             };
-            Some(((&slot.change).into(), slot.mark))
+            let slot = self.delta.find(hasher.hash_one(name), name);
+            let slot = slot.expect("the delta has superseding and added rows");
+            Some((self.delta.row(slot), slot.mark))
         })
     }
 
@@ -200,20 +237,12 @@ impl Partition {
     }
 
     /// Appends the rows whose marks are in a range.
-    pub(super) fn marked<'a>(
-        &'a self,
-        hasher: &FixedState,
-        range: &Range<u64>,
-        found: &mut Vec<(u64, Source<'a>)>,
-    ) {
+    pub(super) fn marked<'a>(&'a self, range: &Range<u64>, found: &mut Vec<(u64, Source<'a>)>) {
         if self.mark_max >= range.start {
-            for (&mark, &offset) in self.marks.iter().zip(&self.segment.offsets) {
-                let is_superseded = || {
-                    let name = self.segment.row(offset).name;
-                    self.removed.contains(&offset) || self.superseding(hasher, name).is_some()
-                };
-                if range.contains(&mark) && (self.waste == 0 || !is_superseded()) {
-                    found.push((mark, Source::Packed(&self.segment, offset)));
+            for (&mark, ordinal) in self.marks.iter().zip(0..) {
+                if range.contains(&mark) && self.is_current(ordinal) {
+                    let location = self.segment.location(ordinal);
+                    found.push((mark, Source::Packed(&self.segment, location)));
                 }
             }
         }
@@ -221,49 +250,42 @@ impl Partition {
         let items = self.log[first..].iter();
         let items = items.take_while(|(mark, _)| *mark < range.end);
         found.extend(items.filter_map(|&(mark, hash)| {
-            let slot = marked(&self.delta, mark, hash)?;
-            Some((mark, Source::Change(&slot.change)))
+            let slot = self.delta.marked(mark, hash)?;
+            Some((mark, Source::Delta(&self.delta, slot)))
         }));
     }
 
+    /// Adds a row to the delta, which has none of its name.
     #[inline]
-    fn slot(&self, hash: u64, name: &[u8]) -> Option<&Slot> {
-        self.delta.find(hash, |slot| slot.has(name))
-    }
-
-    fn superseding(&self, hasher: &FixedState, name: &[u8]) -> Option<&Slot> {
-        if self.delta.is_empty() {
-            return None;
+    fn insert(&mut self, hash: u64, row: &Row<'_>, ordinal: Option<u16>, mark: u64) {
+        if let Some(ordinal) = ordinal {
+            if self.superseded.is_empty() {
+                self.superseded = vec![0; self.segment.len().div_ceil(64).into()];
+            }
+            self.superseded[usize::from(ordinal / 64)] |= 1 << (ordinal % 64);
         }
-        self.slot(hasher.hash_one(name), name)
+        self.waste += CHANGE_OVERHEAD_BYTES + row.bytes();
+        self.delta.insert(hash, row, ordinal, mark);
     }
 
     #[inline]
-    fn record(&self, hash: u64, name: &[u8]) -> Option<u32> {
-        let offset = self.segment.find(hash, name);
-        offset.filter(|offset| !self.removed.contains(offset))
+    fn is_superseded(&self, ordinal: u16) -> bool {
+        let word = self.superseded.get(usize::from(ordinal / 64));
+        word.is_some_and(|word| word >> (ordinal % 64) & 1 == 1)
     }
 
-    fn record_mark(&self, ordinal: usize) -> u64 {
-        self.marks.get(ordinal).copied().unwrap_or(0)
+    /// Whether a record is its key's row.
+    fn is_current(&self, ordinal: u16) -> bool {
+        !self.is_superseded(ordinal) && !self.removed.contains(&ordinal)
     }
-}
 
-impl Slot {
     #[inline]
-    fn has(&self, name: &[u8]) -> bool {
-        self.change.key.name == name
+    fn record(&self, hash: u64, name: &[u8]) -> Option<Location> {
+        let location = self.segment.find(hash, name);
+        location.filter(|it| !self.removed.contains(&it.ordinal()))
     }
-}
 
-fn marked(delta: &HashTable<Slot>, mark: u64, hash: u64) -> Option<&Slot> {
-    delta.find(hash, |slot| slot.mark == mark)
-}
-
-fn defeat(change: Change, winner: Stamp) -> Applied {
-    if change.entry.stamp == winner {
-        Applied::Same
-    } else {
-        Applied::Lost(change)
+    fn record_mark(&self, ordinal: u16) -> u64 {
+        self.marks.get(usize::from(ordinal)).copied().unwrap_or(0)
     }
 }

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::change::{Change, Entry, Key, Space};
 use crate::stamp::{Stamp, Time};
-use crate::table::segment::Segment;
+use crate::table::delta::{Delta, Slot};
+use crate::table::segment::{Location, Segment};
 
 /// A key and its entry, borrowed from a [`Table`](crate::Table).
 #[derive(Clone, Copy, Debug)]
@@ -28,8 +29,8 @@ pub struct Row<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
     Change(&'a Change),
-    /// The record at this offset.
-    Packed(&'a Segment, u32),
+    Packed(&'a Segment, Location),
+    Delta(&'a Delta, &'a Slot),
 }
 
 impl<'a> Row<'a> {
@@ -39,7 +40,7 @@ impl<'a> Row<'a> {
         match self.source {
             Source::Change(change) => change.key.name.clone(),
             // A slice would keep the whole segment in memory.
-            Source::Packed(..) => Bytes::copy_from_slice(self.name),
+            Source::Packed(..) | Source::Delta(..) => Bytes::copy_from_slice(self.name),
         }
     }
 
@@ -49,7 +50,7 @@ impl<'a> Row<'a> {
     pub fn to_value(&self) -> Option<Bytes> {
         match self.source {
             Source::Change(change) => change.entry.value.clone(),
-            Source::Packed(..) => self.value.map(Bytes::copy_from_slice),
+            Source::Packed(..) | Source::Delta(..) => self.value.map(Bytes::copy_from_slice),
         }
     }
 
@@ -77,21 +78,23 @@ impl<'a> Row<'a> {
     pub fn to_change(&self) -> Change {
         match self.source {
             Source::Change(change) => change.clone(),
-            Source::Packed(..) => Change::new(self.to_key(), self.to_entry()),
+            Source::Packed(..) | Source::Delta(..) => Change::new(self.to_key(), self.to_entry()),
         }
     }
 
     /// As [`Change::bytes`].
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.name.len() + self.value.map_or(0, <[u8]>::len) + 16
     }
 
-    /// The change, which stays in memory as long as its segment.
+    /// The change, which stays in memory as long as its segment, or its row in the delta.
     pub(crate) fn unpack(self) -> &'a Change {
         match self.source {
             Source::Change(change) => change,
-            Source::Packed(segment, offset) => segment.unpack(offset),
+            Source::Packed(segment, location) => segment.unpack(location),
+            Source::Delta(_, slot) => slot.change.get_or_init(|| self.to_change()),
         }
     }
 
@@ -122,7 +125,8 @@ impl<'a> Source<'a> {
     pub(super) fn row(self) -> Row<'a> {
         match self {
             Self::Change(change) => change.into(),
-            Self::Packed(segment, offset) => segment.row(offset),
+            Self::Packed(segment, location) => segment.row(location),
+            Self::Delta(delta, slot) => delta.row(slot),
         }
     }
 
@@ -134,7 +138,8 @@ impl<'a> Source<'a> {
                 let first = change.key.name.first().copied().unwrap_or_default();
                 u64::from(first) ^ change.entry.stamp.time.raw()
             }
-            Self::Packed(segment, offset) => segment.touch(offset),
+            Self::Packed(segment, location) => segment.touch(location),
+            Self::Delta(delta, slot) => delta.touch(slot),
         }
     }
 }
@@ -144,6 +149,7 @@ impl fmt::Debug for Source<'_> {
         f.write_str(match self {
             Self::Change(_) => "unpacked",
             Self::Packed(..) => "packed",
+            Self::Delta(..) => "delta",
         })
     }
 }

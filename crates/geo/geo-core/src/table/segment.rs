@@ -1,43 +1,49 @@
 //! An immutable, sorted run of rows in one allocation, with a hash index.
 //!
-//! A record has the lengths of name and value (16 bits each), the stamp's time and origin and the
-//! time seen (64 bits each), then the name and the value. It is never stored or sent.
+//! A row's *ordinal* is its position in the segment. A segment whose keys have only been
+//! overwritten is *patched*: the new one has the same ordinals, so it is made by copying runs of
+//! records, and an actor adopts it by comparing only the patched rows.
 
 use core::hash::BuildHasher as _;
-use core::ops::Bound;
-use std::sync::OnceLock;
+use core::ops::{Bound, Range};
+use std::sync::{Arc, OnceLock, Weak};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
 use crate::change::{Change, Space};
-use crate::stamp::{Origin, Stamp, Time};
+use crate::table::record::{self, record_bytes};
 use crate::table::row::{Row, Source};
 
-const HEADER_BYTES: usize = 28;
-const CACHE_LINE_BYTES: usize = 64;
+/// The bits of a [`Location`] that hold the offset. The other 12 hold the ordinal.
+const OFFSET_BITS: u32 = 20;
 
-/// A larger row stays a shared [`Change`]: copying it would cost more than packing saves.
-const INLINE_BYTES_MAX: usize = 2 << 10;
+/// A segment that would grow beyond this is split instead of patched.
+const PATCHED_BYTES_MAX: usize = 768 << 10;
 
-/// Special lengths of a value. The time of a `LARGE` record is its index in `Segment::large`.
-const TOMBSTONE: u16 = u16::MAX;
-const LARGE: u16 = u16::MAX - 1;
+/// An actor that has missed more patches of a segment compares all its rows.
+const ANCESTORS_MAX: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Segment {
-    space: Space,
+    pub(super) space: Space,
     /// The inclusive lower bound of its key range.
     pub(super) start: Box<[u8]>,
     records: Box<[u8]>,
     /// The offset of each record, in key order.
-    pub(super) offsets: Box<[u32]>,
-    index: HashTable<u32>,
+    offsets: Box<[u32]>,
+    index: HashTable<Location>,
     large: Vec<Change>,
     /// The size of all rows, including large ones.
     pub(super) bytes: usize,
+    /// The segments that it was patched from, newest first, and the ordinals of each patch.
+    ancestors: Vec<(Weak<Self>, Arc<[u16]>)>,
     unpacked: OnceLock<Box<[Change]>>,
 }
+
+/// A record's ordinal and offset. With both in the index, a lookup has one cache miss less.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Location(u32);
 
 impl Segment {
     /// Packs rows that are in key order.
@@ -46,23 +52,19 @@ impl Segment {
         let mut offsets = Vec::with_capacity(rows.len());
         let mut index = HashTable::with_capacity(rows.len());
         let mut large = Vec::new();
-        for row in rows {
-            let offset = u32::try_from(records.len()).expect("a segment is far below 4 GiB");
+        for (row, ordinal) in rows.iter().zip(0..) {
+            let offset = end_of(&records);
             offsets.push(offset);
-            index.insert_unique(hasher.hash_one(row.name), offset, |_| {
+            let location = Location::new(ordinal, offset);
+            index.insert_unique(hasher.hash_one(row.name), location, |_| {
                 unreachable!("the index has room for every row")
             });
-            if row.bytes() > INLINE_BYTES_MAX {
-                records.extend_from_slice(&header([0, LARGE], [large.len() as u64, 0, 0]));
+            if record::is_inline(row) {
+                record::append(&mut records, row);
+            } else {
+                record::append_placeholder(&mut records, large.len());
                 large.push(row.to_change());
-                continue;
             }
-            let length = |bytes: &[u8]| u16::try_from(bytes.len()).expect("the row is small");
-            let lengths = [length(row.name), row.value.map_or(TOMBSTONE, length)];
-            let words = [row.stamp.time.raw(), row.stamp.origin.raw(), row.seen.raw()];
-            records.extend_from_slice(&header(lengths, words));
-            records.extend_from_slice(row.name);
-            records.extend_from_slice(row.value.unwrap_or_default());
         }
         Self {
             space,
@@ -72,87 +74,156 @@ impl Segment {
             offsets: offsets.into(),
             index,
             large,
+            ancestors: Vec::new(),
             unpacked: OnceLock::new(),
         }
     }
 
-    #[inline]
-    pub(super) fn row(&self, offset: u32) -> Row<'_> {
-        let (header, rest) = self.records[offset as usize..].split_at(HEADER_BYTES);
-        let length = |at: usize| u16::from_le_bytes([header[at], header[at + 1]]);
-        let word = |at: usize| u64::from_le_bytes(*header[at..].first_chunk().expect("8 bytes"));
-        let (name, rest) = rest.split_at(length(0).into());
-        let value = match length(2) {
-            LARGE => return (&self.large[usize::try_from(word(4)).expect("an index")]).into(),
-            TOMBSTONE => None,
-            length => Some(&rest[..length.into()]),
-        };
-        Row {
-            space: self.space,
-            name,
-            stamp: Stamp {
-                time: Time::from_raw(word(4)),
-                origin: Origin::from_raw(word(12)),
-            },
-            seen: Time::from_raw(word(20)),
-            value,
-            source: Source::Packed(self, offset),
+    /// A copy with some records replaced, given in the order of their ordinals. Returns `None` if
+    /// one of them was a large row, or if the copy would be too large.
+    pub(super) fn patch(self: &Arc<Self>, patches: &[(u16, &[u8])]) -> Option<Self> {
+        let mut length = self.records.len();
+        for &(ordinal, record) in patches {
+            if !self.large.is_empty() && !record::is_inline(&self.row_at(ordinal)) {
+                return None;
+            }
+            length = length + record.len() - self.extent(ordinal..ordinal + 1).len();
         }
+        if length > PATCHED_BYTES_MAX {
+            return None;
+        }
+        let mut records = Vec::with_capacity(length);
+        let (mut offsets, mut next) = (Vec::with_capacity(self.offsets.len()), 0);
+        for &(ordinal, record) in patches {
+            self.copy_run(next..ordinal, &mut records, &mut offsets);
+            offsets.push(end_of(&records));
+            records.extend_from_slice(record);
+            next = ordinal + 1;
+        }
+        self.copy_run(next..self.len(), &mut records, &mut offsets);
+        let mut index = self.index.clone();
+        for location in &mut index {
+            let ordinal = location.ordinal();
+            *location = Location::new(ordinal, offsets[usize::from(ordinal)]);
+        }
+        let ordinals = patches.iter().map(|(ordinal, _)| *ordinal);
+        let mut ancestors = vec![(Arc::downgrade(self), ordinals.collect())];
+        ancestors.extend(self.ancestors.iter().take(ANCESTORS_MAX - 1).cloned());
+        Some(Self {
+            space: self.space,
+            start: self.start.clone(),
+            bytes: self.bytes + length - self.records.len(),
+            records: records.into(),
+            offsets: offsets.into(),
+            index,
+            large: self.large.clone(),
+            ancestors,
+            unpacked: OnceLock::new(),
+        })
     }
 
-    /// The offset of a name's record.
+    /// The ordinals that were patched since a recent ancestor, possibly repeated.
+    pub(super) fn patched_since(&self, old: &Self) -> Option<impl Iterator<Item = u16> + use<'_>> {
+        let is_old = |(segment, _): &(Weak<Self>, _)| core::ptr::eq(segment.as_ptr(), old);
+        let patches = &self.ancestors[..=self.ancestors.iter().position(is_old)?];
+        Some(patches.iter().flat_map(|(_, it)| it.iter().copied()))
+    }
+
+    /// The number of rows.
+    pub(super) fn len(&self) -> u16 {
+        u16::try_from(self.offsets.len()).expect("a segment has a few thousand rows")
+    }
+
     #[inline]
-    pub(super) fn find(&self, hash: u64, name: &[u8]) -> Option<u32> {
-        let is_wanted = |offset: &u32| self.row(*offset).name == name;
+    pub(super) fn location(&self, ordinal: u16) -> Location {
+        Location::new(ordinal, self.offsets[usize::from(ordinal)])
+    }
+
+    #[inline]
+    pub(super) fn row(&self, location: Location) -> Row<'_> {
+        let records = &self.records[location.offset() as usize..];
+        let row = record::read(self.space, records, Source::Packed(self, location));
+        row.unwrap_or_else(|index| (&self.large[index]).into())
+    }
+
+    #[inline]
+    pub(super) fn row_at(&self, ordinal: u16) -> Row<'_> {
+        self.row(self.location(ordinal))
+    }
+
+    #[inline]
+    pub(super) fn find(&self, hash: u64, name: &[u8]) -> Option<Location> {
+        let is_wanted = |location: &Location| self.row(*location).name == name;
         self.index.find(hash, is_wanted).copied()
     }
 
     /// The record that probably has this hash, without reading it.
     #[inline]
     pub(super) fn probe(&self, hash: u64) -> Option<Source<'_>> {
-        let offset = self.index.find(hash, |_| true)?;
-        Some(Source::Packed(self, *offset))
+        let location = self.index.find(hash, |_| true)?;
+        Some(Source::Packed(self, *location))
     }
 
-    /// Reads the first two cache lines of a record.
+    /// Brings a record into the cache.
     #[inline]
-    pub(super) fn touch(&self, offset: u32) -> u64 {
-        let byte = |at: usize| self.records.get(offset as usize + at).copied();
-        u64::from(byte(0).unwrap_or_default() ^ byte(CACHE_LINE_BYTES).unwrap_or_default())
+    pub(super) fn touch(&self, location: Location) -> u64 {
+        record::touch(&self.records, location.offset())
     }
 
     /// The number of records before a bound.
-    pub(super) fn rank(&self, start: Bound<&[u8]>) -> usize {
-        let name = |offset: &u32| self.row(*offset).name;
-        match start {
+    pub(super) fn rank(&self, start: Bound<&[u8]>) -> u16 {
+        // Only the name is used, so the ordinal does not matter.
+        let name = |offset: &u32| self.row(Location::new(0, *offset)).name;
+        let rank = match start {
             Bound::Included(start) => self.offsets.partition_point(|it| name(it) < start),
             Bound::Excluded(start) => self.offsets.partition_point(|it| name(it) <= start),
             Bound::Unbounded => 0,
+        };
+        u16::try_from(rank).expect("it is at most the number of rows")
+    }
+
+    pub(super) fn unpack(&self, location: Location) -> &Change {
+        let changes = (0..self.len()).map(|it| self.row_at(it).to_change());
+        &self.unpacked.get_or_init(|| changes.collect())[usize::from(location.ordinal())]
+    }
+
+    /// The bytes of some consecutive records.
+    fn extent(&self, ordinals: Range<u16>) -> Range<usize> {
+        let start = |ordinal: u16| {
+            let offset = self.offsets.get(usize::from(ordinal));
+            offset.map_or(self.records.len(), |it| *it as usize)
+        };
+        start(ordinals.start)..start(ordinals.end)
+    }
+
+    fn copy_run(&self, ordinals: Range<u16>, records: &mut Vec<u8>, offsets: &mut Vec<u32>) {
+        let run = &self.offsets[usize::from(ordinals.start)..usize::from(ordinals.end)];
+        if let Some(first) = run.first() {
+            let base = end_of(records);
+            offsets.extend(run.iter().map(|offset| offset - first + base));
+            records.extend_from_slice(&self.records[self.extent(ordinals)]);
         }
     }
+}
 
-    /// The number of records before an offset.
-    pub(super) fn ordinal(&self, offset: u32) -> usize {
-        self.offsets.partition_point(|it| *it < offset)
+impl Location {
+    #[inline]
+    fn new(ordinal: u16, offset: u32) -> Self {
+        assert!(ordinal >> (u32::BITS - OFFSET_BITS) == 0 && offset >> OFFSET_BITS == 0);
+        Self(u32::from(ordinal) << OFFSET_BITS | offset)
     }
 
-    pub(super) fn unpack(&self, offset: u32) -> &Change {
-        let changes = self.offsets.iter().map(|it| self.row(*it).to_change());
-        &self.unpacked.get_or_init(|| changes.collect())[self.ordinal(offset)]
+    #[inline]
+    pub(super) const fn ordinal(self) -> u16 {
+        (self.0 >> OFFSET_BITS) as u16
+    }
+
+    #[inline]
+    const fn offset(self) -> u32 {
+        self.0 & ((1 << OFFSET_BITS) - 1)
     }
 }
 
-/// The bytes that a row takes among a segment's records.
-pub(super) fn record_bytes(row: &Row<'_>) -> usize {
-    if row.bytes() > INLINE_BYTES_MAX {
-        return HEADER_BYTES;
-    }
-    HEADER_BYTES + row.name.len() + row.value.map_or(0, <[u8]>::len)
-}
-
-fn header(lengths: [u16; 2], words: [u64; 3]) -> [u8; HEADER_BYTES] {
-    let mut header = [0; HEADER_BYTES];
-    header[..4].copy_from_slice(lengths.map(u16::to_le_bytes).as_flattened());
-    header[4..].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
-    header
+fn end_of(records: &[u8]) -> u32 {
+    u32::try_from(records.len()).expect("a segment is below 1 MiB")
 }

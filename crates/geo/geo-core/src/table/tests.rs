@@ -112,7 +112,7 @@ fn packing_and_adopting_never_change_the_contents() {
                 drop_deleted(&mut actor, &mut actor_model, &key);
             }
             if prng.chance(1, 10) {
-                hub.pack_some();
+                hub.pack_some(1);
             }
             if actor.adopt(&mut adoption).is_none() && prng.chance(1, 30) {
                 adoption = hub.segments().into();
@@ -127,6 +127,58 @@ fn packing_and_adopting_never_change_the_contents() {
     }
 }
 
+/// As above, but keys are mostly overwritten, so that segments are patched.
+#[test]
+fn patching_and_adopting_patches_never_change_the_contents() {
+    let (mut prng, mut patches) = (Prng::from_seed(3), 0);
+    let (mut hub, mut actor) = (Table::new(3), Table::new(3));
+    let (mut hub_model, mut actor_model) = (Model::new(), Model::new());
+    for step in 1..20_000 {
+        let mut change = draw_change(&mut prng, step, 1);
+        while change.bytes() > 1_000 && prng.chance(99, 100) {
+            change = draw_change(&mut prng, step, 1);
+        }
+        if prng.chance(19, 20) {
+            let mark = hub.position() + 1;
+            apply(&mut hub, &mut hub_model, &change, mark);
+        }
+        if prng.chance(19, 20) {
+            apply(&mut actor, &mut actor_model, &change, 0);
+        }
+        if prng.chance(1, 20) {
+            drop_deleted(&mut actor, &mut actor_model, &draw_key(&mut prng));
+            hub.pack_some(1);
+        }
+        if prng.chance(1, 100) {
+            let pairs = hub.partitions().zip(actor.partitions());
+            patches += (pairs
+                .filter(|(new, old)| new.segment.patched_since(&old.segment).is_some()))
+            .count();
+            let mut adoption = Adoption::from(hub.segments());
+            while actor.adopt(&mut adoption).is_some() {}
+            check(&hub, &hub_model, &mut prng);
+            check_feed(&hub, &hub_model, &mut prng);
+            check(&actor, &actor_model, &mut prng);
+        }
+    }
+    assert!(patches > 500, "{patches}");
+}
+
+#[test]
+fn a_delta_is_compacted_while_its_rows_change_size() {
+    let (mut prng, mut table, mut model) = (Prng::from_seed(4), Table::new(4), Model::new());
+    for step in 1..20_000 {
+        apply(&mut table, &mut model, &draw_change(&mut prng, step, 1), 0);
+    }
+    check(&table, &model, &mut prng);
+    let small = table
+        .rows(Space::Value, b"", None)
+        .filter(record::is_inline);
+    let addresses: Vec<_> = small.map(|row| row.name.as_ptr().addr()).collect();
+    let extent = addresses.iter().max().unwrap() - addresses.iter().min().unwrap();
+    assert!(extent < 64 << 10, "{extent}");
+}
+
 #[test]
 fn an_idle_actor_holds_nothing_but_the_hubs_segments() {
     let mut prng = Prng::from_seed(1);
@@ -137,7 +189,7 @@ fn an_idle_actor_holds_nothing_but_the_hubs_segments() {
         actor.apply(change, 0);
     }
     for _ in 0..10 {
-        hub.pack_some();
+        hub.pack_some(1);
     }
     let mut adoption = Adoption::from(hub.segments());
     while actor.adopt(&mut adoption).is_some() {}

@@ -327,7 +327,14 @@ impl Query {
             .lock()
             .extend(steps.iter().flat_map(Step::changes).cloned());
         let mut answers = Vec::with_capacity(steps.len());
-        for step in steps {
+        let (mut steps, is_cold) = (steps.into_iter(), self.journal.is_some());
+        while let Some(step) = steps.next() {
+            // The keys have left the cache while their writes waited for the disk.
+            if is_cold && answers.len().is_multiple_of(Replica::TOGETHER) {
+                let next = steps.as_slice().iter().take(Replica::TOGETHER);
+                let changes = next.flat_map(Step::changes);
+                self.replica.fetch(changes.map(|it| &it.key.name[..]));
+            }
             answers.push(match step {
                 Step::Write(change, other, answer) => {
                     for change in core::iter::once(change).chain(other) {
