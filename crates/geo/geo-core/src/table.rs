@@ -300,7 +300,7 @@ impl Keys {
             return 0;
         }
         let wanted = fence(name);
-        let end = self.fences.partition_point(|fence| *fence <= wanted);
+        let end = count_up_to(&self.fences, wanted);
         if self.fences[end - 1] < wanted {
             return end - 1;
         }
@@ -320,6 +320,20 @@ impl Keys {
         self.fences.splice(range.clone(), fences);
         self.partitions.splice(range, partitions);
     }
+}
+
+/// The number of sorted fences that are at most `wanted`. A binary search of 128-bit numbers
+/// compiles to branches, which random keys mispredict; this four-way search only adds.
+#[inline]
+fn count_up_to(fences: &[u128], wanted: u128) -> usize {
+    let counts = |at: usize| usize::from(fences[at] <= wanted);
+    let (mut first, mut length) = (0, fences.len());
+    while length >= 4 {
+        let step = length / 4;
+        first += step * (1..4).map(|it| counts(first + it * step)).sum::<usize>();
+        length -= 3 * step;
+    }
+    first + (first..first + length).map(counts).sum::<usize>()
 }
 
 /// The first 16 bytes of a name, as a number. A smaller fence implies a smaller name.

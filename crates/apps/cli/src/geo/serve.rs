@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -15,6 +16,8 @@ use tonic::service::Routes;
 
 use crate::error::Hint;
 use crate::serve::{READY, Signals};
+
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Run a region: actors that serve clients locally, each from its own full replica.
 ///
@@ -143,8 +146,19 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     );
     tokio::select! {
         () = signals.asked() => {}
+        () = release_memory() => {}
         () = server.failed() => bail!("the region failed: see the log"),
     }
     server.stop().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs forever. A burst of writes replaces most segments, and the old ones must not stay resident.
+async fn release_memory() {
+    let mut interval = tokio::time::interval(RELEASE_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        allocator::release_free_memory();
+    }
 }

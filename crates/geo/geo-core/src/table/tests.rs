@@ -180,6 +180,17 @@ fn a_delta_is_compacted_while_its_rows_change_size() {
 }
 
 #[test]
+fn fences_are_counted_as_by_a_binary_search() {
+    for length in 0..70 {
+        let fences: Vec<u128> = (0..length).map(|it| it / 2 * 2 + 1).collect();
+        for wanted in 0..length + 3 {
+            let expected = fences.partition_point(|it| *it <= wanted);
+            assert_eq!(count_up_to(&fences, wanted), expected);
+        }
+    }
+}
+
+#[test]
 fn an_idle_actor_holds_nothing_but_the_hubs_segments() {
     let mut prng = Prng::from_seed(1);
     let (mut hub, mut actor) = (Table::new(1), Table::new(1));
