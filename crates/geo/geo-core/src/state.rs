@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::change::Change;
 use crate::codec::Record;
+use crate::meta;
 use crate::shift::Shift;
 use crate::stamp::{Origin, Time};
 use crate::table::{TOGETHER, Table};
@@ -12,7 +13,7 @@ use crate::vector::Vector;
 /// The table is packed as far as necessary after this many bytes of changes.
 const PACK_INTERVAL_BYTES: usize = 1 << 20;
 
-/// Everything that a region had durably. Made by applying its records in their order.
+/// A region's durable state, recovered by applying its records in order.
 #[derive(Clone, Debug)]
 pub struct State {
     /// The keys.
@@ -28,7 +29,7 @@ pub struct State {
 }
 
 impl State {
-    /// A state in which nothing ever happened. `seed` is a secret number for hash tables.
+    /// An empty state. `seed` is a secret seed for hash tables.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -40,11 +41,11 @@ impl State {
         }
     }
 
-    /// Takes a piece of a state that was written down as a whole: its keys are there, whatever it knows.
+    /// Loads a record of a checkpoint. Its changes apply even if the version vector covers them.
     pub fn load(&mut self, record: Record) {
         self.make_room(&record);
-        for change in record.changes {
-            self.table.apply(change, 0);
+        for change in &record.changes {
+            self.merge(change);
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
@@ -66,15 +67,27 @@ impl State {
                     change.mend(|entry| shift.apply_late(entry));
                 }
                 if !is_forgotten(&self.table, &self.known, &change) {
-                    self.table.apply(change, 0);
+                    self.merge(&change);
                 }
             }
         }
-        for change in record.repairs {
-            self.table.apply(change, 0);
+        for change in &record.repairs {
+            self.merge(change);
         }
         self.known.join(&record.known);
         self.collected.join(&record.collected);
+    }
+
+    /// Whether this region is the only one that was ever a member. False for an empty state.
+    #[must_use]
+    pub fn has_only_region(&self, region: &str) -> bool {
+        meta::regions(&self.table)
+            .map(|(name, _)| name)
+            .eq([region])
+    }
+
+    fn merge(&mut self, change: &Change) {
+        let _has_lost = self.table.merge(change, 0, |_| ()).is_err();
     }
 
     /// Packs during recovery, so that it needs no more memory than the running region.
@@ -100,7 +113,7 @@ impl State {
         unknown.map(|stamp| (stamp.origin, stamp.time)).collect()
     }
 
-    /// The latest stamp in it that isn't from the far future.
+    /// The latest time in the table, up to a limit.
     #[must_use]
     pub(crate) fn latest(&self, limit: Time) -> Time {
         let times = self.table.all().map(|row| row.stamp.time);
