@@ -6,6 +6,18 @@ use crate::isa::Isa;
 use crate::points::Points;
 use crate::rounding::{Rounding, Scores};
 use crate::simd::{Scan, bound, gather, nearest, scan};
+#[cfg(target_arch = "x86_64")]
+use crate::simd::{Screen, Screening, screen};
+
+/// Screening pays from this many coordinates and candidates on, ...
+#[cfg(target_arch = "x86_64")]
+const SCREENED_MIN: (usize, usize) = (24, 48);
+/// ... and its scores take 256 bytes for each candidate, of which there are at most this many.
+#[cfg(target_arch = "x86_64")]
+const SCREENED_MAX: usize = 1 << 16;
+/// After a block whose screening left too many candidates, this many are not screened.
+#[cfg(target_arch = "x86_64")]
+const SCREENING_BACKOFF: u8 = 31;
 
 /// A block of points and the result of the last scan.
 #[derive(Debug)]
@@ -17,6 +29,9 @@ pub struct Block {
     index: [u32; BLOCK],
     /// Scratch space for the point of a near tie.
     point: Vec<f64>,
+    /// The buffers for screening, and the number of blocks to go without it.
+    #[cfg(target_arch = "x86_64")]
+    screen: (Screen, u8),
 }
 
 impl Block {
@@ -42,6 +57,8 @@ impl Block {
             },
             index: [0; BLOCK],
             point: vec![0.0; dimension],
+            #[cfg(target_arch = "x86_64")]
+            screen: Default::default(),
         }
     }
 
@@ -57,8 +74,36 @@ impl Block {
         self.count = rows.len();
     }
 
-    /// Finds the nearest of some centroids, which are given in the order of their indexes.
-    pub(crate) fn scan(&mut self, centroids: &Centroids, candidates: &[u32], rounding: Rounding) {
+    /// Finds the nearest of some centroids, which are given in the order of their indexes, for the
+    /// rows that were gathered.
+    pub(crate) fn scan(
+        &mut self,
+        (points, rows): (&Points, &[u32]),
+        centroids: &Centroids,
+        candidates: &[u32],
+        rounding: Rounding,
+    ) {
+        debug_assert!(rows.len() == self.count && points.dimension() == self.point.len());
+        #[cfg(target_arch = "x86_64")]
+        if points.dimension() >= SCREENED_MIN.0
+            && (SCREENED_MIN.1..=SCREENED_MAX).contains(&candidates.len())
+        {
+            let screening = Screening {
+                points,
+                rows,
+                columns: &self.columns,
+                centroids,
+                candidates,
+                relative: rounding.relative,
+                scores: &mut self.scores,
+                index: &mut self.index,
+            };
+            let (buffers, backoff) = &mut self.screen;
+            if *backoff == 0 && screen(self.isa, buffers, screening) {
+                return;
+            }
+            *backoff = backoff.checked_sub(1).unwrap_or(SCREENING_BACKOFF);
+        }
         self.scores.best = [f32::INFINITY; BLOCK];
         self.scores.second = [f32::INFINITY; BLOCK];
         self.index = [0; BLOCK];
@@ -125,7 +170,7 @@ pub fn for_each_block(
         ids.clear();
         ids.extend(rows.by_ref().take(BLOCK));
         block.gather(points, &ids);
-        block.scan(centroids, centroids.all(), rounding);
+        block.scan((points, &ids), centroids, centroids.all(), rounding);
         visit(&ids, &block);
     }
 }

@@ -1,6 +1,12 @@
 //! Centroids in the layout of the kernels, with their norms and mutual distances.
 
-use crate::number::{below, narrow, short};
+use std::sync::OnceLock;
+
+use crate::number::{TINY, below, narrow, short};
+#[cfg(target_arch = "x86_64")]
+use crate::quantized::Quantized;
+use crate::rounding::UNIT;
+use crate::simd;
 
 /// Beyond this many centroids their mutual distances are not kept: the square of it in floats
 /// is 64 MiB.
@@ -15,9 +21,18 @@ pub struct Centroids {
     halves: Vec<f32>,
     all: Vec<u32>,
     norm: f64,
-    /// For each pair, a bound from below on the distance; empty if there are too many.
-    distances: Vec<f32>,
-    /// For each, a bound from below on the distance to the nearest other; 0 if unknown.
+    /// Computed on first use, which a step without bounds never is; `None` if they are not wanted.
+    distances: Option<OnceLock<Distances>>,
+    #[cfg(target_arch = "x86_64")]
+    quantized: OnceLock<Quantized>,
+}
+
+/// Lower bounds on the distances between centroids.
+#[derive(Clone, Debug)]
+struct Distances {
+    /// For each pair.
+    pairs: Vec<f32>,
+    /// From each to the nearest other.
     nearest: Vec<f32>,
 }
 
@@ -46,8 +61,9 @@ impl Centroids {
                 .iter()
                 .fold(0.0f64, |norm, &square| norm.max(square))
                 .sqrt(),
-            distances: Vec::new(),
-            nearest: vec![0.0; count],
+            distances: None,
+            #[cfg(target_arch = "x86_64")]
+            quantized: OnceLock::new(),
             values,
         }
     }
@@ -55,22 +71,34 @@ impl Centroids {
     /// The same, with the distances between them, which [`crate::State`] needs to be quick.
     #[must_use]
     pub fn with_distances(mut self) -> Self {
-        let count = self.count();
-        if count > DISTANCES_MAX {
-            return self;
-        }
-        self.distances = vec![0.0; count * count];
-        self.nearest = vec![f32::INFINITY; count];
-        for a in 0..count {
-            for b in 0..a {
-                let distance = below(apart(self.row(a), self.row(b)));
-                self.distances[a * count + b] = distance;
-                self.distances[b * count + a] = distance;
-                self.nearest[a] = self.nearest[a].min(distance);
-                self.nearest[b] = self.nearest[b].min(distance);
-            }
-        }
+        self.distances = (self.count() <= DISTANCES_MAX).then(OnceLock::new);
         self
+    }
+
+    fn mutual(&self) -> Option<&Distances> {
+        Some(self.distances.as_ref()?.get_or_init(|| {
+            let count = self.count();
+            let (mut pairs, mut nearest) = (vec![0.0; count * count], vec![f32::INFINITY; count]);
+            simd::mutual_squares(self.dimension, &self.values, &mut pairs);
+            // The terms are positive, so the rounding error is relative to the sum.
+            let certain = 1.0 - 2.0 * (self.dimension + 8) as f64 * UNIT;
+            for a in 0..count {
+                for b in 0..a {
+                    let square = f64::from(pairs[a * count + b].min(f32::MAX) - TINY) * certain;
+                    let distance = below(square.max(0.0).sqrt());
+                    pairs[a * count + b] = distance;
+                    pairs[b * count + a] = distance;
+                    nearest[a] = nearest[a].min(distance);
+                    nearest[b] = nearest[b].min(distance);
+                }
+            }
+            Distances { pairs, nearest }
+        }))
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) fn quantized(&self) -> &Quantized {
+        (self.quantized).get_or_init(|| Quantized::new(self.dimension, &self.values, self.norm))
     }
 
     /// How many.
@@ -112,16 +140,51 @@ impl Centroids {
 
     /// Bounds from below on the distances from one to all, if they are kept.
     pub(crate) fn distances(&self, from: usize) -> Option<&[f32]> {
-        self.distances.chunks_exact(self.count()).nth(from)
+        self.mutual()?.pairs.chunks_exact(self.count()).nth(from)
     }
 
+    /// A lower bound on the distance from one to the nearest other; 0 if unknown.
     pub(crate) fn nearest(&self, from: usize) -> f32 {
-        self.nearest[from]
+        self.mutual().map_or(0.0, |mutual| mutual.nearest[from])
     }
 
     /// The length of the longest centroid.
     pub(crate) const fn norm(&self) -> f64 {
         self.norm
+    }
+}
+
+/// Fills the lower triangle of a matrix with the squared distances between rows, summed in `f32`.
+/// Inlined into functions that enable wider instructions.
+#[inline(always)]
+pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+    /// This many rows stay in the L1 cache while the others pass.
+    const TILE: usize = 6;
+    let count = rows.len() / dimension;
+    for first in (0..count).step_by(TILE) {
+        let end = count.min(first + TILE);
+        for b in 0..end {
+            let (right, right_rest) = rows[b * dimension..][..dimension].as_chunks::<32>();
+            for a in first.max(b + 1)..end {
+                let (left, left_rest) = rows[a * dimension..][..dimension].as_chunks::<32>();
+                let mut sums = [0.0_f32; 32];
+                for chunk in 0..left.len() {
+                    let (x, y) = (&left[chunk], &right[chunk]);
+                    for at in 0..32 {
+                        sums[at] += (x[at] - y[at]) * (x[at] - y[at]);
+                    }
+                }
+                let mut quarters = [0.0; 8];
+                for at in 0..8 {
+                    quarters[at] = (sums[at] + sums[at + 16]) + (sums[at + 8] + sums[at + 24]);
+                }
+                let mut square: f32 = quarters.iter().sum();
+                for at in 0..left_rest.len() {
+                    square += (left_rest[at] - right_rest[at]).powi(2);
+                }
+                squares[a * count + b] = square;
+            }
+        }
     }
 }
 

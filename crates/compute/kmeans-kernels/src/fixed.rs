@@ -153,6 +153,12 @@ pub fn add_rows(
 #[inline(always)]
 #[must_use]
 pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
+    squared_difference(row, from)
+}
+
+/// [`distance_squared`] from a point of either precision.
+#[inline(always)]
+pub(crate) fn squared_difference<T: Copy + Into<f64>>(row: &[f32], from: &[T]) -> f64 {
     let (rows, row_rest) = row.as_chunks::<16>();
     let (points, point_rest) = from[..row.len()].as_chunks::<16>();
     let mut total = 0.0;
@@ -162,7 +168,7 @@ pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
         for chunk in 0..rows.len() {
             let (x, c) = (&rows[chunk], &points[chunk]);
             for at in 0..16 {
-                let difference = f64::from(x[at]) - c[at];
+                let difference = f64::from(x[at]) - c[at].into();
                 sums[at] += difference * difference;
             }
         }
@@ -174,10 +180,26 @@ pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
         total = ((a + e) + (c + g)) + ((b + f) + (d + h));
     }
     for at in 0..row_rest.len() {
-        let difference = f64::from(row_rest[at]) - point_rest[at];
+        let difference = f64::from(row_rest[at]) - point_rest[at].into();
         total += difference * difference;
     }
     total
+}
+
+/// For the rows from `first` on, the squared distance of each from the centre that `nearest` names.
+#[inline(always)]
+pub(crate) fn squares(
+    points: &Points,
+    first: usize,
+    centers: &[f64],
+    nearest: &[u32],
+    out: &mut [f64],
+) {
+    let dimension = points.dimension();
+    for at in 0..nearest.len() {
+        let center = &centers[nearest[at] as usize * dimension..][..dimension];
+        out[at] = distance_squared(points.row(first + at), center);
+    }
 }
 
 /// A sum of non-negative numbers, kept as an integer of 128 bits so that its order does not

@@ -23,7 +23,8 @@
 //! point per SIMD lane, and scored against six centroids at a time with all accumulators in
 //! registers. Points that fail their bounds are grouped by centroid, so that a block needs only the
 //! centroids near its own: for separated clusters that is two or three, whatever k is. No distance
-//! matrix is stored.
+//! matrix is stored. With many coordinates and centroids, a CPU with AVX-512 VNNI first screens the
+//! centroids with 8-bit integers.
 
 mod block;
 mod centroids;
@@ -31,6 +32,8 @@ mod fixed;
 mod isa;
 mod number;
 mod points;
+#[cfg(target_arch = "x86_64")]
+mod quantized;
 mod rounding;
 mod simd;
 mod state;
@@ -41,6 +44,7 @@ pub use fixed::{Exact, Scale, add_rows, distance_squared};
 pub use isa::Isa;
 pub use number::{narrow, to_f64};
 pub use points::Points;
+pub use simd::distances_squared;
 pub use state::{State, Work};
 
 /// How many points are transposed and scored together.

@@ -2,12 +2,13 @@
 
 use std::fmt;
 
+use crate::MAGNITUDE_MAX;
 use crate::number::{above, narrow, short};
-use crate::simd::flat;
+use crate::simd::{self, flat};
 
 /// A cache line.
 #[repr(C, align(64))]
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Line(pub(crate) [f32; 16]);
 
 const LINE: usize = 16;
@@ -82,6 +83,39 @@ impl Points {
         self.rows += 1;
     }
 
+    /// Adds rows of little-endian floats of `N` bytes (4 or 8), less `shift` and rounded to `f32`.
+    /// Returns false, and adds none, if a value is NaN or larger than [`MAGNITUDE_MAX`].
+    ///
+    /// # Panics
+    ///
+    /// If the rows or the shift have another dimension, the shift is too large, or there are too
+    /// many rows.
+    pub fn extend_shifted<const N: usize>(&mut self, values: &[[u8; N]], shift: &[f64]) -> bool {
+        assert!(N == 4 || N == 8, "a float has 4 or 8 bytes");
+        assert_eq!(shift.len(), self.dimension, "all rows have one dimension");
+        assert!(
+            values.len().is_multiple_of(self.dimension),
+            "rows are whole"
+        );
+        let rows = self.rows + values.len() / self.dimension;
+        assert!(
+            rows < u32::MAX as usize,
+            "a shard holds fewer than 2^32 rows"
+        );
+        let (start, end) = (self.rows * self.dimension, rows * self.dimension);
+        self.lines.resize(end.div_ceil(LINE) + 1, Line([0.0; LINE]));
+        let out = &mut flat::values_mut(&mut self.lines)[start..end];
+        let Some((magnitude, norm)) = simd::shift_rows(values, shift, out) else {
+            out.fill(0.0);
+            return false;
+        };
+        assert!(norm < f64::from(f32::MAX), "values are finite and not huge");
+        self.magnitude = self.magnitude.max(magnitude);
+        self.norm = self.norm.max(norm);
+        self.rows = rows;
+        true
+    }
+
     /// How many.
     #[inline]
     #[must_use]
@@ -153,7 +187,58 @@ impl Points {
     }
 }
 
+/// Does the arithmetic of [`Points::extend_shifted`]. Returns the largest magnitude and the largest
+/// squared length. Inlined into functions that enable wider instructions.
+#[inline(always)]
+pub(crate) fn shift_rows<const N: usize>(
+    values: &[[u8; N]],
+    shift: &[f64],
+    out: &mut [f32],
+) -> Option<(f32, f64)> {
+    let dimension = shift.len();
+    let float = |bytes: &[u8; N]| match (bytes.first_chunk(), bytes.first_chunk()) {
+        (Some(bytes), _) => f64::from_le_bytes(*bytes),
+        (_, Some(bytes)) => f64::from(f32::from_le_bytes(*bytes)),
+        (None, None) => f64::NAN,
+    };
+    let mut is_valid = true;
+    for value in values {
+        is_valid &= float(value).abs() <= MAGNITUDE_MAX;
+    }
+    if !is_valid {
+        return None;
+    }
+    let (columns, _) = shift.as_chunks::<8>();
+    for start in (0..out.len()).step_by(dimension) {
+        let (from, to) = (
+            &values[start..][..dimension],
+            &mut out[start..][..dimension],
+        );
+        // In eights: the compiler's own vector loop would need 64 coordinates to be entered.
+        let (from_eights, to_eights) = (from.as_chunks::<8>().0, to.as_chunks_mut::<8>().0);
+        for chunk in 0..columns.len() {
+            let (eight, shift, mut shifted) = (from_eights[chunk], columns[chunk], [0.0; 8]);
+            for at in 0..8 {
+                shifted[at] = narrow(float(&eight[at]) - shift[at]);
+            }
+            to_eights[chunk] = shifted;
+        }
+        for at in columns.len() * 8..dimension {
+            to[at] = narrow(float(&from[at]) - shift[at]);
+        }
+    }
+    let (mut bits, mut norm) = (0, 0.0_f64);
+    for value in &*out {
+        bits = bits.max(value.abs().to_bits());
+    }
+    for row in out.chunks_exact(dimension) {
+        norm = norm.max(square_of(row));
+    }
+    Some((f32::from_bits(bits), norm))
+}
+
 /// The squared length of a row: eight sums, so that an addition need not wait for the last.
+#[inline(always)]
 fn square_of(row: &[f32]) -> f64 {
     let (eights, rest) = row.as_chunks::<8>();
     let mut sums = [0.0; 8];
@@ -162,9 +247,37 @@ fn square_of(row: &[f32]) -> f64 {
             sums[at] += f64::from(eight[at]) * f64::from(eight[at]);
         }
     }
-    let rest: f64 = rest
-        .iter()
-        .map(|&value| f64::from(value) * f64::from(value))
-        .sum();
-    sums.iter().sum::<f64>() + rest
+    let mut total = 0.0;
+    for sum in sums {
+        total += sum;
+    }
+    for &value in rest {
+        total += f64::from(value) * f64::from(value);
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_of_bytes_are_shifted_or_refused() {
+        let values: Vec<f32> = (0..33_u8).map(|at| f32::from(at) * -0.7).collect();
+        let shift: Vec<f64> = (0..11).map(|at| f64::from(at) / 3.0).collect();
+        let shifted = values.iter().zip(shift.iter().cycle());
+        let shifted: Vec<f64> = shifted.map(|(x, by)| f64::from(*x) - by).collect();
+        let expected = Points::from_f64(11, &shifted.repeat(2));
+        let mut points = Points::new(11, 0);
+        let narrow: Vec<_> = values.iter().map(|x| x.to_le_bytes()).collect();
+        let mut wide: Vec<_> = values.iter().map(|x| f64::from(*x).to_le_bytes()).collect();
+        assert!(points.extend_shifted(&narrow, &shift) && points.extend_shifted(&wide, &shift));
+        for invalid in [f64::NAN, -2e15] {
+            wide[32] = invalid.to_le_bytes();
+            assert!(!points.extend_shifted(&wide, &shift));
+        }
+        assert_eq!(points.values(), expected.values());
+        assert_eq!(points.magnitude(), expected.magnitude());
+        assert_eq!(points.norm(), expected.norm());
+    }
 }

@@ -20,7 +20,7 @@ use crate::fixed::distance_squared;
 use crate::number::{ENOUGH, TINY, above, below};
 
 /// Half a unit in the last place of an `f32` 1.
-const UNIT: f64 = 1.0 / 16_777_216.0;
+pub(crate) const UNIT: f64 = 1.0 / 16_777_216.0;
 /// The error of two `f64` distances, as a multiple of `g D`, with a factor of 4 to spare.
 const EXACT_ERROR: f64 = 1.0 / 67_108_864.0;
 
@@ -28,7 +28,7 @@ const EXACT_ERROR: f64 = 1.0 / 67_108_864.0;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rounding {
     /// `g`.
-    relative: f32,
+    pub(crate) relative: f32,
     /// The error of `2 score` for the longest point and the longest centroid.
     worst: f32,
 }

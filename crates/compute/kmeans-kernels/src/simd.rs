@@ -22,10 +22,10 @@
 )]
 
 use crate::BLOCK;
-use crate::centroids::Centroids;
-use crate::fixed::{Moved, move_rows};
+use crate::centroids::{self, Centroids};
+use crate::fixed::{self, Moved, move_rows};
 use crate::isa::Isa;
-use crate::points::Points;
+use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
 
 #[cfg(target_arch = "x86_64")]
@@ -35,7 +35,12 @@ mod avx512;
 pub(crate) mod flat;
 mod portable;
 #[cfg(target_arch = "x86_64")]
+mod vnni;
+#[cfg(target_arch = "x86_64")]
 mod x86;
+
+#[cfg(target_arch = "x86_64")]
+pub(crate) use vnni::Screen;
 
 /// Centroids scored together: with four registers of points the sums fill 24 of AVX-512's 32
 /// registers; with two, 12 of AVX2's 16.
@@ -87,6 +92,104 @@ pub(crate) struct Scan<'a> {
     pub(crate) best: &'a mut [f32; BLOCK],
     pub(crate) second: &'a mut [f32; BLOCK],
     pub(crate) index: &'a mut [u32; BLOCK],
+}
+
+/// What a screening reads and writes: a block that was gathered from these rows.
+#[cfg(target_arch = "x86_64")]
+#[derive(Debug)]
+pub(crate) struct Screening<'a> {
+    pub(crate) points: &'a Points,
+    pub(crate) rows: &'a [u32],
+    pub(crate) columns: &'a [f32],
+    pub(crate) centroids: &'a Centroids,
+    pub(crate) candidates: &'a [u32],
+    /// The relative error of an `f32` sum over the coordinates.
+    pub(crate) relative: f32,
+    pub(crate) scores: &'a mut Scores,
+    pub(crate) index: &'a mut [u32; BLOCK],
+}
+
+/// Assigns the points of a block by screening; false if that did not pay, or the CPU cannot.
+#[cfg(target_arch = "x86_64")]
+pub(crate) fn screen(isa: Isa, screen: &mut Screen, screening: Screening<'_>) -> bool {
+    if isa != Isa::Avx512 || !Screen::is_available() {
+        return false;
+    }
+    let centroids = screening.centroids;
+    assert!(
+        (1..=BLOCK).contains(&screening.rows.len()),
+        "a block has 1 to 64 points"
+    );
+    assert!(
+        screening.columns.len() >= centroids.dimension() * BLOCK,
+        "the columns are whole"
+    );
+    let largest = screening.candidates.iter().max();
+    assert!(
+        largest.is_some_and(|at| (*at as usize) < centroids.count()),
+        "candidates are centroids"
+    );
+    // SAFETY: all of it was just checked.
+    unsafe { screen.run(screening) }
+}
+
+/// Runs [`points::shift_rows`] with the widest instructions.
+pub(crate) fn shift_rows<const N: usize>(
+    values: &[[u8; N]],
+    shift: &[f64],
+    out: &mut [f32],
+) -> Option<(f32, f64)> {
+    // SAFETY: the instructions were detected; the code inside is safe.
+    unsafe {
+        match Isa::detect() {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::shift_rows(values, shift, out),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::shift_rows(values, shift, out),
+            _ => points::shift_rows(values, shift, out),
+        }
+    }
+}
+
+/// Runs [`centroids::mutual_squares`] with the widest instructions.
+pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+    // SAFETY: the instructions were detected; the code inside is safe.
+    unsafe {
+        match Isa::detect() {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::mutual_squares(dimension, rows, squares),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::mutual_squares(dimension, rows, squares),
+            _ => centroids::mutual_squares(dimension, rows, squares),
+        }
+    }
+}
+
+/// For the rows from `first` on, writes the [`distance_squared`](crate::distance_squared) of each
+/// from the centre that `nearest` names.
+///
+/// # Panics
+///
+/// If this CPU lacks the instructions, `out` is too short, or a row or a centre does not exist.
+pub fn distances_squared(
+    isa: Isa,
+    points: &Points,
+    first: usize,
+    centers: &[f64],
+    nearest: &[u32],
+    out: &mut [f64],
+) {
+    assert!(isa.is_here(), "the CPU has these instructions");
+    // SAFETY: `isa` is here; the code inside is safe.
+    unsafe {
+        match isa {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::squares(points, first, centers, nearest, out),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::squares(points, first, centers, nearest, out),
+            _ => fixed::squares(points, first, centers, nearest, out),
+        }
+    }
 }
 
 /// Transposes rows into `columns` and computes their squared lengths.

@@ -175,8 +175,12 @@ impl State {
             rows.clear();
             rows.extend(short(start)..short((start + BLOCK).min(step.points.rows())));
             step.block.gather(step.points, &rows);
-            step.block
-                .scan(step.centroids, step.centroids.all(), step.rounding);
+            step.block.scan(
+                (step.points, &rows),
+                step.centroids,
+                step.centroids.all(),
+                step.rounding,
+            );
             step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
             self.settle(step, &rows, None);
         }
@@ -247,13 +251,21 @@ impl State {
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
         step.block.gather(step.points, rows);
         let Some(distances) = step.centroids.distances(group) else {
-            step.block
-                .scan(step.centroids, step.centroids.all(), step.rounding);
+            step.block.scan(
+                (step.points, rows),
+                step.centroids,
+                step.centroids.all(),
+                step.rounding,
+            );
             step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
             return self.settle(step, rows, None);
         };
-        step.block
-            .scan(step.centroids, &[short(group)], step.rounding);
+        step.block.scan(
+            (step.points, rows),
+            step.centroids,
+            &[short(group)],
+            step.rounding,
+        );
         let own = *step.block.uppers();
         let farthest = own[..rows.len()].iter().fold(0.0f32, |a, &b| a.max(b));
         // By the triangle inequality, a centroid beyond this is farther than the current one for
@@ -270,8 +282,12 @@ impl State {
         }
         step.work.evaluated += rows.len() as u64 * (step.candidates.len() as u64 + 1);
         if step.candidates.len() > 1 {
-            step.block
-                .scan(step.centroids, &step.candidates, step.rounding);
+            step.block.scan(
+                (step.points, rows),
+                step.centroids,
+                &step.candidates,
+                step.rounding,
+            );
         }
         self.settle(step, rows, Some((&own, beyond)));
     }

@@ -12,7 +12,7 @@ macro_rules! lanes {
         $load_indexes:ident, $store_indexes:ident, $splat_index:ident,
         $select:ident, $transposed:ident
     ) => {
-        struct $lanes;
+        pub(super) struct $lanes;
 
         /// # Safety
         ///
@@ -41,6 +41,31 @@ macro_rules! lanes {
         #[target_feature(enable = $features)]
         pub(crate) fn accumulate(points: &Points, moved: &[Moved], factor: f64, sums: &mut [i64]) {
             move_rows(points, moved, factor, sums);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+            centroids::mutual_squares(dimension, rows, squares);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn squares(
+            points: &Points,
+            first: usize,
+            centers: &[f64],
+            nearest: &[u32],
+            out: &mut [f64],
+        ) {
+            fixed::squares(points, first, centers, nearest, out);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn shift_rows<const N: usize>(
+            values: &[[u8; N]],
+            shift: &[f64],
+            out: &mut [f32],
+        ) -> Option<(f32, f64)> {
+            points::shift_rows(values, shift, out)
         }
 
         #[target_feature(enable = $features)]

@@ -4,3 +4,4 @@
 mod near_ties;
 mod oracle;
 mod same_bits;
+mod screening;

@@ -1,0 +1,58 @@
+//! Shapes with enough coordinates and centroids for the 8-bit screening, on CPUs that have it.
+
+use stdx::Prng;
+
+use crate::oracle::{blobs, check, normal, uniform};
+
+#[test]
+fn points_without_structure() {
+    let mut prng = Prng::from_seed(1);
+    for (rows, dimension, k) in [(700, 64, 64), (333, 67, 101), (300, 258, 131)] {
+        let values: Vec<f64> = (0..rows * dimension).map(|_| normal(&mut prng)).collect();
+        check(dimension, &values, &values[..k * dimension], 4);
+    }
+}
+
+#[test]
+fn blobs_at_every_scale_and_offset() {
+    let mut prng = Prng::from_seed(2);
+    let values = blobs(&mut prng, 200, 65, 30);
+    for (factor, offset) in [
+        (1.0, 0.0),
+        (1.0, 40.0),
+        (1.0, 1e5),
+        (1e13, 0.0),
+        (1e-17, 0.0),
+        (1e-35, 0.0),
+    ] {
+        let values: Vec<f64> = values.iter().map(|x| factor * x + offset).collect();
+        check(65, &values, &values[..70 * 65], 3);
+    }
+}
+
+/// Rounding errors that all point the same way reach the bound, which random ones never do.
+#[test]
+fn errors_that_add_up() {
+    let (mut prng, dimension) = (Prng::from_seed(3), 64);
+    let mut values = Vec::new();
+    for _ in 0..600 {
+        let (level, error) = (prng.index(100) as f64, [-0.49, 0.49][prng.index(2)]);
+        values.push(127.0);
+        values.extend(std::iter::repeat_n(level + error, dimension - 1));
+    }
+    let mut start = values[..8 * dimension].to_vec();
+    start.extend((0..120 * dimension).map(|_| 100.0 * uniform(&mut prng)));
+    check(dimension, &values, &start, 3);
+}
+
+#[test]
+fn ties_and_zeros() {
+    let (mut prng, dimension) = (Prng::from_seed(4), 72);
+    let bit = |_| f64::from(u8::from(prng.chance(1, 2)));
+    let mut values: Vec<f64> = (0..400 * dimension).map(bit).collect();
+    values[5 * dimension..7 * dimension].fill(0.0);
+    values[390 * dimension..].fill(0.0);
+    let mut start = values[..100 * dimension].to_vec();
+    start.extend_from_within(..20 * dimension);
+    check(dimension, &values, &start, 3);
+}
