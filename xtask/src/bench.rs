@@ -108,6 +108,9 @@ pub(crate) struct BenchArgs {
     /// Only these parts of `mapreduce`.
     #[arg(long, value_enum, value_delimiter = ',')]
     parts: Vec<mapreduce::Part>,
+    /// Of `kmeans`: only the measurements whose name contains one of these. Needs `--dry`.
+    #[arg(long, value_delimiter = ',', requires = "dry")]
+    shapes: Vec<String>,
     /// Leave out the row that restarts a cluster with a log of 1 GB.
     #[arg(long)]
     no_restart: bool,

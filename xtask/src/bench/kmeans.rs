@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::bench::mapreduce::python;
 use crate::bench::report::{Row, Table, median};
 use crate::bench::{BenchArgs, build_kontiki, directory, version_of};
+use crate::sh;
 
 /// The peers' side of it.
 const SCRIPT: &str = include_str!("kmeans_peers.py");
@@ -26,14 +27,17 @@ const PACKAGES: [(&str, &str); 3] = [
 /// Sums of squares in `f32` differ by this much between libraries.
 const INERTIA_ERROR_MAX: f64 = 1e-4;
 
+/// For the estimator: its default, and many.
+const FIT_CLUSTERS: [u32; 2] = [8, 100];
+
 /// Points to cluster.
 struct Shape {
     name: &'static str,
     rows: usize,
     dimension: usize,
     k: usize,
-    /// The standard deviation of a blob in a box of side 20; 0 for uniform points.
-    spread: f64,
+    /// The standard deviation of a blob in a box of side 20, or `uniform`, or `embeddings`.
+    spread: &'static str,
     iterations: u32,
     /// How much faster than the faster library the iterations should be.
     aim: Option<f64>,
@@ -41,13 +45,13 @@ struct Shape {
     whole: bool,
 }
 
-const SHAPES: [Shape; 4] = [
+const SHAPES: [Shape; 5] = [
     Shape {
         name: "1 M x 16, k = 64, blobs",
         rows: 1_000_000,
         dimension: 16,
         k: 64,
-        spread: 1.0,
+        spread: "1",
         iterations: 20,
         aim: Some(2.0),
         whole: true,
@@ -57,7 +61,7 @@ const SHAPES: [Shape; 4] = [
         rows: 1_000_000,
         dimension: 16,
         k: 64,
-        spread: 5.0,
+        spread: "5",
         iterations: 20,
         aim: Some(2.0),
         whole: false,
@@ -67,7 +71,7 @@ const SHAPES: [Shape; 4] = [
         rows: 1_000_000,
         dimension: 32,
         k: 100,
-        spread: 1.0,
+        spread: "1",
         iterations: 10,
         aim: Some(1.8),
         whole: false,
@@ -77,9 +81,19 @@ const SHAPES: [Shape; 4] = [
         rows: 1_000_000,
         dimension: 32,
         k: 100,
-        spread: 0.0,
+        spread: "uniform",
         iterations: 10,
-        aim: Some(1.8),
+        aim: Some(3.0),
+        whole: false,
+    },
+    Shape {
+        name: "100,000 x 768, k = 1,024, embeddings",
+        rows: 100_000,
+        dimension: 768,
+        k: 1_024,
+        spread: "embeddings",
+        iterations: 6,
+        aim: Some(2.0),
         whole: false,
     },
 ];
@@ -118,8 +132,18 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let bench = Bench::new()?;
     let mut rows = Vec::new();
+    let is_wanted =
+        |name: &str| args.shapes.is_empty() || args.shapes.iter().any(|part| name.contains(part));
     for (at, shape) in SHAPES.iter().enumerate() {
-        bench.shape(at, shape, args, &mut rows)?;
+        if is_wanted(shape.name) {
+            bench.shape(at, shape, args, &mut rows)?;
+        }
+    }
+    for k in FIT_CLUSTERS {
+        let what = format!("1 M x 32, k = {k}, blobs: `KMeans().fit`");
+        if is_wanted(&what) {
+            rows.extend(bench.fit(&what, k, args)?);
+        }
     }
     let versions = bench.versions();
     let method = format!(
@@ -132,7 +156,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
          (T(many) - T(2)) / (many - 2) from two fits in one warm process, which\n\
          excludes their validation and copies. *Whole command*: from input file to\n\
          results, including process startup or Python and its imports; Kontiki also\n\
-         writes assignments and plots.\n\
+         writes assignments and plots. *Fit*: the whole call of each estimator with its\n\
+         defaults, seeding included, in one warm process; Kontiki's inertia is at most\n\
+         1 % above scikit-learn's.\n\
+         \n\
+         The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
+         with a power-law spectrum.\n\
          \n\
          Peers: {versions}."
     );
@@ -141,7 +170,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         title: "k-means",
         method,
         rows,
-        command: format!("cargo xtask bench kmeans --rounds {}", args.rounds),
+        command: match args.shapes.join(",").as_str() {
+            "" => format!("cargo xtask bench kmeans --rounds {}", args.rounds),
+            some => format!(
+                "cargo xtask bench kmeans --rounds {} --dry --shapes {some}",
+                args.rounds
+            ),
+        },
     })
 }
 
@@ -171,10 +206,18 @@ impl Bench {
         };
         if !Path::new(&start).exists() {
             let numbers = [count, shape.dimension, shape.k].map(|number| number.to_string());
-            let spread = shape.spread.to_string();
             let [count, dimension, k] = &numbers;
             let text = if shape.whole { "csv" } else { "-" };
-            let words = ["make", &points, &start, count, dimension, k, &spread, text];
+            let words = [
+                "make",
+                &points,
+                &start,
+                count,
+                dimension,
+                k,
+                shape.spread,
+                text,
+            ];
             self.peer(python, &words)?;
         }
         let mut kontiki = Times::default();
@@ -227,6 +270,31 @@ impl Bench {
             }
         }
         Ok(())
+    }
+
+    /// Times the Python package's estimator beside scikit-learn's.
+    fn fit(&self, what: &str, k: u32, args: &BenchArgs) -> Result<Option<Row>> {
+        let Some(python) = python::with(&[PACKAGES[1], ("cloudpickle", "cloudpickle")])? else {
+            return Ok(None);
+        };
+        let rows = if args.quick { "200000" } else { "1000000" };
+        let paths = [&self.kontiki, &sh::root().join("python")];
+        let [binary, package] = paths.map(|path| path.display().to_string());
+        let (k, rounds) = (k.to_string(), args.rounds.to_string());
+        let line = self.peer(&python, &["fit", &binary, &package, rows, &k, &rounds])?;
+        let (ours, theirs) = (&line["kontiki"], &line["sklearn"]);
+        ensure!(
+            number(ours, "inertia")? <= 1.01 * number(theirs, "inertia")?,
+            "{what}: Kontiki's clusters are worse: {line}"
+        );
+        let rates = (
+            rate(&[number(ours, "seconds")?]),
+            rate(&[number(theirs, "seconds")?]),
+        );
+        Ok(Some(Row {
+            unit: "runs/s".to_owned(),
+            ..Row::at_least(what, rates, "scikit-learn", 3.0)
+        }))
     }
 
     /// Runs the command; answers with the inertia and how many iterations there were.

@@ -1,11 +1,14 @@
 """What the k-means benchmark compares with: one command, one JSON line.
 
-make POINTS START ROWS DIMENSION K SPREAD csv|-   writes f32 blobs and K of their rows as .npy
+make POINTS START ROWS DIMENSION K SPREAD csv|-   writes f32 points and K of their rows as .npy
 sklearn|faiss POINTS START ITERATIONS       times fits; sklearn-whole and faiss-whole do one fit
 spark POINTS.csv K ITERATIONS               times Spark's, from starts of its own
+fit BINARY PACKAGE ROWS K ROUNDS            times both estimators, in turns
 """
 
 import json
+import os
+import statistics
 import sys
 import time
 
@@ -16,11 +19,18 @@ def make(points, start, rows, dimension, k, spread, text):
     random = np.random.RandomState(3)
     rows, dimension, k = int(rows), int(dimension), int(k)
     places = random.uniform(-10, 10, (k, dimension))
-    if float(spread) > 0:
+    if spread == "uniform":
+        x = random.uniform(0, 1, (rows, dimension))
+    elif spread == "embeddings":
+        topics = random.standard_normal((5000, dimension))
+        x = 0.7 * topics[random.randint(5000, size=rows)]
+        x += random.standard_normal((rows, dimension))
+        x *= np.arange(1, dimension + 1) ** -0.4
+        x = x @ np.linalg.qr(random.standard_normal((dimension, dimension)))[0]
+        x /= np.linalg.norm(x, axis=1, keepdims=True)
+    else:
         noise = random.standard_normal((rows, dimension)) * float(spread)
         x = places[random.randint(k, size=rows)] + noise
-    else:
-        x = random.uniform(0, 1, (rows, dimension))
     x = x.astype(np.float32)
     np.save(points, x)
     if text == "csv":
@@ -95,7 +105,28 @@ def spark(points, k, iterations):
     return {"seconds": seconds, "marginal": (seconds - short) / (many - 2)}
 
 
+def estimators(binary: str, package: str, rows: str, k: str, rounds: str) -> dict[str, object]:
+    os.environ["KONTIKI_PROGRAM"] = binary
+    sys.path.insert(0, package)
+    import kontiki
+    from sklearn import cluster, datasets
+
+    x = datasets.make_blobs(int(rows), 32, centers=int(k), random_state=0)[0].astype("float32")
+    runs: dict[str, list[tuple[float, float]]] = {"kontiki": [], "sklearn": []}
+    for seed in range(int(rounds)):
+        for name, estimator in zip(runs, [kontiki.KMeans, cluster.KMeans]):
+            estimator(2).fit(x[:1000])
+            seconds, model = timed(lambda: estimator(int(k), random_state=seed).fit(x))
+            runs[name].append((seconds, float(model.inertia_)))
+    return {
+        name: dict(zip(["seconds", "inertia"], map(statistics.median, zip(*found))))
+        for name, found in runs.items()
+    }
+
+
 def main(command, *rest):
+    if command == "fit":
+        return estimators(*rest)
     if command == "make":
         return make(*rest)
     if command == "spark":

@@ -16,11 +16,13 @@ use crate::bench::report::{Row, Table, median};
 use crate::bench::{BenchArgs, directory};
 
 pub(crate) mod data;
+mod functions;
 mod kontiki;
 mod overhead;
 pub(crate) mod python;
 mod sort;
 mod streaming;
+mod tables;
 mod words;
 
 /// A group of rows.
@@ -30,6 +32,12 @@ pub(crate) enum Part {
     Words,
     /// Word count by two Python scripts.
     Streaming,
+    /// Word count by Python functions.
+    Functions,
+    /// `groupby` on CSV and Parquet.
+    Groupby,
+    /// `join` on CSV and Parquet.
+    Join,
     /// Total-order sort of 100-byte records.
     Sort,
     /// Empty tasks, and a worker that is killed.
@@ -95,8 +103,8 @@ const METHOD: &str = "\
 Kontiki and GNU sort are timed for the whole command, which for Kontiki\n\
 includes starting its processes and writing its receipt. DuckDB, Polars and\n\
 Spark are timed without starting Python and the session. Each system gets two\n\
-cores. Spark takes a minute, so it runs only in the first round. All outputs\n\
-were compared.";
+cores. Spark and mrjob are slow, so they run only in the first round. All\n\
+outputs were compared.";
 
 /// One section of docs/benchmarks.md: it is written when all its parts were measured.
 struct Section {
@@ -106,7 +114,7 @@ struct Section {
     parts: &'static [(Part, Measure, &'static str)],
 }
 
-const SECTIONS: [Section; 2] = [
+const SECTIONS: [Section; 3] = [
     Section {
         name: "mapreduce",
         title: "MapReduce",
@@ -114,7 +122,17 @@ const SECTIONS: [Section; 2] = [
         parts: &[
             (Part::Words, words::rows, words::METHOD),
             (Part::Streaming, streaming::rows, streaming::METHOD),
+            (Part::Functions, functions::rows, functions::METHOD),
             (Part::Sort, sort::rows, sort::METHOD),
+        ],
+    },
+    Section {
+        name: "mapreduce-tables",
+        title: "MapReduce: tables",
+        method: "Systems are timed as for [MapReduce](#mapreduce), and all outputs were compared.",
+        parts: &[
+            (Part::Groupby, tables::groupby_rows, tables::GROUPBY_METHOD),
+            (Part::Join, tables::join_rows, tables::JOIN_METHOD),
         ],
     },
     Section {
@@ -128,7 +146,14 @@ const SECTIONS: [Section; 2] = [
 /// The rows of the summary.
 pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let bench = Bench::new(args, &["Polars", "Spark"])?;
-    Ok([words::rows(&bench)?, sort::rows(&bench)?].concat())
+    let parts = [
+        words::rows,
+        sort::rows,
+        tables::groupby_rows,
+        tables::join_rows,
+    ];
+    let rows: Result<Vec<Vec<Row>>> = parts.iter().map(|rows| rows(&bench)).collect();
+    Ok(rows?.concat())
 }
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
@@ -181,7 +206,7 @@ pub(crate) enum Pace {
 impl Pace {
     /// Of a peer, by its name.
     pub(crate) fn of(name: &str) -> Self {
-        if name == "Spark" {
+        if matches!(name, "Spark" | "mrjob") {
             Self::Once
         } else {
             Self::EveryRound

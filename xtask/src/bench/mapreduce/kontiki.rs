@@ -53,8 +53,8 @@ pub(super) struct Job<'a> {
 /// What a job does.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum What<'a> {
-    /// A built-in job, and perhaps an argument of it.
-    Builtin(&'a str, Option<&'a str>),
+    /// A built-in job, and its arguments.
+    Builtin(&'a str, &'a [&'a str]),
     /// Command lines of map and reduce.
     Streaming(&'a str, &'a str),
 }
@@ -90,9 +90,8 @@ impl Job<'_> {
             }
         };
         match self.what {
-            What::Builtin(_, None) => {}
-            What::Builtin(_, Some(argument)) => {
-                command.args(["--arg", argument]);
+            What::Builtin(_, arguments) => {
+                command.args(arguments.iter().flat_map(|argument| ["--arg", argument]));
             }
             What::Streaming(map, reduce) => {
                 command.args(["--map", map, "--reduce", reduce]);

@@ -37,7 +37,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     let job = |input: &std::path::Path| -> Result<f64> {
         let output = bench.fresh("overhead-Kontiki")?;
         let job = Job {
-            what: What::Builtin("grep", Some("pattern=nothing")),
+            what: What::Builtin("grep", &["pattern=nothing"]),
             input,
             output: &output,
             reduces: 1,

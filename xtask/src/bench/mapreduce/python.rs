@@ -33,8 +33,8 @@ pub(crate) fn with(packages: &[(&str, &str)]) -> Result<Option<PathBuf>> {
     Ok(Some(python))
 }
 
-/// Runs a script that prints its own seconds as its last line.
-pub(crate) fn seconds(python: &Path, script: &str, args: &[&Path]) -> Result<f64> {
+/// Runs a script that prints a number as its last line, such as its own seconds.
+pub(crate) fn number(python: &Path, script: &str, args: &[&Path]) -> Result<f64> {
     let output = Command::new(python)
         .arg("-c")
         .arg(script)

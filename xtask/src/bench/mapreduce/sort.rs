@@ -46,7 +46,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         run: Box::new(|| {
             let output = bench.fresh("sort-Kontiki")?;
             let job = Job {
-                what: What::Builtin("sort", None),
+                what: What::Builtin("sort", &[]),
                 input: &input,
                 output: &output,
                 reduces: 8,
@@ -78,7 +78,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
             pace: Pace::Once,
             run: Box::new(move || {
                 let output = bench.fresh("sort-Spark")?;
-                python::seconds(&python, SPARK, &[&input, &output])
+                python::number(&python, SPARK, &[&input, &output])
             }),
         });
     }

@@ -72,7 +72,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         run: Box::new(|| {
             let output = bench.fresh("words-Kontiki")?;
             let job = Job {
-                what: What::Builtin("wordcount", None),
+                what: What::Builtin("wordcount", &[]),
                 input: &input,
                 output: &output,
                 reduces: 2,
@@ -92,7 +92,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
             pace: Pace::of(name),
             run: Box::new(move || {
                 let output = bench.fresh(&format!("words-{name}"))?;
-                python::seconds(&python, script, &[&input, &output])
+                python::number(&python, script, &[&input, &output])
             }),
         });
     }
