@@ -19,7 +19,9 @@ for arg; do
     --partition=*) echo "sbatch: error: invalid partition" >&2; exit 1 ;;
   esac
 done
-cat >script
+# Only the first workers are slow: that leaves time to preempt one, and the job then ends quickly.
+if [ -e script ]; then sed 's/--delay-ms=[0-9]*/--delay-ms=0/'; else cat; fi >script.new
+mv script.new script
 for task in $(seq -f "$$_%g" "$count"); do
   echo "$task RUNNING None" >"tasks/$task"
   (
@@ -48,6 +50,7 @@ fn cluster() -> Workdir {
 }
 
 fn preempt_first_worker(work: &Workdir, signal: Signal) {
+    wait_until("its pid is known", || work.read("pids").contains('\n'));
     let pid = work.read("pids").lines().next().unwrap().parse().unwrap();
     kill_process_group(Pid::from_raw(pid).unwrap(), signal).unwrap();
 }
@@ -122,7 +125,7 @@ fn kmeans_survives_a_preempted_worker() {
     work.write("points.csv", &crate::kmeans_resume::points());
     let run = "kmeans run --input points.csv -k 9 --mappers 1 --mini-batch 50 --max-iterations 40";
     work.succeeds(&format!("{run} --output local"));
-    let mut job = work.start(&format!("{run} {ON} --delay-ms 25 --output out"), "log");
+    let mut job = work.start(&format!("{run} {ON} --delay-ms 250 --output out"), "log");
     wait_until("it iterates", || work.path("out/.checkpoint.json").exists());
     preempt_first_worker(&work, Signal::TERM);
     assert_eq!(job.wait(), Some(0), "{}", work.read("log"));
