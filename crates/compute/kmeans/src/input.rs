@@ -242,6 +242,15 @@ pub(crate) fn read(segments: &[Segment], transform: &Transform) -> Result<Rows, 
         &transform.factors[..dimension],
     );
     for segment in segments {
+        let segment = &match &segment.format {
+            Format::Npy(matrix) if transform.is_only_shifted() => {
+                npy::read_shifted(segment, matrix, shift, &mut points)?
+            }
+            _ => segment.clone(),
+        };
+        if segment.length == 0 {
+            continue;
+        }
         read_segment(segment, transform.width(), transform.missing, |values| {
             let Some(row) = transform.prepare(values, &mut buffer) else {
                 skipped.push(points.rows());

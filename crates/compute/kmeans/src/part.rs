@@ -7,7 +7,7 @@ use std::collections::BinaryHeap;
 use std::thread;
 
 use kmeans_kernels::{
-    Centroids, Exact, Isa, Points, Scale, State, Work, add_rows, distance_squared, for_each_block,
+    Centroids, Exact, Isa, Points, Scale, State, Work, add_rows, distances_squared, for_each_block,
 };
 use serde::{Deserialize, Serialize};
 
@@ -382,10 +382,9 @@ impl Part {
                 Question::Inertia { largest, scale } => {
                     let centroids = Centroids::new(dimension, centers).with_distances();
                     state.step(isa, points, &centroids, Scale::from_exponent(scale));
-                    let assigned = state.assigned().iter().enumerate();
-                    let squares =
-                        assigned.map(|(row, &center)| distance(points, row, centers, center));
-                    view.inertia(squares, largest)
+                    let mut squares = vec![0.0; points.rows()];
+                    distances_squared(isa, points, 0, centers, state.assigned(), &mut squares);
+                    view.inertia(squares.into_iter(), largest)
                 }
                 Question::Spread { stride } => view.chosen(|row| row.is_multiple_of(stride)),
                 Question::First { count } => view.chosen(|row| row < count),
@@ -454,9 +453,12 @@ impl View<'_> {
                 (1.0 - chance::unit(seed, 0, number)).ln().abs() / self.weights.share(row)
             };
             // Floats that are not negative have the order of their bits.
-            heap.push((key.to_bits(), row));
-            if heap.len() > count {
+            let entry = (key.to_bits(), row);
+            if heap.len() < count {
+                heap.push(entry);
+            } else if heap.peek().is_some_and(|largest| entry < *largest) {
                 heap.pop();
+                heap.push(entry);
             }
         }
         Answer::of(
@@ -482,11 +484,4 @@ impl View<'_> {
             ..Answer::default()
         }
     }
-}
-
-/// The squared distance of a row from a centre.
-fn distance(points: &Points, row: usize, centers: &[f64], center: u32) -> f64 {
-    let dimension = points.dimension();
-    let center = &centers[center as usize * dimension..][..dimension];
-    distance_squared(points.row(row), center)
 }

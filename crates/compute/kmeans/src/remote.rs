@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv::client::{Signature, Signed};
+use kv_client::client::{Signature, Signed};
 use listen::Tls;
 use listen::grpc::{Connector, distrust};
 use tonic::service::interceptor::InterceptedService;

@@ -16,7 +16,7 @@ pub fn split(line: &[u8], delimiter: u8) -> Vec<&[u8]> {
 }
 
 /// How long the first field is.
-fn field_len(bytes: &[u8], delimiter: u8) -> usize {
+pub(crate) fn field_len(bytes: &[u8], delimiter: u8) -> usize {
     let mut at = 0;
     if bytes.first() == Some(&b'"') {
         at = 1;
@@ -61,8 +61,11 @@ pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
 
 /// Writes a field such that it reads back as `text`.
 pub fn quote(text: &[u8], delimiter: u8, out: &mut Vec<u8>) {
-    let ends = |byte: &u8| *byte == delimiter || matches!(byte, b'\n' | b'\r');
-    if text.first() != Some(&b'"') && !text.iter().any(ends) {
+    let has_end = match text.len() {
+        0..16 => (text.iter()).any(|byte| *byte == delimiter || matches!(byte, b'\n' | b'\r')),
+        _ => memchr::memchr3(delimiter, b'\n', b'\r', text).is_some(),
+    };
+    if text.first() != Some(&b'"') && !has_end {
         out.extend_from_slice(text);
         return;
     }

@@ -4,6 +4,7 @@
 //! its attempts must agree.
 
 use core::fmt::Debug;
+use core::ops::Range;
 use std::path::PathBuf;
 
 use crate::digest::key_hash;
@@ -11,7 +12,7 @@ use crate::error::{InputError, SpecError, Stopped, TaskError, UserError};
 use crate::progress::Cancel;
 use crate::spec::Args;
 use crate::split::{Format, Split};
-use crate::table::{self, Header, ScanOptions};
+use crate::table::{self, Batch, Header, ScanOptions};
 
 /// One record of an input.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,29 @@ pub trait Mapper {
     ///
     /// What the function itself finds wrong, or [`Stopped`] as it came from `out`.
     fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError>;
+
+    /// The columns to pass to [`Mapper::map_batch`], if the mapper takes Parquet rows that way. For
+    /// the built-in table jobs.
+    #[doc(hidden)]
+    fn batch_columns(&self) -> Option<&[String]> {
+        None
+    }
+
+    /// Maps some rows of a batch, taking each from `rows` before it is mapped.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Mapper::map`].
+    #[doc(hidden)]
+    fn map_batch(
+        &mut self,
+        batch: &Batch,
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let _ = (batch, rows, out);
+        Err(UserError::new("the mapper does not take batches"))
+    }
 
     /// Offers the task's next split. If the mapper accepts, it receives that split's records too;
     /// otherwise it is finished and a new one is made.

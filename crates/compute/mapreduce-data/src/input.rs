@@ -19,7 +19,7 @@ mod together;
 pub use blocks::{Block, Reader};
 pub use encoding::{CodePage, Encoding, UnknownEncoding, decode};
 pub(crate) use hive::partitions;
-pub use numbers::{NumberGroup, NumberTable, Table, TableColumn};
+pub use numbers::{NextList, NumberGroup, NumberTable, Table, TableColumn, VisitTexts};
 pub(crate) use packing::unpack;
 pub use plan::{Found, find_inputs, len_now};
 pub(crate) use plan::{cut_text, is_url, plan};
@@ -27,10 +27,12 @@ pub(crate) use records::start as record_start;
 pub use source::open_range;
 pub(crate) use source::parquet_columns;
 pub(crate) use together::position_of;
-pub use together::{Contents, Place, find_record, group_splits, input_digest, read_contents};
+pub use together::{
+    Contents, Place, find_record, group_splits, input_digest, read_contents, read_contents_like,
+};
 
 #[cfg(feature = "parquet")]
-pub(crate) use parquet::{fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples};
+pub(crate) use parquet::{Batches, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples};
 
 use crate::error::UserError;
 use crate::split::Format;

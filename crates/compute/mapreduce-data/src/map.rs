@@ -7,7 +7,7 @@ use crate::digest::Digest;
 use crate::error::{SpecError, TaskError, UserError};
 use crate::function::{BlockMapper, Emit, Mapper, Record, TaskContext};
 use crate::guard;
-use crate::input::{self, Block, Reader};
+use crate::input::{self, Reader};
 use crate::limits;
 use crate::progress::{Cancel, Progress};
 use crate::split::{Format, Split};
@@ -102,21 +102,18 @@ fn read_all(
         }
         let mut reused = None;
         for (at, split) in alike.iter().enumerate() {
-            let reader = state.open(split, progress)?;
+            state.start(progress);
             let mut mapper = match reused.take() {
                 Some(mapper) => mapper,
                 None => task.job.split_mapper(split, context)?,
             };
-            let input = (*split, reader);
-            by_records(
+            let reading = Reading {
                 task,
-                &mut *mapper,
-                input,
-                collector,
+                split,
                 context,
                 progress,
-                state,
-            )?;
+            };
+            reading.run(&mut *mapper, collector, state)?;
             match alike.get(at + 1) {
                 Some(next) if mapper.continue_with(next)? => reused = Some(mapper),
                 _ => guard::call(|| mapper.finish(collector)).map_err(TaskError::user)?,
@@ -168,17 +165,16 @@ struct State {
 }
 
 impl State {
-    /// Opens the next split.
-    fn open(&self, split: &Split, progress: &Progress) -> Result<Reader, TaskError> {
+    /// Reports that the next split is being read.
+    fn start(&self, progress: &Progress) {
         progress.split.store(self.digests.len(), Ordering::Relaxed);
-        Ok(Reader::open(split)?)
     }
 
-    fn after(&mut self, block: &Block<'_>, records: u64, progress: &Progress) {
+    fn after(&mut self, records: u64, bytes: u64, progress: &Progress) {
         self.records += records;
-        self.bytes += block.bytes.len() as u64;
+        self.bytes += bytes;
         Progress::add(&progress.input_records, records);
-        Progress::add(&progress.input_bytes, block.bytes.len() as u64);
+        Progress::add(&progress.input_bytes, bytes);
     }
 }
 
@@ -191,62 +187,130 @@ fn by_blocks(
     state: &mut State,
 ) -> Result<(), TaskError> {
     for split in splits {
-        let mut reader = state.open(split, progress)?;
+        state.start(progress);
+        let mut reader = Reader::open(split)?;
         count_notes(split, &reader, collector);
         while let Some(block) = reader.next_block()? {
             context.cancel.check()?;
             guard::call(|| mapper.map_block(block.bytes, collector)).map_err(TaskError::user)?;
             let records = block.count();
-            state.after(&block, records, progress);
+            state.after(records, block.bytes.len() as u64, progress);
         }
         state.digests.push(reader.digest());
     }
     guard::call(|| mapper.finish(collector)).map_err(TaskError::user)
 }
 
-fn by_records(
-    task: &MapTask,
-    mapper: &mut dyn Mapper,
-    (split, mut reader): (&Split, Reader),
-    collector: &mut Collector<'_>,
-    context: &TaskContext,
-    progress: &Progress,
-    state: &mut State,
-) -> Result<(), TaskError> {
-    count_notes(split, &reader, collector);
-    let number = state.digests.len();
-    let mut emitted = collector.emitted;
-    while let Some(block) = reader.next_block()? {
-        context.cancel.check()?;
-        let mut records = 0;
-        let (position, skipped) = (&mut state.position, &mut state.skipped);
-        guard::call(|| {
-            for (at, bytes) in block.records() {
-                records += 1;
-                let name = input::position_of(number, at);
-                if !task.skip.is_empty() && task.skip.contains(&name) {
-                    skipped.push(name);
-                    continue;
-                }
-                *position = Some(name);
-                input::check_record(&split.format, bytes)
-                    .map_err(|error| UserError::Input(error.to_string()))?;
-                let record = Record {
-                    input: split.input,
-                    location: &split.location,
-                    position: at,
-                    bytes,
-                };
-                mapper.map(&record, collector)?;
-            }
-            Ok(())
-        })
-        .map_err(TaskError::user)?;
-        state.after(&block, records, progress);
-        Progress::add(&progress.output_records, collector.emitted - emitted);
-        emitted = collector.emitted;
+/// One split of a task.
+#[derive(Clone, Copy)]
+struct Reading<'a> {
+    task: &'a MapTask,
+    split: &'a Split,
+    context: &'a TaskContext,
+    progress: &'a Progress,
+}
+
+impl Reading<'_> {
+    fn run(
+        self,
+        mapper: &mut dyn Mapper,
+        collector: &mut Collector<'_>,
+        state: &mut State,
+    ) -> Result<(), TaskError> {
+        #[cfg(feature = "parquet")]
+        if self.split.format == Format::Parquet
+            && let Some(names) = mapper.batch_columns()
+            && let Some(batches) = input::Batches::open(self.split, names)?
+        {
+            return self.by_batches(batches, mapper, collector, state);
+        }
+        self.by_records(mapper, collector, state)
     }
-    state.position = None;
-    state.digests.push(reader.digest());
-    Ok(())
+
+    #[cfg(feature = "parquet")]
+    fn by_batches(
+        self,
+        mut batches: input::Batches,
+        mapper: &mut dyn Mapper,
+        collector: &mut Collector<'_>,
+        state: &mut State,
+    ) -> Result<(), TaskError> {
+        let (number, before) = (state.digests.len(), state.bytes);
+        while let Some(batch) = batches.next()? {
+            self.context.cancel.check()?;
+            let (first, emitted) = (
+                input::position_of(number, batch.position),
+                collector.emitted,
+            );
+            let end = first + batch.rows as u64;
+            let row = |name: u64| usize::try_from(name - first).expect("it is in the batch");
+            let mut start = 0;
+            for stop in self.task.skip.range(first..end).copied().chain([end]) {
+                let mut rows = start..row(stop);
+                let mapped = guard::call(|| mapper.map_batch(batch, &mut rows, collector));
+                state.position = Some(first + (rows.start as u64).saturating_sub(1));
+                mapped.map_err(TaskError::user)?;
+                state.skipped.extend((stop < end).then_some(stop));
+                start = row(stop) + 1;
+            }
+            state.after(end - first, 0, self.progress);
+            state.after(0, before + batches.bytes() - state.bytes, self.progress);
+            Progress::add(&self.progress.output_records, collector.emitted - emitted);
+        }
+        state.after(0, before + batches.bytes() - state.bytes, self.progress);
+        state.position = None;
+        state.digests.push(batches.contents().digest);
+        Ok(())
+    }
+
+    fn by_records(
+        self,
+        mapper: &mut dyn Mapper,
+        collector: &mut Collector<'_>,
+        state: &mut State,
+    ) -> Result<(), TaskError> {
+        let Self {
+            task,
+            split,
+            context,
+            progress,
+        } = self;
+        let mut reader = Reader::open(split)?;
+        count_notes(split, &reader, collector);
+        let number = state.digests.len();
+        let mut emitted = collector.emitted;
+        while let Some(block) = reader.next_block()? {
+            context.cancel.check()?;
+            let mut records = 0;
+            let (position, skipped) = (&mut state.position, &mut state.skipped);
+            guard::call(|| {
+                for (at, bytes) in block.records() {
+                    records += 1;
+                    let name = input::position_of(number, at);
+                    if !task.skip.is_empty() && task.skip.contains(&name) {
+                        skipped.push(name);
+                        continue;
+                    }
+                    *position = Some(name);
+                    input::check_record(&split.format, bytes)
+                        .map_err(|error| UserError::Input(error.to_string()))?;
+                    let record = Record {
+                        input: split.input,
+                        location: &split.location,
+                        position: at,
+                        bytes,
+                    };
+                    mapper.map(&record, collector)?;
+                }
+                Ok(())
+            })
+            .map_err(TaskError::user)?;
+            state.after(records, block.bytes.len() as u64, progress);
+            Progress::add(&progress.output_records, collector.emitted - emitted);
+            emitted = collector.emitted;
+        }
+        state.position = None;
+        state.digests.push(reader.digest());
+        Ok(())
+    }
 }

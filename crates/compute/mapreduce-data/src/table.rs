@@ -8,12 +8,16 @@
 //! Values keep their text. A column's type decides how they compare and how they are written as
 //! JSON, so `007` and a 30-digit identifier come out as they went in.
 
+mod batch;
 mod cell;
 mod decoder;
+mod delimiters;
 mod json;
+mod mapper;
 pub(crate) mod number;
 mod sample;
 mod scan;
+mod value;
 
 use core::str::FromStr;
 
@@ -21,12 +25,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::SpecError;
 
+pub use batch::Batch;
+#[cfg(feature = "parquet")]
+pub(crate) use batch::{Texts, Vector};
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
+#[cfg(feature = "parquet")]
+pub(crate) use json::cell as json_cell;
+pub(crate) use mapper::{RowMapper, RowView, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
 };
 pub use scan::{Scan, ScanOptions};
+pub(crate) use value::Value;
 
 /// The type of a column or of a value.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]

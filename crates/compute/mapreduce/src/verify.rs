@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use mapreduce_core::{Digest as CoreDigest, Receipt, Tally, Verdict, check_receipt};
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
-    Digest, InputError, Split, StreamDigest, input_digest, len_now, read_contents,
+    Contents, Digest, InputError, Split, StreamDigest, input_digest, len_now, read_contents_like,
 };
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
@@ -110,7 +110,8 @@ fn compare_file(split: &Split, mark: Option<u32>) -> Result<(Found, Option<Diges
     if !matches!(found, Found::Same) {
         return Ok((found, None));
     }
-    let digest = read_contents(split)?.digest;
+    let is_expected = |contents: &Contents| mark == Some(contents.digest.mark());
+    let digest = read_contents_like(split, &is_expected)?.digest;
     if mark.is_some_and(|mark| mark != digest.mark()) {
         let how = format!("{} has other records", split.location);
         return Ok((Found::Changed(how), None));
@@ -126,12 +127,12 @@ fn compare_parts(maps: &[Input]) -> Result<Found, InputError> {
             if !matches!(found, Found::Same) {
                 return Ok(found);
             }
-            let contents = read_contents(split)?;
-            let now = Tally {
+            let tally = |contents: &Contents| Tally {
                 records: contents.records,
                 bytes: contents.bytes,
                 digest: CoreDigest(contents.digest.to_u128()),
             };
+            let now = tally(&read_contents_like(split, &|now| tally(now) == *read)?);
             if now != *read {
                 return Ok(Found::Changed(format!(
                     "{} has other records: {} (digest {}) from {} on, and had {} (digest {})",

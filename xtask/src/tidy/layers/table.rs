@@ -269,10 +269,10 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kmeans",
         // Its gRPC messages are generated here: they are few, and nobody else uses them.
-        uses: "bytes kmeans-kernels kv launch listen mapreduce-data parquet prost protox \
+        uses: "bytes kmeans-kernels kv-client launch listen mapreduce-data prost protox \
             serde serde_json stdx tempfile thiserror tokio tokio-stream tonic \
             tonic-prost tonic-prost-build tracing",
-        tests_use: "flate2 lz4_flex",
+        tests_use: "flate2 lz4_flex parquet",
     },
     Layer {
         name: "mapreduce",

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use kmeans_kernels::MAGNITUDE_MAX;
+use kmeans_kernels::{MAGNITUDE_MAX, Points};
 use mapreduce_data::{Found, open_range};
 
 use crate::input::columns::{Columns, Reading};
@@ -13,7 +13,9 @@ const MAGIC: &[u8] = b"\x93NUMPY";
 const HEADER_BYTES_MAX: u64 = 1 << 16;
 /// Rows are read in pieces of about this many bytes.
 const PIECE_BYTES: u64 = 1 << 20;
-/// The same for a matrix that is stored by columns: each of them is read apart.
+/// Rows that need only a shift are converted in pieces that stay in the L2 cache.
+const SHIFTED_BYTES: u64 = 64 << 10;
+/// The piece size for a matrix that is stored by columns: each of them is read apart.
 const COLUMNS_BYTES: u64 = 32 << 20;
 
 /// The type of the numbers.
@@ -286,6 +288,44 @@ pub(crate) fn read(
         }
     }
     Ok(())
+}
+
+/// Adds rows of plain floats to `points`, less `shift`, many at a time. Returns the rest of the
+/// segment, for [`read`]: from the first piece with an unusual value on, or all of another layout.
+pub(crate) fn read_shifted(
+    segment: &Segment,
+    matrix: &Matrix,
+    shift: &[f64],
+    points: &mut Points,
+) -> Result<Segment, InputError> {
+    let mut rest = segment.clone();
+    if matrix.kind.number != Number::Float
+        || !matches!(matrix.kind.bytes, Bytes::Little(4 | 8))
+        || matrix.order != Order::Rows
+        || !shift.iter().all(|by| by.abs() <= MAGNITUDE_MAX)
+        || !matrix.take.iter().copied().eq(0..matrix.width)
+    {
+        return Ok(rest);
+    }
+    let piece = (SHIFTED_BYTES / matrix.row_bytes()).max(1) * matrix.row_bytes();
+    let mut source = open_range(&segment.location, rest.start..rest.start + rest.length)?;
+    let mut buffer = Vec::new();
+    while rest.length >= matrix.row_bytes() {
+        let length = piece.min(rest.length - rest.length % matrix.row_bytes());
+        buffer.resize(usize::try_from(length).expect("a piece fits in memory"), 0);
+        let read = source.read_exact(&mut buffer);
+        read.map_err(InputError::io(&segment.location))?;
+        let is_added = match matrix.kind.bytes() {
+            4 => points.extend_shifted::<4>(buffer.as_chunks().0, shift),
+            _ => points.extend_shifted::<8>(buffer.as_chunks().0, shift),
+        };
+        if !is_added {
+            break;
+        }
+        rest.start += length;
+        rest.length -= length;
+    }
+    Ok(rest)
 }
 
 /// Some rows at a time.

@@ -1,12 +1,9 @@
 //! Parquet files. A column of numbers is one coordinate; a column of lists is one per element.
 
-use mapreduce_data::{Found, Table};
+use mapreduce_data::{Found, NextList, Table};
 
 use crate::input::columns::{Columns, Reading};
 use crate::input::{Facts, Format, InputError, Segment, VisitIds, row_objection};
-
-#[cfg_attr(not(feature = "parquet"), path = "parquet/disabled.rs")]
-mod nested;
 
 /// The row groups of a file that have rows: each is read as a whole.
 pub(crate) fn inspect(
@@ -108,7 +105,7 @@ fn find_lists(found: &Found, table: &mut Table) -> Vec<usize> {
     {
         return lengths;
     }
-    match nested::lists(&found.location, found.len) {
+    match Table::list_columns(&found.location, found.len) {
         Ok(lists) => {
             for (at, name, length) in lists {
                 let column = &mut table.columns[at];
@@ -164,8 +161,7 @@ pub(crate) fn read(
         if lengths.get(at).is_none_or(|&length| length == 0) {
             plain.push(column);
         } else {
-            let list = nested::Lists::open(location, *size, group, column);
-            lists.push(list.map_err(InputError::io(location))?);
+            lists.push(Table::lists(location, *size, group, column)?);
         }
     }
     let mut row = before;
@@ -196,7 +192,7 @@ pub(crate) fn read(
 /// Puts a row's plain numbers and the next list of each list column in the requested order.
 fn merge<'a>(
     numbers: &[f64],
-    lists: &mut [nested::Lists],
+    lists: &mut [NextList],
     lengths: &[usize],
     row: &'a mut Vec<f64>,
 ) -> Result<&'a [f64], String> {
@@ -209,7 +205,7 @@ fn merge<'a>(
         }
         let start = row.len();
         let list = lists.next().expect("every list column has a reader");
-        list.next_into(row).map_err(|error| error.to_string())?;
+        list(row).map_err(|error| error.to_string())?;
         match row.len() - start {
             // A null or empty list: all its values are missing.
             0 => row.resize(start + length, f64::NAN),
@@ -232,5 +228,5 @@ pub(crate) fn read_ids(
     visit: &mut VisitIds<'_>,
 ) -> Result<(), InputError> {
     let Segment { location, size, .. } = segment;
-    nested::read_text(location, *size, group, columns, visit).map_err(InputError::io(location))
+    Ok(Table::read_text(location, *size, group, columns, visit)?)
 }

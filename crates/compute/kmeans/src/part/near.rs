@@ -3,9 +3,11 @@
 //! Seeding only appends centres, so the distances are cached and just the new centres are scanned.
 //! Any other change of the centres invalidates the cache.
 
-use kmeans_kernels::{Centroids, Isa, Points, for_each_block, narrow};
+use std::hint::select_unpredictable;
 
-use super::{Answer, View, distance};
+use kmeans_kernels::{BLOCK, Centroids, Isa, Points, distances_squared, for_each_block, narrow};
+
+use super::{Answer, View};
 
 /// Distances from the centres so far.
 #[derive(Debug, Default)]
@@ -30,22 +32,25 @@ impl Near {
             return;
         }
         let known = u32::try_from(self.centers.len() / dimension).expect("centres are bounded");
-        let mut offer = |row: u32, center: u32| {
-            let at = row as usize;
-            let square = distance(points, at, fresh, center);
-            if square < self.squares[at] {
-                self.squares[at] = square;
-                self.nearest[at] = known + center;
+        let mut squares = [0.0; BLOCK];
+        let mut offer = |first: usize, centers: &[u32]| {
+            distances_squared(isa, points, first, fresh, centers, &mut squares);
+            let own = &mut self.squares[first..][..centers.len()];
+            let nearest = &mut self.nearest[first..][..centers.len()];
+            for at in 0..centers.len() {
+                let is_nearer = squares[at] < own[at];
+                own[at] = select_unpredictable(is_nearer, squares[at], own[at]);
+                nearest[at] = select_unpredictable(is_nearer, known + centers[at], nearest[at]);
             }
         };
         if fresh.len() == dimension {
-            points.ids().for_each(|row| offer(row, 0));
+            for first in (0..points.rows()).step_by(BLOCK) {
+                offer(first, &[0; BLOCK][..BLOCK.min(points.rows() - first)]);
+            }
         } else {
             let centroids = Centroids::new(dimension, fresh);
             for_each_block(isa, points, points.ids(), &centroids, |rows, block| {
-                for (&row, &center) in rows.iter().zip(block.indexes()) {
-                    offer(row, center);
-                }
+                offer(rows[0] as usize, block.indexes());
             });
         }
         self.centers = centers.to_vec();

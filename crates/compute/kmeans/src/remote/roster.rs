@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv::service::ServiceDoor;
+use kv_client::service::ServiceDoor;
 use listen::{Arrivals, Identity, Reach, Stream, Tls};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kmeans_kernels::{Isa, Scale};
-use kv::service::ServiceDoor;
+use kv_client::service::ServiceDoor;
 use launch::RequireCertificate;
 use listen::Tls;
 use stdx::Prng;

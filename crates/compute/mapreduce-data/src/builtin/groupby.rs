@@ -4,24 +4,27 @@
 //! does not depend on how the input was split.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
-use serde::{Deserialize, Serialize};
+use hashbrown::HashTable;
 
 use crate::builtin::Arguments;
 use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
-use crate::function::{Emit, InputPlan, Job, Mapper, Output, Record, Reducer, TaskContext, Values};
+use crate::function::{Emit, InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::number::{Number, Sum};
-use crate::table::{Cell, Column, Decoder, Dialect, Kind, Schema};
+use crate::table::{Column, Decoder, Dialect, RowMapper, RowView, Schema, TableMapper};
+
+mod state;
+
+use state::State;
 
 /// A mapper emits its groups when they take about this much memory.
 const GROUPS_BYTES_MAX: usize = 16 << 20;
-/// The estimated memory of one aggregate of one group, without text.
-const STATE_BYTES: usize = 192;
+/// The estimated memory of a group, besides its key and states.
+const GROUP_BYTES: usize = 48;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let aggregates = parse_aggregates(arguments.value("agg").unwrap_or("count"));
@@ -124,15 +127,22 @@ impl Job for GroupBy {
             .clone()
             .ok_or_else(|| TaskError::user(unplanned()))?;
         let (keys, columns) = self.bind(&plan.schema)?;
-        Ok(Box::new(GroupMapper {
-            decoder: Decoder::open(Arc::new(plan.schema.clone()), split)?,
-            plan,
-            keys,
-            aggregates: self.aggregates.iter().cloned().zip(columns).collect(),
-            groups: HashMap::new(),
-            bytes: 0,
-            key: Vec::new(),
-        }))
+        let decoder = Decoder::open(Arc::new(plan.schema.clone()), split)?;
+        // A table without columns has no rows.
+        let bound = |at: &usize| Some((*at, plan.schema.columns().get(*at)?.clone()));
+        let key =
+            |(at, column): (usize, Column)| (at, plan.dialect.separator(&column.name), column);
+        let sources = columns.iter().map(|at| at.as_ref().and_then(bound));
+        let mapper = GroupMapper {
+            dialect: plan.dialect,
+            is_grouped: !keys.is_empty(),
+            keys: keys.iter().filter_map(bound).map(key).collect(),
+            aggregates: self.aggregates.iter().cloned().zip(sources).collect(),
+            groups: Groups::default(),
+            identity: Vec::new(),
+        };
+        let is_used = |at| keys.contains(&at) || columns.contains(&Some(at));
+        Ok(Box::new(TableMapper::new(mapper, decoder, is_used)))
     }
 
     fn reducer(&self, context: &TaskContext) -> Result<Box<dyn Reducer>, UserError> {
@@ -151,7 +161,12 @@ impl Job for GroupBy {
         Ok(Box::new(GroupReducer {
             header: HeaderLine::new(header, context),
             dialect: plan.dialect,
-            aggregates: self.aggregates.clone(),
+            aggregates: (self.aggregates.iter())
+                .map(|aggregate| (aggregate.function, plan.dialect.separator(&aggregate.label)))
+                .collect(),
+            states: Vec::new(),
+            fragment: Vec::new(),
+            line: Vec::new(),
         }))
     }
 
@@ -166,174 +181,139 @@ impl Job for GroupBy {
     }
 }
 
-/// The partial result of one aggregate in one group.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-struct State(u64, Sum, Option<Extreme>);
+/// The groups that a mapper has not emitted yet, in order of their first rows.
+#[derive(Default)]
+struct Groups {
+    /// By the key values as the file stores them, which saves rendering the key of every row. Two
+    /// spellings of one key are two groups until the reducer merges them.
+    table: HashTable<Group>,
+    hasher: foldhash::fast::RandomState,
+    identities: Vec<u8>,
+    /// The key columns as fragments of output lines, and the end of each.
+    keys: Vec<u8>,
+    ends: Vec<usize>,
+    /// For each group, one for each aggregate.
+    states: Vec<State>,
+    bytes: usize,
+}
 
-/// The sort key, text and type of the smallest or largest value so far.
-type Extreme = (Vec<u8>, Vec<u8>, Kind);
+/// Offsets fit in 32 bits because of [`GROUPS_BYTES_MAX`] and the limit on records.
+#[derive(Clone, Copy)]
+struct Group {
+    identity: (u32, u32),
+    first_state: u32,
+}
 
-impl State {
-    /// Adds a value that is not null. Returns the bytes of text that the state took on.
-    fn add(
-        &mut self,
-        aggregate: &Aggregate,
-        column: &Column,
-        cell: &Cell<'_>,
-    ) -> Result<usize, UserError> {
-        self.0 += 1;
-        match aggregate.function {
-            Function::Count => {}
-            Function::Sum | Function::Mean => {
-                let number = Number::parse(cell.text());
-                self.1
-                    .add(number.ok_or_else(|| tables::not_a_number(&aggregate.label, cell))?);
-            }
-            Function::Min | Function::Max => {
-                tables::check_order(column, cell)?;
-                let mut key = Vec::new();
-                cell.write_sort_key(column.kind, &mut key);
-                let before = self.2.as_ref().map_or(0, |(_, text, _)| text.len());
-                if self.is_beaten_by(aggregate.function, &key, cell.text()) {
-                    self.2 = Some((key, cell.text().to_vec(), cell.kind()));
-                    return Ok(2 * cell.text().len().saturating_sub(before));
-                }
-            }
-        }
-        Ok(0)
-    }
-
-    /// Equal values (`1.0` and `1`) are ordered by their text, so that arrival order is irrelevant.
-    fn is_beaten_by(&self, function: Function, key: &[u8], text: &[u8]) -> bool {
-        self.2.as_ref().is_none_or(|(own_key, own_text, _)| {
-            let order = (key, text).cmp(&(own_key, own_text));
-            if function == Function::Min {
-                order.is_lt()
-            } else {
-                order.is_gt()
-            }
-        })
-    }
-
-    fn merge(&mut self, function: Function, other: Self) {
-        self.0 += other.0;
-        self.1.merge(&other.1);
-        if let Some(other) = other
-            .2
-            .filter(|(key, text, _)| self.is_beaten_by(function, key, text))
-        {
-            self.2 = Some(other);
-        }
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "a mean is a float")]
-    fn finish(self, function: Function) -> Cell<'static> {
-        let Self(count, sum, extreme) = self;
-        match function {
-            Function::Count => Cell::new(Kind::Number, count.to_string().into_bytes()),
-            _ if count == 0 => Cell::NULL,
-            Function::Sum => Cell::new(Kind::Number, sum.text()),
-            Function::Mean => {
-                let sum = sum.text();
-                let total = String::from_utf8_lossy(&sum).parse::<f64>();
-                let mean = total.expect("a sum is written as a number") / count as f64;
-                let mut text = Vec::new();
-                if mean.is_finite() {
-                    text = mean.to_string().into_bytes();
-                } else {
-                    Number::Special(mean).write(&mut text);
-                }
-                Cell::new(Kind::Number, text)
-            }
-            Function::Min | Function::Max => {
-                extreme.map_or(Cell::NULL, |(_, text, kind)| Cell::new(kind, text))
-            }
-        }
+impl Group {
+    #[inline]
+    fn identity(self, identities: &[u8]) -> &[u8] {
+        &identities[self.identity.0 as usize..self.identity.1 as usize]
     }
 }
 
 struct GroupMapper {
-    plan: Arc<TablePlan>,
-    decoder: Decoder,
-    keys: Vec<usize>,
-    aggregates: Vec<(Aggregate, Option<usize>)>,
-    /// By the key columns as a fragment of the output line.
-    groups: HashMap<Vec<u8>, Vec<State>>,
-    bytes: usize,
-    key: Vec<u8>,
+    dialect: Dialect,
+    is_grouped: bool,
+    /// The index, separator and column of each key.
+    keys: Vec<(usize, Vec<u8>, Column)>,
+    aggregates: Vec<(Aggregate, Option<(usize, Column)>)>,
+    groups: Groups,
+    identity: Vec<u8>,
 }
 
 impl GroupMapper {
-    fn flush(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        // Sorted, so that spills do not depend on the hash table's random order.
-        let mut groups: Vec<_> = self.groups.drain().collect();
-        groups.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        for (key, states) in groups {
-            out.emit(
-                &key,
-                &serde_json::to_vec(&states).expect("states are plain data"),
-            )?;
+    /// Starts a group with the key of this row, and returns the index of its first state.
+    fn insert(&mut self, hash: u64, row: &impl RowView) -> usize {
+        let groups = &mut self.groups;
+        let short = |offset: usize| u32::try_from(offset).expect("memory is bounded");
+        let (start, first_state) = (groups.identities.len(), groups.states.len());
+        groups.identities.extend_from_slice(&self.identity);
+        let group = Group {
+            identity: (short(start), short(groups.identities.len())),
+            first_state: short(first_state),
+        };
+        let rehash = |group: &Group| groups.hasher.hash_one(group.identity(&groups.identities));
+        groups.table.insert_unique(hash, group, rehash);
+        for (at, separator, Column { kind, .. }) in &self.keys {
+            groups.keys.extend_from_slice(separator);
+            (row.get(*at)).write_key(*kind, *kind, self.dialect, &mut groups.keys);
         }
-        self.bytes = 0;
+        let key_len = groups.keys.len() - groups.ends.last().unwrap_or(&0);
+        groups.ends.push(groups.keys.len());
+        let count = self.aggregates.len();
+        groups
+            .states
+            .resize_with(first_state + count, State::default);
+        groups.bytes += GROUP_BYTES + self.identity.len() + key_len + count * size_of::<State>();
+        first_state
+    }
+
+    fn flush(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        let groups = &mut self.groups;
+        let (mut start, mut value) = (0, Vec::new());
+        for (end, states) in (groups.ends.iter()).zip(groups.states.chunks(self.aggregates.len())) {
+            value.clear();
+            for (state, (aggregate, _)) in states.iter().zip(&self.aggregates) {
+                state.encode(aggregate.function, &mut value);
+            }
+            out.emit(&groups.keys[start..*end], &value)?;
+            start = *end;
+        }
+        groups.table.clear();
+        groups.identities.clear();
+        groups.keys.clear();
+        groups.ends.clear();
+        groups.states.clear();
+        groups.bytes = 0;
         Ok(())
     }
 }
 
-impl Mapper for GroupMapper {
-    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        let row = self.decoder.decode(record.position, record.bytes);
-        let Some(row) = row.map_err(UserError::Failed)? else {
-            return Ok(());
-        };
-        self.key.clear();
-        let columns = self.plan.schema.columns();
-        for (column, cell) in self
-            .keys
-            .iter()
-            .filter_map(|at| columns.get(*at).zip(row.cells.get(*at)))
-        {
-            self.plan
-                .dialect
-                .push(&column.name, &cell.key(column.kind), &mut self.key);
+impl RowMapper for GroupMapper {
+    #[inline]
+    fn map_row(&mut self, _: u64, row: &impl RowView, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.identity.clear();
+        for (at, ..) in &self.keys {
+            row.get(*at).write_identity(&mut self.identity);
         }
-        let states = self
-            .groups
-            .entry_ref(self.key.as_slice())
-            .or_insert_with(|| {
-                self.bytes += self.key.len() + STATE_BYTES * self.aggregates.len();
-                vec![State::default(); self.aggregates.len()]
-            });
-        for (state, (aggregate, column)) in states.iter_mut().zip(&self.aggregates) {
-            match column.map(|at| columns.get(at).zip(row.cells.get(at))) {
-                None => state.0 += 1,
-                Some(Some((column, cell))) if cell.kind() != Kind::Null => {
-                    self.bytes += state.add(aggregate, column, cell)?;
-                }
-                Some(_) => {}
+        let (groups, identity) = (&self.groups, self.identity.as_slice());
+        let hash = groups.hasher.hash_one(identity);
+        let is_same = |group: &Group| group.identity(&groups.identities) == identity;
+        let first = match groups.table.find(hash, is_same) {
+            Some(group) => group.first_state as usize,
+            None => self.insert(hash, row),
+        };
+        let states = &mut self.groups.states[first..][..self.aggregates.len()];
+        for at in 0..states.len() {
+            let (aggregate, Some((index, column))) = &self.aggregates[at] else {
+                states[at].count += 1;
+                continue;
+            };
+            let value = row.get(*index);
+            if !value.is_null() {
+                self.groups.bytes += states[at].add(aggregate, column, value)?;
             }
         }
-        drop(row);
-        if self.bytes >= GROUPS_BYTES_MAX {
+        if self.groups.bytes >= GROUPS_BYTES_MAX {
             self.flush(out)?;
         }
         Ok(())
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        let ordered = self
-            .aggregates
-            .iter()
-            .filter(|(aggregate, _)| matches!(aggregate.function, Function::Min | Function::Max));
-        for at in ordered
-            .filter_map(|(_, column)| *column)
-            .collect::<BTreeSet<_>>()
-        {
-            tables::note_text_order(self.plan.schema.columns().get(at), out);
+        let mut noted = BTreeSet::new();
+        for (aggregate, source) in &self.aggregates {
+            if let (Function::Min | Function::Max, Some((at, column))) =
+                (aggregate.function, source)
+                && noted.insert(*at)
+            {
+                tables::note_text_order(Some(column), out);
+            }
         }
-        if self.keys.is_empty() {
+        if !self.is_grouped && self.groups.ends.is_empty() {
             // Without keys there is one group, even in an empty table.
-            let empty = vec![State::default(); self.aggregates.len()];
-            self.groups.entry(Vec::new()).or_insert(empty);
+            self.groups.ends.push(0);
+            (self.groups.states).resize_with(self.aggregates.len(), State::default);
         }
         self.flush(out)
     }
@@ -342,7 +322,11 @@ impl Mapper for GroupMapper {
 struct GroupReducer {
     header: HeaderLine,
     dialect: Dialect,
-    aggregates: Vec<Aggregate>,
+    /// The function and separator of each aggregate.
+    aggregates: Vec<(Function, Vec<u8>)>,
+    states: Vec<State>,
+    fragment: Vec<u8>,
+    line: Vec<u8>,
 }
 
 impl Reducer for GroupReducer {
@@ -353,27 +337,20 @@ impl Reducer for GroupReducer {
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
         self.header.write(out)?;
-        let mut states = vec![State::default(); self.aggregates.len()];
-        while let Some(value) = values.next()? {
-            let partial: Vec<State> = serde_json::from_slice(value).map_err(|error| {
-                UserError::Failed(format!("invalid partial aggregate: {error}"))
-            })?;
-            for ((state, partial), aggregate) in
-                states.iter_mut().zip(partial).zip(&self.aggregates)
-            {
-                state.merge(aggregate.function, partial);
+        (self.states).resize_with(self.aggregates.len(), State::default);
+        while let Some(mut value) = values.next()? {
+            for (state, (function, _)) in self.states.iter_mut().zip(&self.aggregates) {
+                let merged = state.merge(*function, &mut value);
+                merged.ok_or_else(|| UserError::new("invalid partial aggregate"))?;
             }
         }
-        let (mut fragment, mut line) = (Vec::new(), Vec::new());
-        for (state, aggregate) in states.into_iter().zip(&self.aggregates) {
-            self.dialect.push(
-                &aggregate.label,
-                &state.finish(aggregate.function),
-                &mut fragment,
-            );
+        self.fragment.clear();
+        for (state, (function, separator)) in self.states.drain(..).zip(&self.aggregates) {
+            self.fragment.extend_from_slice(separator);
+            (self.dialect).write(&state.finish(*function), &mut self.fragment);
         }
-        self.dialect.line(&[key, &fragment], &mut line);
-        Ok(out.write_line(&line)?)
+        self.dialect.line(&[key, &self.fragment], &mut self.line);
+        Ok(out.write_line(&self.line)?)
     }
 
     fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {

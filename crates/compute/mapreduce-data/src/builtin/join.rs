@@ -14,7 +14,7 @@ use crate::limits;
 use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{Cell, Decoder, Header, Kind, Row};
+use crate::table::{Cell, Decoder, Header, Kind, Row, RowMapper, RowView, TableMapper};
 
 mod plan;
 
@@ -40,13 +40,11 @@ struct Join {
 }
 
 impl Join {
-    fn mapper_with(&self, source: Source) -> Result<Box<dyn Mapper>, UserError> {
-        Ok(Box::new(JoinMapper {
-            plan: self.plan.clone().ok_or_else(unplanned)?,
-            source,
-            rows: [0; 2],
-            null_keys: [0; 2],
-        }))
+    /// The mapper of lines with any number of fields, given the delimiter of each input.
+    fn line_mapper(&self, delimiters: [u8; 2]) -> Result<Box<dyn Mapper>, UserError> {
+        let plan = self.plan.as_ref().ok_or_else(unplanned)?;
+        let sides = [0, 1].map(|side| JoinMapper::new(plan, side));
+        Ok(Box::new(LineMapper { delimiters, sides }))
     }
 }
 
@@ -56,7 +54,7 @@ impl Job for Join {
         let delimiters = plan
             .and_then(|plan| plan.delimiters)
             .ok_or_else(unplanned)?;
-        self.mapper_with(Source::Fields(delimiters))
+        self.line_mapper(delimiters)
     }
 
     fn split_mapper(
@@ -65,13 +63,15 @@ impl Job for Join {
         context: &TaskContext,
     ) -> Result<Box<dyn Mapper>, TaskError> {
         let plan = self.plan.as_ref().filter(|plan| plan.delimiters.is_none());
-        let side = plan.and_then(|plan| plan.sides.get(split.input as usize));
-        let mapper = match (side.map(|side| &side.schema), &split.format) {
-            (Some(Some(schema)), _) => self.mapper_with(Source::Table(Decoder::open(
-                Arc::new(schema.clone()),
-                split,
-            )?)),
-            (Some(None), Format::Csv(csv)) => self.mapper_with(Source::Fields([csv.delimiter; 2])),
+        let at = split.input as usize;
+        let side = plan.and_then(|plan| Some((plan, &plan.sides.get(at)?.schema)));
+        let mapper = match (side, &split.format) {
+            (Some((plan, Some(schema))), _) => {
+                let decoder = Decoder::open(Arc::new(schema.clone()), split)?;
+                let mapper = TableMapper::new(JoinMapper::new(plan, at), decoder, |_| true);
+                return Ok(Box::new(mapper));
+            }
+            (Some((_, None)), Format::Csv(csv)) => self.line_mapper([csv.delimiter; 2]),
             _ => self.mapper(context),
         };
         mapper.map_err(TaskError::user)
@@ -82,8 +82,13 @@ impl Job for Join {
         Ok(Box::new(JoinReducer {
             header: HeaderLine::new(plan.header(), context),
             nulls: [plan.nulls(0), plan.nulls(1)],
+            key: plan.key_prefix(),
+            key_prefix_len: plan.key_prefix().len(),
             plan,
             unmatched: [0; 2],
+            left: Vec::new(),
+            ends: Vec::new(),
+            line: Vec::new(),
         }))
     }
 
@@ -112,86 +117,157 @@ impl Job for Join {
     }
 }
 
-/// How records become rows.
-enum Source {
-    Table(Decoder),
-    /// Lines with any number of fields, and the delimiter of each input.
-    Fields([u8; 2]),
+/// Maps lines with any number of fields, of either input.
+struct LineMapper {
+    delimiters: [u8; 2],
+    sides: [JoinMapper; 2],
 }
 
+impl Mapper for LineMapper {
+    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
+        let at = record.input as usize;
+        let side = self.sides.get_mut(at);
+        let side = side.ok_or_else(|| UserError::new("a join has two inputs"))?;
+        let row = Row::of_fields(record.bytes, self.delimiters[at]);
+        let has_text = |cell: &Cell<'_>| !cell.text().trim_ascii().is_empty();
+        if !row.cells.iter().any(has_text) {
+            return Ok(());
+        }
+        side.map_row(record.position, &row, out)
+    }
+
+    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
+        self.sides.iter_mut().try_for_each(|side| side.finish(out))
+    }
+}
+
+/// A column of an input as it is written to the output.
+struct OutputColumn {
+    index: usize,
+    kind: Kind,
+    separator: Vec<u8>,
+}
+
+/// Maps the rows of one input.
 struct JoinMapper {
     plan: Arc<JoinPlan>,
-    source: Source,
-    rows: [i64; 2],
-    null_keys: [i64; 2],
+    side: usize,
+    /// With the type that both inputs' keys are compared as.
+    keys: Vec<(OutputColumn, Kind)>,
+    others: Vec<OutputColumn>,
+    key_prefix_len: usize,
+    key: Vec<u8>,
+    value: Vec<u8>,
+    rows: i64,
+    null_keys: i64,
 }
 
-impl Mapper for JoinMapper {
-    fn map(&mut self, record: &Record<'_>, out: &mut dyn Emit) -> Result<(), UserError> {
-        let (plan, at) = (&*self.plan, record.input as usize);
-        let side = plan
-            .sides
-            .get(at)
-            .ok_or_else(|| UserError::new("a join has two inputs"))?;
-        let row = match &self.source {
-            Source::Table(decoder) => decoder.decode(record.position, record.bytes),
-            Source::Fields(delimiters) => {
-                let row = Row::of_fields(record.bytes, delimiters[at]);
-                let has_text = |cell: &Cell<'_>| !cell.text().trim_ascii().is_empty();
-                Ok(row.cells.iter().any(has_text).then_some(row))
-            }
+impl JoinMapper {
+    fn new(plan: &Arc<JoinPlan>, side: usize) -> Self {
+        let own = &plan.sides[side];
+        let columns = own
+            .schema
+            .as_ref()
+            .map_or(&[][..], |schema| schema.columns());
+        let output = |index: usize, name: &str| OutputColumn {
+            index,
+            kind: columns.get(index).map_or(Kind::Text, |column| column.kind),
+            separator: plan.dialect.separator(name),
         };
-        let Some(row) = row.map_err(UserError::Failed)? else {
-            return Ok(());
+        let keys = own.keys.iter().zip(&plan.keys);
+        let others = (0..).filter(|at| !own.keys.contains(at)).zip(&own.names);
+        Self {
+            plan: Arc::clone(plan),
+            side,
+            keys: (keys.map(|(at, key)| (output(*at, &key.name), key.kind))).collect(),
+            others: others.map(|(at, name)| output(at, name)).collect(),
+            key_prefix_len: plan.key_prefix().len(),
+            key: Vec::new(),
+            value: Vec::new(),
+            rows: 0,
+            null_keys: 0,
+        }
+    }
+
+    /// Emits the current row, whose key is null, as a finished line.
+    fn emit_unmatched(&self, position: u64, out: &mut dyn Emit) -> Result<(), UserError> {
+        let (own, other) = (&self.value[1..], self.plan.nulls(1 - self.side));
+        let [left, right] = match self.side {
+            0 => [own, &other],
+            _ => [&other, own],
         };
-        let (mut key, mut has_null) = (Vec::new(), false);
-        for (column, index) in plan.keys.iter().zip(&side.keys) {
-            let cell = row.cells.get(*index).ok_or_else(|| {
-                let (count, number) = (row.cells.len(), index + 1);
-                UserError::Failed(format!(
+        let mut line = Vec::new();
+        self.plan.dialect.line(&[&self.key, left, right], &mut line);
+        line.insert(0, FINISHED);
+        // Any key will do. This one spreads the rows over the partitions.
+        Ok(out.emit(&position.to_be_bytes(), &line)?)
+    }
+}
+
+impl RowMapper for JoinMapper {
+    #[inline]
+    fn map_row(
+        &mut self,
+        position: u64,
+        row: &impl RowView,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let (dialect, mut has_null) = (self.plan.dialect, false);
+        self.key.clear();
+        for (column, kind) in &self.keys {
+            if let Some(row) = row.decoded().filter(|row| row.cells.len() <= column.index) {
+                let (count, number) = (row.cells.len(), column.index + 1);
+                return Err(UserError::Failed(format!(
                     "the line has {count} fields and the key is field {number}: see --arg key and \
                      --arg delimiter"
-                ))
-            })?;
-            has_null |= cell.kind() == Kind::Null;
-            plan.dialect
-                .push(&column.name, &cell.key(column.kind), &mut key);
+                )));
+            }
+            let value = row.get(column.index);
+            has_null |= value.is_null();
+            column.write_separator(&mut self.key);
+            value.write_key(column.kind, *kind, dialect, &mut self.key);
         }
-        let mut value = vec![TAGS[at]];
-        plan.push_others(at, &row, &mut value)
-            .map_err(UserError::Failed)?;
-        self.rows[at] += 1;
+        self.value.clear();
+        self.value.push(TAGS[self.side]);
+        if let Some(row) = row.decoded() {
+            let pushed = self.plan.push_others(self.side, row, &mut self.value);
+            pushed.map_err(UserError::Failed)?;
+        } else {
+            for column in &self.others {
+                column.write_separator(&mut self.value);
+                (row.get(column.index)).write(column.kind, dialect, &mut self.value);
+            }
+        }
+        self.rows += 1;
         if !has_null {
-            return Ok(out.emit(&key, &value)?);
+            return Ok(out.emit(&self.key[self.key_prefix_len..], &self.value)?);
         }
-        self.null_keys[at] += 1;
-        if side.is_kept {
-            let (own, other, mut line) = (&value[1..], plan.nulls(1 - at), Vec::new());
-            let [left, right] = if at == 0 {
-                [own, &other]
-            } else {
-                [&other, own]
-            };
-            plan.dialect.line(&[&key, left, right], &mut line);
-            line.insert(0, FINISHED);
-            // Any key will do. This one spreads the rows over the partitions.
-            out.emit(&record.position.to_be_bytes(), &line)?;
+        self.null_keys += 1;
+        if self.plan.sides[self.side].is_kept {
+            self.emit_unmatched(position, out)?;
         }
         Ok(())
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        for (at, side) in SIDES.into_iter().enumerate() {
-            for (count, what) in [
-                (self.rows[at], ""),
-                (self.null_keys[at], " with an empty key"),
-            ] {
-                if count > 0 {
-                    out.count("join", &format!("rows of the {side} input{what}"), count);
-                }
+        let side = SIDES[self.side];
+        for (count, what) in [(self.rows, ""), (self.null_keys, " with an empty key")] {
+            if count > 0 {
+                out.count("join", &format!("rows of the {side} input{what}"), count);
             }
         }
         Ok(())
+    }
+}
+
+impl OutputColumn {
+    #[inline]
+    fn write_separator(&self, out: &mut Vec<u8>) {
+        // A call to `memcpy` costs more than the rest of a CSV field.
+        match self.separator[..] {
+            [byte] => out.push(byte),
+            _ => out.extend_from_slice(&self.separator),
+        }
     }
 }
 
@@ -201,6 +277,13 @@ struct JoinReducer {
     /// For each side, the fragment that stands for a missing row.
     nulls: [Vec<u8>; 2],
     unmatched: [usize; 2],
+    /// The current key as a fragment.
+    key: Vec<u8>,
+    key_prefix_len: usize,
+    /// The key's rows of the first input, and the end of each.
+    left: Vec<u8>,
+    ends: Vec<usize>,
+    line: Vec<u8>,
 }
 
 impl Reducer for JoinReducer {
@@ -211,31 +294,35 @@ impl Reducer for JoinReducer {
         out: &mut dyn Output,
     ) -> Result<(), UserError> {
         self.header.write(out)?;
-        let (dialect, sides, mut line) = (self.plan.dialect, &self.plan.sides, Vec::new());
+        self.key.truncate(self.key_prefix_len);
+        self.key.extend_from_slice(key);
+        let (dialect, sides) = (self.plan.dialect, &self.plan.sides);
         let mut write = |left: &[u8], right: &[u8], out: &mut dyn Output| {
-            dialect.line(&[key, left, right], &mut line);
-            out.write_line(&line)
+            dialect.line(&[&self.key, left, right], &mut self.line);
+            out.write_line(&self.line)
         };
         // Values come in the order of map tasks, so all rows of the first input come first.
-        let (mut left, mut bytes, mut has_right) = (Vec::<Vec<u8>>::new(), 0, false);
+        let (left, ends, mut has_right) = (&mut self.left, &mut self.ends, false);
+        left.clear();
+        ends.clear();
         while let Some(value) = values.next()? {
             match value.split_first() {
                 Some((&FINISHED, line)) => out.write_line(line)?,
                 Some((tag, fragment)) if *tag == TAGS[0] && !has_right => {
-                    bytes += fragment.len() + 1;
-                    if bytes > limits::RECORD_BYTES_MAX {
+                    if left.len() + ends.len() + fragment.len() >= limits::RECORD_BYTES_MAX {
                         let text = "a key has too many rows in the first input: swap the inputs";
                         return Err(UserError::new(text));
                     }
-                    left.push(fragment.to_vec());
+                    left.extend_from_slice(fragment);
+                    ends.push(left.len());
                 }
                 Some((tag, right)) if *tag == TAGS[1] => {
                     has_right = true;
-                    self.unmatched[1] += usize::from(left.is_empty());
-                    if left.is_empty() && sides[1].is_kept {
+                    self.unmatched[1] += usize::from(ends.is_empty());
+                    if ends.is_empty() && sides[1].is_kept {
                         write(&self.nulls[0], right, out)?;
                     }
-                    for left in &left {
+                    for left in fragments(left, ends) {
                         write(left, right, out)?;
                     }
                 }
@@ -247,8 +334,8 @@ impl Reducer for JoinReducer {
             }
         }
         if !has_right {
-            self.unmatched[0] += left.len();
-            for left in left.iter().filter(|_| sides[0].is_kept) {
+            self.unmatched[0] += ends.len();
+            for left in fragments(left, ends).filter(|_| sides[0].is_kept) {
                 write(left, &self.nulls[1], out)?;
             }
         }
@@ -266,4 +353,9 @@ impl Reducer for JoinReducer {
         }
         Ok(self.header.write(out)?)
     }
+}
+
+fn fragments<'a>(bytes: &'a [u8], ends: &'a [usize]) -> impl Iterator<Item = &'a [u8]> {
+    let mut start = 0;
+    (ends.iter()).map(move |end| &bytes[core::mem::replace(&mut start, *end)..*end])
 }

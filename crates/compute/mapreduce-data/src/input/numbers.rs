@@ -1,6 +1,17 @@
 //! Numeric access to Parquet columns, without conversion to text.
 
+use std::borrow::Cow;
+use std::io;
+
 use crate::error::InputError;
+#[cfg(feature = "parquet")]
+use crate::input::parquet::{Chunks, lists};
+
+/// Appends the next row's list of one column. A null element is NaN; a null list is empty.
+pub type NextList = Box<dyn FnMut(&mut Vec<f64>) -> io::Result<()>>;
+
+/// Receives some values of a row as text, and returns false to stop.
+pub type VisitTexts<'a> = dyn FnMut(&[Cow<'_, [u8]>]) -> bool + 'a;
 
 /// A Parquet file all of whose columns are numbers.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -67,6 +78,68 @@ impl Table {
     }
 }
 
+#[cfg_attr(
+    not(feature = "parquet"),
+    expect(unused_variables, reason = "every call is refused")
+)]
+impl Table {
+    /// The columns that hold lists of numbers: the index and name of each, and the length of its
+    /// first list that is not empty.
+    ///
+    /// # Errors
+    ///
+    /// When the file can't be read, or is damaged.
+    pub fn list_columns(
+        location: &str,
+        len: u64,
+    ) -> Result<Vec<(usize, String, usize)>, InputError> {
+        #[cfg(not(feature = "parquet"))]
+        return Err(super::source::no_parquet(location));
+        #[cfg(feature = "parquet")]
+        lists::list_columns(Chunks::open(location, len)?)
+            .map_err(|error| InputError::io(location, error))
+    }
+
+    /// Opens one of those columns in one row group.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::list_columns`].
+    pub fn lists(
+        location: &str,
+        len: u64,
+        group: u64,
+        column: usize,
+    ) -> Result<NextList, InputError> {
+        #[cfg(not(feature = "parquet"))]
+        return Err(super::source::no_parquet(location));
+        #[cfg(feature = "parquet")]
+        match lists::Lists::open(Chunks::open(location, len)?, group, column) {
+            Ok(mut lists) => Ok(Box::new(move |values| lists.next_into(values))),
+            Err(error) => Err(InputError::io(location, error)),
+        }
+    }
+
+    /// Calls `visit` with some columns of every row of one row group as text. Null is empty.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::list_columns`].
+    pub fn read_text(
+        location: &str,
+        len: u64,
+        group: u64,
+        columns: &[usize],
+        visit: &mut VisitTexts<'_>,
+    ) -> Result<(), InputError> {
+        #[cfg(not(feature = "parquet"))]
+        return Err(super::source::no_parquet(location));
+        #[cfg(feature = "parquet")]
+        lists::read_text(Chunks::open(location, len)?, group, columns, visit)
+            .map_err(|error| InputError::io(location, error))
+    }
+}
+
 impl NumberTable {
     /// Looks at a file or object that has `len` bytes.
     ///
@@ -108,7 +181,7 @@ impl NumberTable {
 
 #[cfg(feature = "parquet")]
 fn inspect(location: &str, len: u64) -> Result<Table, InputError> {
-    let chunks = super::parquet::Chunks::open(location, len)?;
+    let chunks = Chunks::open(location, len)?;
     super::parquet::inspect_numbers(location, chunks)
 }
 
@@ -120,7 +193,7 @@ fn read(
     columns: &[usize],
     visit: &mut dyn FnMut(&[f64]) -> bool,
 ) -> Result<(), InputError> {
-    let chunks = super::parquet::Chunks::open(location, len)?;
+    let chunks = Chunks::open(location, len)?;
     super::parquet::read_numbers(chunks, group, columns, visit)
         .map_err(|error| InputError::io(location, error))
 }

@@ -1,4 +1,4 @@
-//! Reading Parquet rows as JSON Lines or as numbers.
+//! Reading Parquet rows as JSON Lines, in batches of columns, or as numbers.
 
 use std::io::{self, Read};
 
@@ -12,14 +12,18 @@ use crate::input::hive;
 use crate::split::Split;
 use crate::table::Column;
 
+mod batches;
 mod chunks;
 mod file;
 mod footer;
 mod fuzz;
 mod json;
+pub(super) mod lists;
 mod numbers;
+mod strings;
 mod time;
 
+pub(crate) use batches::Batches;
 pub(crate) use chunks::Chunks;
 use file::TableFile;
 pub(crate) use fuzz::{run as fuzz, samples as fuzz_samples};
@@ -60,12 +64,16 @@ pub(super) fn columns(split: &Split) -> Result<Vec<Column>, InputError> {
 /// The rows of a split's row groups as lines.
 pub(super) fn open(split: &Split) -> Result<Box<dyn Read>, InputError> {
     let chunks = Chunks::open(&split.location, split.file_len)?;
-    let (start, end) = (split.start, split.start.saturating_add(split.len));
-    let chosen = move |index: usize| (start..end).contains(&(index as u64));
-    let rows = Rows::open(chunks, &split.location, chosen);
+    let rows = Rows::open(chunks, &split.location, chosen(split));
     Ok(Box::new(
         rows.map_err(|error| InputError::io(&split.location, error))?,
     ))
+}
+
+/// Whether a row group belongs to a split.
+fn chosen(split: &Split) -> impl Fn(usize) -> bool + use<> {
+    let groups = split.start..split.start.saturating_add(split.len);
+    move |index| groups.contains(&(index as u64))
 }
 
 fn invalid(error: ParquetError) -> io::Error {

@@ -9,6 +9,10 @@ use crate::input::Reader;
 use crate::limits;
 use crate::split::{Format, InputOptions, Split};
 
+/// The position of a Parquet split's first row, if it is read in batches. Smaller positions are
+/// offsets in its rows as JSON.
+pub(super) const ROW_POSITIONS: u64 = 1 << (limits::POSITION_BITS - 1);
+
 /// Says which splits of a plan each task reads: the next few, in their order.
 ///
 /// Only whole files are put together, of one input, up to [`InputOptions::split_bytes`] and
@@ -76,6 +80,29 @@ pub fn read_contents(split: &Split) -> Result<Contents, InputError> {
     Ok(contents)
 }
 
+/// Reads a split as the map task did whose result `is_expected` recognizes. A table job records the
+/// stored bytes of a Parquet split; other jobs record its rows as JSON.
+///
+/// # Errors
+///
+/// When it can't be read.
+pub fn read_contents_like(
+    split: &Split,
+    is_expected: &dyn Fn(&Contents) -> bool,
+) -> Result<Contents, InputError> {
+    #[cfg(feature = "parquet")]
+    if split.format == Format::Parquet
+        && let Some(mut batches) = crate::input::Batches::open(split, &[])?
+    {
+        while batches.next()?.is_some() {}
+        if is_expected(&batches.contents()) {
+            return Ok(batches.contents());
+        }
+    }
+    let _ = is_expected;
+    read_contents(split)
+}
+
 /// The input digest of a task whose splits have these: of one alone, its own.
 #[must_use]
 pub fn input_digest(splits: &[Digest]) -> Digest {
@@ -126,6 +153,10 @@ pub fn find_record(splits: &[Split], position: u64) -> Result<Option<Place>, Inp
     let Some(split) = splits.get(number) else {
         return Ok(None);
     };
+    if split.format == Format::Parquet && at >= ROW_POSITIONS {
+        let (location, line) = (split.location.clone(), at - ROW_POSITIONS + 1);
+        return Ok(Some(Place { location, line }));
+    }
     // Lines are counted from the start of the file, whatever part of it the task had.
     let whole = match split.format {
         Format::Parquet => split.clone(),

@@ -35,8 +35,6 @@ pub(crate) fn place_of(entry: u128) -> usize {
 }
 
 /// Sorts entries by partition, key and place.
-///
-/// `heads_decide` says that keys with equal first eight bytes are equal.
 pub(crate) fn sort_entries<'a>(entries: &mut [u128], key_at: impl Fn(usize) -> &'a [u8]) {
     entries.sort_unstable();
     let mut start = 0;
@@ -80,6 +78,9 @@ pub(crate) struct SortBuffer {
     first_key: (usize, usize),
     /// How many cache lines a pair of ordinary length lies in.
     lines: usize,
+    /// The length of the longest key; `usize::MAX` if a key ends with a zero byte, which a prefix
+    /// cannot tell from padding.
+    longest: usize,
 }
 
 impl SortBuffer {
@@ -91,6 +92,7 @@ impl SortBuffer {
             common: None,
             first_key: (0, 0),
             lines: 1,
+            longest: 0,
         }
     }
 
@@ -120,6 +122,10 @@ impl SortBuffer {
         self.arena.extend_from_slice(key);
         self.arena.extend_from_slice(value);
         self.see_common(key_at, key.len());
+        self.longest = match key.last() {
+            Some(0) => usize::MAX,
+            _ => self.longest.max(key.len()),
+        };
         let at = u32::try_from(at).expect("the arena is at most 4 GiB long");
         self.entries.push(entry(partition, prefix(key), at));
         true
@@ -163,6 +169,10 @@ impl SortBuffer {
         }
         let pair = self.arena.len() / self.entries.len().max(1);
         self.lines = (pair.div_ceil(LINE_BYTES) + 1).min(LINES_MAX);
+        if self.longest <= common + 8 {
+            // Equal prefixes are equal keys, so no pair is fetched from memory.
+            return self.entries.sort_unstable();
+        }
         let arena = &self.arena;
         sort_entries(&mut self.entries, |place| key_in(arena, place));
     }
@@ -187,6 +197,7 @@ impl SortBuffer {
         self.arena.clear();
         self.entries.clear();
         self.common = None;
+        self.longest = 0;
     }
 }
 

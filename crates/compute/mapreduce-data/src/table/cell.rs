@@ -60,6 +60,14 @@ impl<'a> Cell<'a> {
         }
     }
 
+    /// The same value without a copy of its text.
+    pub(super) fn borrowed(&self) -> Cell<'_> {
+        Cell {
+            text: Cow::Borrowed(&self.text),
+            ..*self
+        }
+    }
+
     /// The type of the value.
     #[must_use]
     pub const fn kind(&self) -> Kind {
@@ -185,17 +193,33 @@ pub enum Dialect {
 impl Dialect {
     /// Appends a value to a fragment.
     pub fn push(self, name: &str, cell: &Cell<'_>, fragment: &mut Vec<u8>) {
+        self.push_separator(name, fragment);
+        self.write(cell, fragment);
+    }
+
+    /// What precedes a value of this column in a fragment.
+    pub(crate) fn separator(self, name: &str) -> Vec<u8> {
+        let mut separator = Vec::new();
+        self.push_separator(name, &mut separator);
+        separator
+    }
+
+    fn push_separator(self, name: &str, fragment: &mut Vec<u8>) {
         match self {
-            Self::Csv(delimiter) => {
-                fragment.push(delimiter);
-                cell.write_field(delimiter, fragment);
-            }
+            Self::Csv(delimiter) => fragment.push(delimiter),
             Self::Json => {
                 fragment.push(b',');
                 write_string(name, fragment);
                 fragment.push(b':');
-                cell.write_json(fragment);
             }
+        }
+    }
+
+    /// Appends a value without its separator.
+    pub(crate) fn write(self, cell: &Cell<'_>, out: &mut Vec<u8>) {
+        match self {
+            Self::Csv(delimiter) => cell.write_field(delimiter, out),
+            Self::Json => cell.write_json(out),
         }
     }
 

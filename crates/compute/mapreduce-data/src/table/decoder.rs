@@ -87,6 +87,37 @@ impl Decoder {
         })
     }
 
+    pub(super) fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    /// In CSV, the delimiter and the table's column for each field.
+    #[inline]
+    pub(super) fn fields(&self) -> Option<(u8, &[usize])> {
+        match &self.layout {
+            Layout::Csv {
+                delimiter, targets, ..
+            } => Some((*delimiter, targets)),
+            Layout::Json { .. } => None,
+        }
+    }
+
+    /// Whether the record at this position is the header, or precedes it.
+    #[inline]
+    pub(super) fn is_header(&self, position: u64) -> bool {
+        matches!(self.layout, Layout::Csv { header: Some(header), .. } if position <= header)
+    }
+
+    /// The row of a file that has none of the columns: nulls and partition values.
+    pub(super) fn defaults(&self) -> Vec<Cell<'static>> {
+        let columns = self.schema.columns();
+        let mut cells = vec![Cell::NULL; columns.len()];
+        for (at, value) in &self.partitions {
+            cells[*at] = Cell::new(Kind::Text, value.clone().into_bytes()).typed(columns[*at].kind);
+        }
+        cells
+    }
+
     /// The row in a record at this position of the file; `None` for a blank line or the header.
     ///
     /// # Errors
@@ -107,12 +138,10 @@ impl Decoder {
         }
         match &self.layout {
             Layout::Csv {
-                delimiter,
-                targets,
-                header,
+                delimiter, targets, ..
             } => {
                 let is_blank = !record.contains(delimiter) && record.trim_ascii().is_empty();
-                if is_blank || header.is_some_and(|header| position <= header) {
+                if is_blank || self.is_header(position) {
                     return Ok(None);
                 }
                 let cells = sample::cells(record, *delimiter, self.schema.null.as_deref());

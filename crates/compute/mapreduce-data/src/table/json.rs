@@ -42,7 +42,8 @@ fn string(literal: &[u8]) -> Option<Cow<'_, str>> {
     core::str::from_utf8(inner).ok().map(Cow::Borrowed)
 }
 
-fn cell(value: &[u8]) -> Option<Cell<'_>> {
+/// The cell for the text of one JSON value.
+pub(crate) fn cell(value: &[u8]) -> Option<Cell<'_>> {
     Some(match value.first()? {
         b'n' => Cell::NULL,
         b't' | b'f' => Cell::new(Kind::Boolean, value),

@@ -13,6 +13,17 @@ const DIGITS_MAX: usize = 400;
 const LIMB_DIGITS: i32 = 18;
 const LIMB: i128 = 1_000_000_000_000_000_000;
 
+/// One in fixed-point form, which counts multiples of 10^-18.
+pub(crate) const FIXED_ONE: i128 = LIMB;
+const POWERS_OF_TEN: [u64; 19] = {
+    let (mut powers, mut at) = ([1; 19], 1);
+    while at < powers.len() {
+        powers[at] = powers[at - 1] * 10;
+        at += 1;
+    }
+    powers
+};
+
 /// A parsed number.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Number<'a> {
@@ -144,6 +155,88 @@ impl Decimal<'_> {
     }
 }
 
+/// The fixed-point form of up to 18 digits with an optional minus sign and decimal point.
+#[inline]
+pub(crate) fn fixed_of_text(text: &[u8]) -> Option<i128> {
+    let unsigned = text.strip_prefix(b"-").unwrap_or(text);
+    if unsigned.len() > 19 {
+        return None;
+    }
+    let (mut number, mut point) = (0_u64, None);
+    for (at, byte) in unsigned.iter().enumerate() {
+        match byte {
+            b'0'..=b'9' => number = number.wrapping_mul(10).wrapping_add(u64::from(byte & 15)),
+            b'.' if point.is_none() => point = Some(at),
+            _ => return None,
+        }
+    }
+    if !(1..=18).contains(&(unsigned.len() - usize::from(point.is_some()))) {
+        return None;
+    }
+    let decimals = point.map_or(0, |at| unsigned.len() - at - 1);
+    let fixed = (u128::from(number) * u128::from(POWERS_OF_TEN[18 - decimals])).cast_signed();
+    Some(if unsigned.len() < text.len() {
+        -fixed
+    } else {
+        fixed
+    })
+}
+
+/// The fixed-point form of the shortest decimal text of a float, if that text is short.
+#[inline]
+#[expect(clippy::cast_possible_truncation, reason = "an integer below 10^15")]
+pub(crate) fn fixed_of_float(number: f64) -> Option<i128> {
+    /// Adding and subtracting this rounds to an integer.
+    const ROUNDER: f64 = 6_755_399_441_055_744.0;
+    // No other decimal of at most 15 digits rounds to the same float, so this one is the shortest.
+    let millionths = (number * 1e6 + ROUNDER) - ROUNDER;
+    if millionths.abs() < 1e15 && millionths / 1e6 == number {
+        return Some(i128::from(millionths as i64) * 1_000_000_000_000);
+    }
+    let mut text = std::io::Cursor::new([0; 32]);
+    serde_json::to_writer(&mut text, &number).ok()?;
+    fixed_of_text(&text.get_ref()[..usize::try_from(text.position()).ok()?])
+}
+
+#[inline]
+pub(crate) fn write_integer(number: i64, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, &number).expect("writing a number to memory cannot fail");
+}
+
+/// Writes the last `count` digits of a number, with leading zeros.
+#[inline]
+pub(crate) fn write_digits(mut number: u64, count: usize, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.resize(start + count, b'0');
+    for digit in out[start..].iter_mut().rev() {
+        *digit += (number % 10) as u8;
+        number /= 10;
+    }
+}
+
+/// Writes `number` times 10^-`scale` with all its decimals, of which there are 1 to 18.
+#[cfg(feature = "parquet")]
+pub(crate) fn write_scaled(number: i64, scale: u32, out: &mut Vec<u8>) {
+    let (unit, magnitude) = (POWERS_OF_TEN[scale as usize], number.unsigned_abs());
+    out.extend((number < 0).then_some(b'-'));
+    write_integer((magnitude / unit).cast_signed(), out);
+    out.push(b'.');
+    write_digits(magnitude % unit, scale as usize, out);
+}
+
+/// Writes a fixed-point number as [`Sum::text`] does.
+pub(crate) fn write_fixed(fixed: i128, out: &mut Vec<u8>) {
+    let (magnitude, one) = (fixed.unsigned_abs(), FIXED_ONE.unsigned_abs());
+    out.extend((fixed < 0).then_some(b'-'));
+    serde_json::to_writer(&mut *out, &(magnitude / one)).expect("writing to memory cannot fail");
+    let fraction = u64::try_from(magnitude % one).expect("it is below 10^18");
+    if fraction > 0 {
+        out.push(b'.');
+        write_digits(fraction, 18, out);
+        out.truncate(trim_end(out).len());
+    }
+}
+
 fn leading_digits(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(text.iter().take_while(|byte| byte.is_ascii_digit()).count())
 }
@@ -193,6 +286,17 @@ impl Sum {
                 i128::from(sign * limb * scale),
             );
         }
+    }
+
+    /// Adds a number in fixed-point form.
+    pub(crate) fn add_fixed(&mut self, fixed: i128) {
+        self.add_limb(-1, fixed % LIMB);
+        self.add_limb(0, fixed / LIMB % LIMB);
+        self.add_limb(1, fixed / LIMB / LIMB);
+    }
+
+    pub(crate) const fn heap_bytes(&self) -> usize {
+        self.0.capacity() * size_of::<(i32, i128)>()
     }
 
     pub(crate) fn merge(&mut self, other: &Self) {
@@ -327,6 +431,21 @@ mod tests {
             key
         });
         assert!(keys.is_sorted_by(|a, b| a < b));
+    }
+
+    #[test]
+    fn fixed_point_numbers_are_written_as_sums_are() {
+        let mut prng = stdx::Prng::from_seed(4);
+        let random = (0..2_000).map(|_| {
+            let scale = 10_i128.pow(u32::try_from(prng.index(19)).unwrap());
+            i128::from(prng.next_u64().cast_signed() >> prng.index(64)) * scale
+        });
+        for fixed in random.chain([0, i128::MIN, i128::MAX]) {
+            let (mut text, mut sum) = (Vec::new(), Sum::default());
+            write_fixed(fixed, &mut text);
+            sum.add_fixed(fixed);
+            assert_eq!(text, sum.text(), "{fixed}");
+        }
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //! threads and the memory; damage and failures are typed errors; programs are no trouble.
 #![cfg(test)]
 
+#[cfg(feature = "parquet")]
+mod batches;
 mod damage;
 mod fuzzing;
 mod inputs;

@@ -4,7 +4,7 @@
 use crate::tables::check;
 use crate::world::{World, builtin};
 
-fn copy(world: &World, name: &str, to: &str) -> String {
+pub(crate) fn copy(world: &World, name: &str, to: &str) -> String {
     let path = format!(
         "{}/tests/testdata/{name}.parquet",
         env!("CARGO_MANIFEST_DIR")

@@ -397,6 +397,27 @@ fn groupby_and_top_agree_with_a_plain_loop() {
 }
 
 #[test]
+fn aggregates_are_exact_beyond_fixed_point() {
+    let world = &mut World::new();
+    let big = "k,999999999999999999\n".repeat(400);
+    let rows = "1,1e-30\n1.0,\"2.50\"\n1e0,-7\n1,1e40\n1,2.5\n1,-1e40\n";
+    let input = [
+        world.write("a.csv", format!("k,x\n{rows}")),
+        world.write("b.csv", format!("k,x\n{}", big.replace('k', "2"))),
+    ];
+    let job = builtin("groupby", &[("by", "k"), ("agg", "sum(x),min(x),max(x)")]);
+    let expected = [
+        "1,-1.999999999999999999999999999999,-1e40,1e40",
+        "2,399999999999999999600,999999999999999999,999999999999999999",
+        "k,sum(x),min(x),max(x)",
+    ];
+    for bytes in [2_000, 1 << 20] {
+        world.split_bytes = bytes;
+        assert_eq!(world.lines(&job, &input), expected);
+    }
+}
+
+#[test]
 fn numbers_are_not_silently_ordered_as_text() {
     let world = &mut World::new();
     let input = [world.write("a.csv", "n,price\n9,$9\nNA,$1\n12,$12\n")];

@@ -42,7 +42,7 @@ pub(super) struct Side {
     pub(super) schema: Option<Schema>,
     pub(super) keys: Vec<usize>,
     /// The output names of the other columns.
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     pub(super) is_kept: bool,
 }
 
@@ -272,6 +272,13 @@ impl JoinPlan {
         self.dialect
             .header(self.names())
             .filter(|_| self.has_header)
+    }
+
+    /// The start of every key's fragment that is left out of the shuffle, where only the first
+    /// eight bytes of a key are compared quickly.
+    pub(super) fn key_prefix(&self) -> Vec<u8> {
+        let first = self.keys.first().filter(|_| self.dialect == Dialect::Json);
+        first.map_or_else(Vec::new, |key| self.dialect.separator(&key.name))
     }
 
     /// The fragment that stands for a missing row of one input.

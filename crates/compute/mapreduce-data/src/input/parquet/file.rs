@@ -41,6 +41,10 @@ impl TableFile {
             properties: Arc::new(ReaderProperties::builder().build()),
         })
     }
+
+    pub(super) fn chunks(&self) -> &Chunks {
+        &self.chunks
+    }
 }
 
 /// Reads the footer without what some writers have put into it.

@@ -11,7 +11,7 @@ use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
-use super::{Chunks, Rows, inspect_numbers, read_numbers};
+use super::{Batches, Chunks, Rows, inspect_numbers, read_numbers};
 
 /// Lines that are waited for: a small file can name many rows.
 const LINES_BYTES_MAX: u64 = 1 << 20;
@@ -26,6 +26,15 @@ pub(crate) fn run(bytes: &[u8]) {
     let Ok(table) = inspect_numbers("fuzz", chunks()) else {
         return;
     };
+    let names: Vec<String> = table.columns.iter().map(|c| c.name.clone()).collect();
+    if let Ok(Some(mut batches)) = Batches::over(chunks(), "fuzz", |_| true, &names) {
+        let mut rows = 0;
+        while rows < ROWS_MAX as usize
+            && let Ok(Some(batch)) = batches.next()
+        {
+            rows += batch.rows;
+        }
+    }
     let mut rows = 0;
     let numbers = table.columns.iter().enumerate();
     let numbers = numbers.filter(|(_, column)| column.objection.is_none());

@@ -119,7 +119,7 @@ fn write_object(mut members: Vec<Member<'_>>, out: &mut Vec<u8>) -> io::Result<(
     Ok(())
 }
 
-fn write_value(field: &Field, node: Option<&Type>, out: &mut Vec<u8>) -> io::Result<()> {
+pub(super) fn write_value(field: &Field, node: Option<&Type>, out: &mut Vec<u8>) -> io::Result<()> {
     match field {
         Field::Group(row) => write_object(members(row, node).collect(), out)?,
         Field::ListInternal(list) => {

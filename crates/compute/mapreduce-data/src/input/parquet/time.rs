@@ -1,5 +1,7 @@
 //! Dates and times as text. The library's own formatting panics on very distant dates.
 
+use crate::table::number::write_digits;
+
 const DAY_SECONDS: i64 = 86_400;
 
 /// A timestamp without a time zone, counted from 1970 in units of 10^-`digits` seconds.
@@ -21,6 +23,13 @@ pub(super) fn time_of_day(value: i64, digits: u32) -> String {
 /// A day, counted from 1970, in the Gregorian calendar. Years of more than four digits have a sign, as
 /// in ISO 8601.
 pub(super) fn date(day: i64) -> String {
+    let mut text = Vec::new();
+    write_date(day, &mut text);
+    String::from_utf8(text).expect("a date is ASCII")
+}
+
+/// Appends [`date`].
+pub(super) fn write_date(day: i64, out: &mut Vec<u8>) {
     /// The calendar repeats itself after so many days: 400 years.
     const CYCLE_DAYS: i64 = 146_097;
     // Years that begin in March have their leap day at the end.
@@ -37,8 +46,12 @@ pub(super) fn date(day: i64) -> String {
     };
     let year = 400 * cycle + year + next;
     if (0..=9_999).contains(&year) {
-        format!("{year:04}-{month:02}-{day:02}")
+        write_digits(year.unsigned_abs(), 4, out);
     } else {
-        format!("{year:+05}-{month:02}-{day:02}")
+        out.extend_from_slice(format!("{year:+05}").as_bytes());
+    }
+    for part in [month, day] {
+        out.push(b'-');
+        write_digits(part.unsigned_abs(), 2, out);
     }
 }

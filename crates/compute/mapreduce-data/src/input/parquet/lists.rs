@@ -1,78 +1,24 @@
 //! Parquet columns that are not plain numbers: lists of numbers (embeddings), and ids as text.
 
 use std::borrow::Cow;
-use std::io::{self, BufReader, Read};
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::io;
 
-use bytes::Bytes;
 use parquet::basic::{ConvertedType, Type as Physical};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::data_type::DataType;
 use parquet::errors::ParquetError;
-use parquet::file::reader::{ChunkReader, FileReader as _, Length, SerializedFileReader};
+use parquet::file::reader::FileReader as _;
 use parquet::record::Field;
 use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type};
 
-use crate::input::VisitIds;
-
-/// The longest page header that is read. Statistics in it can hold whole values.
-const PAGE_HEADER_BYTES_MAX: u64 = 1 << 20;
-
-/// A file or an object, read in ranges.
-struct Ranges {
-    location: String,
-    size: u64,
-}
-
-impl Ranges {
-    fn open(&self, start: u64, length: u64) -> Result<Box<dyn Read>, ParquetError> {
-        let end = start.saturating_add(length).min(self.size);
-        let reader = mapreduce_data::open_range(&self.location, start.min(end)..end);
-        reader.map_err(|error| ParquetError::External(Box::new(error)))
-    }
-}
-
-impl Length for Ranges {
-    fn len(&self) -> u64 {
-        self.size
-    }
-}
-
-impl ChunkReader for Ranges {
-    type T = BufReader<Box<dyn Read>>;
-
-    fn get_read(&self, start: u64) -> Result<Self::T, ParquetError> {
-        self.open(start, PAGE_HEADER_BYTES_MAX).map(BufReader::new)
-    }
-
-    fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        let mut bytes = Vec::new();
-        self.open(start, length as u64)?.read_to_end(&mut bytes)?;
-        if bytes.len() < length {
-            return Err(ParquetError::EOF("the file ends inside a page".to_owned()));
-        }
-        Ok(bytes.into())
-    }
-}
-
-/// The library panics on some damaged files.
-fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> io::Result<T> {
-    let invalid = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
-    let result = catch_unwind(AssertUnwindSafe(read));
-    let result = result.map_err(|_| invalid("the file is damaged".to_owned()))?;
-    result.map_err(|error| invalid(error.to_string()))
-}
-
-fn open(location: &str, size: u64) -> Result<SerializedFileReader<Ranges>, ParquetError> {
-    let location = location.to_owned();
-    SerializedFileReader::new(Ranges { location, size })
-}
+use crate::input::numbers::VisitTexts;
+use crate::input::parquet::{Chunks, TableFile, guarded, json};
+use crate::table::json_cell;
 
 /// The columns that are lists of numbers: place, name, and the length of the first non-empty list.
-pub(super) fn lists(location: &str, size: u64) -> io::Result<Vec<(usize, String, usize)>> {
+pub(crate) fn list_columns(chunks: Chunks) -> io::Result<Vec<(usize, String, usize)>> {
     guarded(|| {
-        let file = open(location, size)?;
+        let file = TableFile::open(chunks, |_| true)?;
         let schema = file.metadata().file_metadata().schema_descr();
         let mut found = Vec::new();
         for leaf in (0..schema.num_columns()).filter(|&leaf| is_number_list(schema, leaf)) {
@@ -108,7 +54,7 @@ fn is_number_list(schema: &SchemaDescriptor, leaf: usize) -> bool {
 }
 
 /// The lists of one column in one row group.
-pub(super) struct Lists {
+pub(crate) struct Lists {
     reader: ColumnReader,
     levels: Levels,
 }
@@ -120,12 +66,18 @@ struct Levels {
 }
 
 impl Lists {
-    pub(super) fn open(location: &str, size: u64, group: u64, leaf: usize) -> io::Result<Self> {
-        guarded(|| Self::new(&open(location, size)?, usize::try_from(group)?, leaf))
+    pub(crate) fn open(chunks: Chunks, group: u64, leaf: usize) -> io::Result<Self> {
+        guarded(|| {
+            Self::new(
+                &TableFile::open(chunks, |_| true)?,
+                usize::try_from(group)?,
+                leaf,
+            )
+        })
     }
 
     /// Appends the next row's list. A null element is NaN; a null list is empty.
-    pub(super) fn next_into(&mut self, values: &mut Vec<f64>) -> io::Result<()> {
+    pub(crate) fn next_into(&mut self, values: &mut Vec<f64>) -> io::Result<()> {
         guarded(|| match self.read(values)? {
             true => Ok(()),
             false => Err(ParquetError::EOF(
@@ -134,11 +86,7 @@ impl Lists {
         })
     }
 
-    fn new(
-        file: &SerializedFileReader<Ranges>,
-        group: usize,
-        leaf: usize,
-    ) -> Result<Self, ParquetError> {
+    fn new(file: &TableFile, group: usize, leaf: usize) -> Result<Self, ParquetError> {
         let group = file.get_row_group(group)?;
         Ok(Self {
             reader: group.get_column_reader(leaf)?,
@@ -157,6 +105,7 @@ impl Lists {
             ColumnReader::FloatColumnReader(reader) => levels.read(reader, values, f64::from),
             ColumnReader::DoubleColumnReader(reader) => levels.read(reader, values, |value| value),
             ColumnReader::Int32ColumnReader(reader) => levels.read(reader, values, f64::from),
+            #[expect(clippy::cast_precision_loss, reason = "points are floats in the end")]
             ColumnReader::Int64ColumnReader(reader) => {
                 levels.read(reader, values, |value| value as f64)
             }
@@ -191,24 +140,23 @@ impl Levels {
 }
 
 /// Calls `visit` with some columns of every row of a row group, as text, until it returns false.
-pub(super) fn read_text(
-    location: &str,
-    size: u64,
+pub(crate) fn read_text(
+    chunks: Chunks,
     group: u64,
     leaves: &[usize],
-    visit: &mut VisitIds<'_>,
+    visit: &mut VisitTexts<'_>,
 ) -> io::Result<()> {
     guarded(|| {
-        let file = open(location, size)?;
+        let file = TableFile::open(chunks, |_| true)?;
         let schema = file.metadata().file_metadata().schema_descr();
         let fields = leaves.iter().map(|&leaf| schema.get_column_root_ptr(leaf));
-        let fields: Vec<Arc<Type>> = fields.collect();
-        let projection = Type::group_type_builder(schema.name()).with_fields(fields);
+        let nodes: Vec<_> = fields.collect();
+        let projection = Type::group_type_builder(schema.name()).with_fields(nodes.clone());
         let group = file.get_row_group(usize::try_from(group)?)?;
         for row in group.get_row_iter(Some(projection.build()?))? {
-            let fields = row?.into_columns().into_iter();
-            let texts = fields.map(|(_, field)| Cow::Owned(text(field).into_bytes()));
-            if !visit(&texts.collect::<Vec<_>>()) {
+            let fields = row?.into_columns().into_iter().zip(&nodes);
+            let texts = fields.map(|((_, field), node)| text(&field, node).map(Cow::Owned));
+            if !visit(&texts.collect::<io::Result<Vec<_>>>()?) {
                 break;
             }
         }
@@ -216,15 +164,14 @@ pub(super) fn read_text(
     })
 }
 
-fn text(field: Field) -> String {
-    match field {
-        Field::Null => String::new(),
-        Field::Str(text) => text,
-        Field::Bytes(bytes) => bytes
-            .data()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect(),
-        other => other.to_string(),
+/// The text that a table job sees, except that plain binary values are hexadecimal.
+fn text(field: &Field, node: &Type) -> io::Result<Vec<u8>> {
+    if let (Field::Bytes(bytes), None) = (field, node.get_basic_info().logical_type_ref()) {
+        let digits = bytes.data().iter().map(|byte| format!("{byte:02x}"));
+        return Ok(digits.collect::<String>().into_bytes());
     }
+    let mut text = Vec::new();
+    json::write_value(field, Some(node), &mut text)?;
+    let cell = json_cell(&text).expect("it was just written as JSON");
+    Ok(cell.text().to_vec())
 }

@@ -1,0 +1,237 @@
+//! The partial result of one aggregate in one group, and its encoding in the shuffle.
+
+use crate::builtin::groupby::{Aggregate, Function};
+use crate::builtin::tables;
+use crate::error::UserError;
+use crate::table::number::{Number, Sum, write_fixed};
+use crate::table::{Cell, Column, Kind, Value};
+
+/// The kinds of values, by their code in the shuffle.
+const KINDS: [Kind; 4] = [Kind::Boolean, Kind::Number, Kind::Text, Kind::Nested];
+
+/// Counts and sums of ordinary numbers need no allocation.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// The values that are not null.
+    pub(super) count: u64,
+    /// In multiples of 10^-18: a part of the sum, or the extreme value, for a quick comparison.
+    fixed: i128,
+    rest: Option<Box<Rest>>,
+}
+
+#[derive(Debug, Default)]
+struct Rest {
+    /// The terms that do not fit in `fixed`.
+    sum: Sum,
+    /// The sort key, text and type of the smallest or largest value. The key is never empty.
+    key: Vec<u8>,
+    text: Vec<u8>,
+    kind: Kind,
+}
+
+impl State {
+    /// Adds a value that is not null. Returns the bytes that the state allocated for it.
+    #[inline(always)]
+    pub(super) fn add(
+        &mut self,
+        aggregate: &Aggregate,
+        column: &Column,
+        value: Value<'_>,
+    ) -> Result<usize, UserError> {
+        self.count += 1;
+        match aggregate.function {
+            Function::Count => Ok(0),
+            Function::Sum | Function::Mean => {
+                match value.fixed().and_then(|term| term.checked_add(self.fixed)) {
+                    Some(sum) => self.fixed = sum,
+                    None => return self.add_term(aggregate, &value.cell(column.kind)),
+                }
+                Ok(0)
+            }
+            Function::Min | Function::Max => {
+                let fixed = value.fixed().filter(|_| column.kind == Kind::Number);
+                let is_worse = |fixed| match aggregate.function {
+                    Function::Min => fixed > self.fixed,
+                    _ => fixed < self.fixed,
+                };
+                if self.rest.is_some() && fixed.is_some_and(is_worse) {
+                    return Ok(0);
+                }
+                self.add_extreme(aggregate.function, column, &value.cell(column.kind), fixed)
+            }
+        }
+    }
+
+    fn add_term(&mut self, aggregate: &Aggregate, cell: &Cell<'_>) -> Result<usize, UserError> {
+        let number = Number::parse(cell.text());
+        let number = number.ok_or_else(|| tables::not_a_number(&aggregate.label, cell))?;
+        let before = self.heap_bytes();
+        self.rest.get_or_insert_default().sum.add(number);
+        Ok(self.heap_bytes() - before)
+    }
+
+    fn add_extreme(
+        &mut self,
+        function: Function,
+        column: &Column,
+        cell: &Cell<'_>,
+        fixed: Option<i128>,
+    ) -> Result<usize, UserError> {
+        let is_same = |rest: &Rest| rest.kind == cell.kind() && rest.text == cell.text();
+        if self.rest.as_deref().is_some_and(is_same) {
+            return Ok(0);
+        }
+        tables::check_order(column, cell)?;
+        let (before, mut key) = (self.heap_bytes(), Vec::with_capacity(cell.text().len() + 8));
+        cell.write_sort_key(column.kind, &mut key);
+        if self.offer(function, &key, cell.text(), cell.kind()) {
+            // Without a fixed-point form, no value is known to be worse.
+            self.fixed = fixed.unwrap_or(match function {
+                Function::Min => i128::MAX,
+                _ => i128::MIN,
+            });
+        }
+        Ok(self.heap_bytes() - before)
+    }
+
+    /// Takes a value if it beats the extreme so far. Equal values (`1.0` and `1`) are ordered by
+    /// their text, so that arrival order is irrelevant.
+    fn offer(&mut self, function: Function, key: &[u8], text: &[u8], kind: Kind) -> bool {
+        let rest = self.rest.get_or_insert_default();
+        let order = (key, text).cmp(&(&rest.key, &rest.text));
+        let is_better = match function {
+            Function::Min => order.is_lt(),
+            _ => order.is_gt(),
+        };
+        if !is_better && !rest.key.is_empty() {
+            return false;
+        }
+        key.clone_into(&mut rest.key);
+        text.clone_into(&mut rest.text);
+        rest.kind = kind;
+        true
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.rest.as_ref().map_or(0, |rest| {
+            size_of::<Rest>() + rest.sum.heap_bytes() + rest.key.capacity() + rest.text.capacity()
+        })
+    }
+
+    /// Appends the state in the form that [`Self::merge`] reads.
+    pub(super) fn encode(&self, function: Function, out: &mut Vec<u8>) {
+        write_varint(self.count.into(), out);
+        match (function, &self.rest) {
+            (Function::Count, _) | (Function::Min | Function::Max, None) => {}
+            (Function::Sum | Function::Mean, rest) => {
+                // Zigzag encoding keeps negative numbers short.
+                write_varint((self.fixed << 1 ^ self.fixed >> 127).cast_unsigned(), out);
+                let terms = rest.as_ref().map(|rest| serde_json::to_vec(&rest.sum));
+                let terms = terms.transpose().expect("a sum is plain data");
+                write_bytes(&terms.unwrap_or_default(), out);
+            }
+            (Function::Min | Function::Max, Some(rest)) => {
+                let kind = KINDS.iter().position(|kind| *kind == rest.kind);
+                write_varint(kind.expect("an extreme is not null") as u128, out);
+                write_bytes(&rest.key, out);
+                write_bytes(&rest.text, out);
+            }
+        }
+    }
+
+    /// Merges the encoded state at the front of `bytes`, and consumes it; `None` if it is invalid.
+    pub(super) fn merge(&mut self, function: Function, bytes: &mut &[u8]) -> Option<()> {
+        let count = u64::try_from(read_varint(bytes)?).ok()?;
+        self.count = self.count.checked_add(count)?;
+        match function {
+            Function::Sum | Function::Mean => {
+                let zigzag = read_varint(bytes)?;
+                let term = (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed();
+                match self.fixed.checked_add(term) {
+                    Some(sum) => self.fixed = sum,
+                    None => self.rest.get_or_insert_default().sum.add_fixed(term),
+                }
+                let terms = read_bytes(bytes)?;
+                if !terms.is_empty() {
+                    let terms = serde_json::from_slice(terms).ok()?;
+                    self.rest.get_or_insert_default().sum.merge(&terms);
+                }
+            }
+            Function::Min | Function::Max if count > 0 => {
+                let kind = *KINDS.get(usize::try_from(read_varint(bytes)?).ok()?)?;
+                let (key, text) = (read_bytes(bytes)?, read_bytes(bytes)?);
+                self.offer(function, key, text, kind);
+            }
+            Function::Count | Function::Min | Function::Max => {}
+        }
+        Some(())
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "a mean is a float")]
+    pub(super) fn finish(self, function: Function) -> Cell<'static> {
+        let text = match function {
+            Function::Count => self.count.to_string().into_bytes(),
+            _ if self.count == 0 => return Cell::NULL,
+            Function::Sum => self.sum(),
+            Function::Mean => {
+                let count = self.count as f64;
+                let total = String::from_utf8_lossy(&self.sum()).parse::<f64>();
+                let mean = total.expect("a sum is written as a number") / count;
+                let mut text = Vec::new();
+                if mean.is_finite() {
+                    text = mean.to_string().into_bytes();
+                } else {
+                    Number::Special(mean).write(&mut text);
+                }
+                text
+            }
+            Function::Min | Function::Max => {
+                return (self.rest).map_or(Cell::NULL, |rest| Cell::new(rest.kind, rest.text));
+            }
+        };
+        Cell::new(Kind::Number, text)
+    }
+
+    fn sum(self) -> Vec<u8> {
+        let Some(mut rest) = self.rest else {
+            let mut text = Vec::with_capacity(40);
+            write_fixed(self.fixed, &mut text);
+            return text;
+        };
+        rest.sum.add_fixed(self.fixed);
+        rest.sum.text()
+    }
+}
+
+/// LEB128.
+#[inline]
+fn write_varint(mut number: u128, out: &mut Vec<u8>) {
+    while number >= 0x80 {
+        out.push((number & 0x7f) as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push((number & 0x7f) as u8);
+}
+
+#[inline]
+fn read_varint(bytes: &mut &[u8]) -> Option<u128> {
+    let mut number = 0;
+    for shift in (0..128).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        number |= u128::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    write_varint(bytes.len() as u128, out);
+    out.extend_from_slice(bytes);
+}
+
+fn read_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(read_varint(bytes)?).ok()?;
+    bytes.split_off(..len)
+}

@@ -1,0 +1,224 @@
+//! Values as their file stores them: borrowed, and not yet typed.
+//!
+//! [`Value::cell`] defines what a value means. Every other method is a shortcut that gives the
+//! same result without building the [`Cell`].
+
+use crate::fields;
+use crate::table::number::{FIXED_ONE, Number, fixed_of_float, fixed_of_text, write_integer};
+use crate::table::{Cell, Dialect, Kind};
+
+/// One value of a row.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Value<'a> {
+    Null,
+    /// A CSV field that means null, and its delimiter.
+    Missing(&'a [u8], u8),
+    /// Any other CSV field, with its quotes, and its delimiter.
+    Field(&'a [u8], u8),
+    /// Valid UTF-8.
+    Text(&'a [u8]),
+    /// A value of a Parquet file that none of the other variants holds.
+    Stored(&'a Cell<'a>),
+    Integer(i64),
+    Float(f64),
+    /// A value that already has the type of its column.
+    Cell(&'a Cell<'a>),
+}
+
+impl<'a> Value<'a> {
+    #[inline]
+    pub(super) fn of_field(field: &'a [u8], delimiter: u8, null: Option<&str>) -> Self {
+        if matches!(field, b"" | b"\"\"") || null.is_some_and(|null| null.as_bytes() == field) {
+            return Self::Missing(field, delimiter);
+        }
+        Self::Field(field, delimiter)
+    }
+
+    /// The value in a column of this type.
+    pub(crate) fn cell(self, column: Kind) -> Cell<'a> {
+        let mut text = Vec::new();
+        match self {
+            Self::Null => return Cell::NULL,
+            Self::Missing(field, delimiter) => {
+                return Cell::of_field(field, delimiter, core::str::from_utf8(field).ok());
+            }
+            Self::Field(field, delimiter) => {
+                return Cell::of_field(field, delimiter, None).typed(column);
+            }
+            Self::Text(text) => return Cell::new(Kind::Text, text).typed(column),
+            Self::Stored(cell) => return cell.borrowed().typed(column),
+            Self::Cell(cell) => return cell.borrowed(),
+            Self::Integer(number) => write_integer(number, &mut text),
+            Self::Float(number) if number.is_finite() => write_float(number, &mut text),
+            Self::Float(number) => {
+                Number::Special(number).write(&mut text);
+                return Cell::new(Kind::Text, text).typed(column);
+            }
+        }
+        Cell::new(Kind::Number, text)
+    }
+
+    #[inline]
+    pub(crate) fn is_null(self) -> bool {
+        match self {
+            Self::Null | Self::Missing(..) => true,
+            Self::Stored(cell) | Self::Cell(cell) => cell.kind() == Kind::Null,
+            Self::Field(..) | Self::Text(_) | Self::Integer(_) | Self::Float(_) => false,
+        }
+    }
+
+    /// The value in multiples of 10^-18, if it is a number of ordinary size and spelling.
+    #[inline]
+    pub(crate) fn fixed(self) -> Option<i128> {
+        match self {
+            Self::Field(text, _) | Self::Text(text) => fixed_of_text(text),
+            Self::Integer(number) => Some(i128::from(number) * FIXED_ONE),
+            Self::Float(number) => fixed_of_float(number),
+            Self::Stored(cell) | Self::Cell(cell) => fixed_of_text(cell.text()),
+            Self::Null | Self::Missing(..) => None,
+        }
+    }
+
+    /// Appends bytes that differ for different values of one column of one file. Equal values may
+    /// differ too (`1` and `1.0`).
+    #[inline]
+    pub(crate) fn write_identity(self, out: &mut Vec<u8>) {
+        let (tag, text) = match self {
+            Self::Null | Self::Missing(..) => return out.push(0),
+            Self::Integer(number) => return write_tagged(1, number.to_le_bytes(), out),
+            Self::Float(number) => return write_tagged(2, number.to_le_bytes(), out),
+            Self::Field(text, _) => (3, text),
+            Self::Text(text) => (4, text),
+            Self::Stored(cell) | Self::Cell(cell) => (5 + cell.kind() as u64, cell.text()),
+        };
+        out.extend_from_slice(&((text.len() as u64) << 8 | tag).to_le_bytes()[..5]);
+        out.extend_from_slice(text);
+    }
+
+    /// Writes the value, which is in a column of this type.
+    #[inline]
+    pub(crate) fn write(self, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+        match (self, dialect) {
+            (Self::Field(field, own) | Self::Missing(field, own), Dialect::Csv(delimiter))
+                if own == delimiter && field.first() != Some(&b'"') =>
+            {
+                out.extend_from_slice(field);
+            }
+            (Self::Text(text), Dialect::Csv(delimiter)) if !text.is_empty() => {
+                fields::quote(text, delimiter, out);
+            }
+            (Self::Integer(number), _) if has_bare_numbers(dialect) => write_integer(number, out),
+            (Self::Float(number), _) if number.is_finite() && has_bare_numbers(dialect) => {
+                write_float(number, out);
+            }
+            _ => dialect.write(&self.cell(column), out),
+        }
+    }
+
+    /// Writes the value as a key of the type `key`: equal values become equal text.
+    #[inline]
+    pub(crate) fn write_key(self, column: Kind, key: Kind, dialect: Dialect, out: &mut Vec<u8>) {
+        let is_number = key == Kind::Number && has_bare_numbers(dialect);
+        match (self, dialect) {
+            (Self::Integer(number), _) if is_number => write_integer(number, out),
+            (Self::Field(digits @ [b'1'..=b'9', ..], _), _)
+                if is_number && digits.len() < 40 && digits.iter().all(u8::is_ascii_digit) =>
+            {
+                out.extend_from_slice(digits);
+            }
+            (
+                Self::Field(text @ [first, ..], _) | Self::Text(text @ [first, ..]),
+                Dialect::Csv(d),
+            ) if key == Kind::Text && *first != b'"' => {
+                fields::quote(text, d, out);
+            }
+            _ => dialect.write(&self.cell(column).key(key), out),
+        }
+    }
+}
+
+/// Whether numbers never need quotes.
+#[inline]
+const fn has_bare_numbers(dialect: Dialect) -> bool {
+    matches!(
+        dialect,
+        Dialect::Json | Dialect::Csv(b',' | b';' | b'\t' | b'|')
+    )
+}
+
+#[inline]
+fn write_tagged(tag: u8, bytes: [u8; 8], out: &mut Vec<u8>) {
+    out.push(tag);
+    out.extend_from_slice(&bytes);
+}
+
+/// The shortest text that reads back as this finite number.
+#[inline]
+fn write_float(number: f64, out: &mut Vec<u8>) {
+    serde_json::to_writer(out, &number).expect("writing a number to memory cannot fail");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::number::Sum;
+
+    const KINDS: [Kind; 4] = [Kind::Null, Kind::Boolean, Kind::Number, Kind::Text];
+    const DIALECTS: [Dialect; 4] = [
+        Dialect::Json,
+        Dialect::Csv(b','),
+        Dialect::Csv(b';'),
+        Dialect::Csv(b'.'),
+    ];
+
+    fn check(value: Value<'_>) {
+        for (column, dialect) in KINDS
+            .into_iter()
+            .flat_map(|kind| DIALECTS.map(|d| (kind, d)))
+        {
+            let cell = value.cell(column);
+            assert_eq!(value.is_null(), cell.kind() == Kind::Null, "{value:?}");
+            let (mut found, mut expected) = (Vec::new(), Vec::new());
+            value.write(column, dialect, &mut found);
+            dialect.write(&cell, &mut expected);
+            for key in KINDS {
+                value.write_key(column, key, dialect, &mut found);
+                dialect.write(&cell.key(key), &mut expected);
+            }
+            assert_eq!(found, expected, "{value:?} as {column:?} in {dialect:?}");
+        }
+        if let Some(fixed) = value.fixed() {
+            let (mut found, mut expected) = (Sum::default(), Sum::default());
+            found.add_fixed(fixed);
+            expected.add(Number::parse(value.cell(Kind::Number).text()).unwrap());
+            assert_eq!(found.text(), expected.text(), "{value:?}");
+        }
+    }
+
+    #[test]
+    fn shortcuts_agree_with_cells() {
+        let mut prng = stdx::Prng::from_seed(2);
+        let pieces = [
+            "0", "1", "7", "999999", ".", "-", "+", "e", " ", ";", "\"\"", "NA", "true", "\\",
+        ];
+        for _ in 0..3_000 {
+            let text: String = (0..prng.index(6))
+                .map(|_| pieces[prng.index(pieces.len())])
+                .collect();
+            check(Value::Text(text.as_bytes()));
+            for field in [format!("\"{text}\""), text] {
+                check(Value::of_field(field.as_bytes(), b',', Some("NA")));
+            }
+            let integer = prng.next_u64().cast_signed() >> prng.index(64);
+            check(Value::Integer(integer));
+            check(Value::Float(f64::from_bits(prng.next_u64())));
+            let decimal = format!("{integer}e-{}", prng.index(12));
+            check(Value::Float(decimal.parse().unwrap()));
+        }
+        for number in [f64::NAN, f64::NEG_INFINITY, -0.0, 1e9, 1e-7] {
+            check(Value::Float(number));
+        }
+        check(Value::Integer(i64::MIN));
+        check(Value::Null);
+    }
+}
