@@ -1,6 +1,6 @@
 """k-means as a scikit-learn estimator.
 
-The points are written once, in their own type and order, to an anonymous in-memory file that the
+The points are written once, in their own type and order, to anonymous in-memory files that the
 `kontiki` program reads on all its threads.
 """
 
@@ -10,6 +10,8 @@ import subprocess
 import tempfile
 import warnings
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from numbers import Integral, Real
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Literal
@@ -34,6 +36,8 @@ from ._program import KontikiError, program
 
 # Values that are converted or compared at a time, to bound temporary arrays.
 _CHUNK_VALUES = 1 << 20
+# Writes to one file are serialized, so large inputs go to several, of at least this many values.
+_FILE_VALUES_MIN = 1 << 22
 
 Floats = NDArray[np.floating[Any]]
 
@@ -175,24 +179,33 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             yield chunk, (halves - (chunk - origin) @ centers.T).argmin(axis=1).astype(np.int32)
 
     def _run(self, points: Floats, weights: Floats | None) -> bytes:
-        with (
-            tempfile.TemporaryDirectory(prefix="kontiki-") as directory,
-            open(os.memfd_create("kontiki-points"), "wb") as memory,
-        ):
-            _write_npy(memory, points, weights)
-            memory.flush()
-            # The program recognizes the format by the file name.
-            path = Path(directory, "X.npy")
-            path.symlink_to(f"/proc/self/fd/{memory.fileno()}")
-            options = self._options(Path(directory), points.shape[1])
+        threads = joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs)
+        count = max(1, min(threads, len(points), points.size // _FILE_VALUES_MIN))
+        starts = [len(points) * part // count for part in range(count + 1)]
+        with ExitStack() as stack:
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kontiki-"))
+            files = [stack.enter_context(open(os.memfd_create("X"), "wb")) for _ in range(count)]
+
+            def write(part: int) -> str:
+                rows = slice(starts[part], starts[part + 1])
+                _write_npy(files[part], points[rows], None if weights is None else weights[rows])
+                files[part].flush()
+                # The program recognizes the format by the file name, and names it in errors.
+                name = f"X[{rows.start}:].npy" if part else "X.npy"
+                Path(directory, name).symlink_to(f"/proc/self/fd/{files[part].fileno()}")
+                return name
+
+            with ThreadPoolExecutor(count) as pool:
+                names = list(pool.map(write, range(count)))
+            options = [*self._options(Path(directory), points.shape[1]), f"--threads={threads}"]
             if weights is not None:
                 options.append(f"--weight-column={points.shape[1] + 1}")
             done = subprocess.run(
-                [program().absolute(), "kmeans", "in-process", path.name, *options],
+                [program().absolute(), "kmeans", "in-process", *names, *options],
                 cwd=directory,
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
-                pass_fds=[memory.fileno()],
+                pass_fds=[file.fileno() for file in files],
                 check=False,
             )
         message = done.stderr.decode(errors="replace").strip().removeprefix("error: ")
@@ -222,7 +235,6 @@ class KMeans(ClassNamePrefixFeaturesOutMixin, TransformerMixin, ClusterMixin, Ba
             f"--max-iterations={self.max_iter}",
             f"--tolerance={float(self.tol)!r}",
             f"--seed={check_random_state(self.random_state).randint(2**31 - 1)}",
-            f"--threads={joblib.effective_n_jobs(-1 if self.n_jobs is None else self.n_jobs)}",
             *(["--cosine"] if self.metric == "cosine" else []),
         ]
 
@@ -247,7 +259,7 @@ def _weights(sample_weight: ArrayLike | None, rows: int) -> Floats | None:
 def _write_npy(file: BinaryIO, points: Floats, weights: Floats | None) -> None:
     """Writes the points, with the weights as one more column, without a full temporary copy."""
     rows, columns = points.shape
-    by_columns = weights is None and points.flags.f_contiguous and not points.flags.c_contiguous
+    by_columns = weights is None and columns > 1 and points.strides[0] == points.itemsize
     header = {
         "descr": points.dtype.str if weights is None else weights.dtype.str,
         "fortran_order": by_columns,
@@ -255,7 +267,8 @@ def _write_npy(file: BinaryIO, points: Floats, weights: Floats | None) -> None:
     }
     np.lib.format.write_array_header_1_0(file, header)
     if by_columns:
-        file.write(points.T.data)
+        for column in points.T:
+            file.write(column.data)
         return
     step = max(1, _CHUNK_VALUES // columns)
     for start in range(0, rows, step):

@@ -5,6 +5,7 @@ each key and batch: the key's sort order, a tab, and the pickled key and values 
 """
 
 import datetime
+import gc
 import itertools
 import json
 import numbers
@@ -18,12 +19,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from functools import partial
+from json.encoder import encode_basestring
 from operator import itemgetter
+from types import GeneratorType
 from typing import Any, BinaryIO
 
 # The input that is decoded at once, and the batches between two runs of the combiner.
 BATCH_BYTES = 256 << 10
 BATCHES_PER_COMBINE = 16
+# Until memory is short, a key with fewer values is not worth a call of the combiner.
+COMBINED_VALUES_MIN = 32
 # If the combiner leaves more values than this, they are written out.
 BUFFERED_VALUES_MAX = 500_000
 
@@ -95,6 +100,8 @@ def _yielded(result: Any, function: str) -> Iterable[Any]:
     """Catches `return key, value`, which would otherwise be read as two results."""
     if result is None:
         return ()
+    if isinstance(result, GeneratorType):
+        return result
     if isinstance(result, tuple | str | dict) or not isinstance(result, Iterable):
         raise TypeError(f"the {function} must yield its results or return a list, not {result!r}")
     return result
@@ -103,6 +110,11 @@ def _yielded(result: Any, function: str) -> Iterable[Any]:
 def _write_rows(results: Iterable[Any], out: BinaryIO) -> None:
     for row in results:
         if isinstance(row, tuple) and len(row) == 2:
+            if type(row[0]) is str and type(row[1]) is int:
+                # Counts are the usual result, and the general encoder takes five times as long.
+                line = f'{{"key":{encode_basestring(row[0])},"value":{row[1]}}}\n'
+                out.write(line.encode(errors="backslashreplace"))
+                continue
             row = {"key": row[0], "value": row[1]}
         elif not isinstance(row, dict):
             raise TypeError(f"a result must be a (key, value) pair or a dict, not {row!r}")
@@ -142,10 +154,16 @@ class Task:
                 continue
             self.collect(records)
             if number % BATCHES_PER_COMBINE == 0:
-                self.combine()
-                if not self.combiner or sum(map(len, self.groups.values())) > BUFFERED_VALUES_MAX:
-                    self.flush()
-        self.combine()
+                self.shrink()
+        self.combine(2)
+        self.flush()
+
+    def shrink(self) -> None:
+        if self.combiner is not None:
+            for least in (COMBINED_VALUES_MIN, 2):
+                self.combine(least)
+                if sum(map(len, self.groups.values())) <= BUFFERED_VALUES_MAX:
+                    return
         self.flush()
 
     def collect(self, records: list[Any]) -> None:
@@ -159,15 +177,17 @@ class Task:
             for key, value in result:
                 groups[key].append(value)
 
-    def combine(self) -> None:
+    def combine(self, least: int) -> None:
         if self.combiner is None:
             return
         for key, values in self.groups.items():
-            if len(values) > 1:
-                pairs = list(_yielded(self.combiner(key, iter(values)), "combiner"))
-                if any(other is not key and other != key for other, _ in pairs):
-                    raise ValueError(f"the combiner changed the key {key!r}")
-                values[:] = [value for _, value in pairs]
+            if len(values) >= least:
+                combined = []
+                for other, value in _yielded(self.combiner(key, iter(values)), "combiner"):
+                    if other is not key and other != key:
+                        raise ValueError(f"the combiner changed the key {key!r}")
+                    combined.append(value)
+                values[:] = combined
 
     def flush(self) -> None:
         write = self.out.write
@@ -202,6 +222,8 @@ def main() -> None:
         # Whatever the functions print goes to the job's logs, not into its data.
         os.dup2(2, 1)
         task = Task(job, out)
+        # At the default of 700 new objects, the collector keeps traversing the buffered values.
+        gc.set_threshold(50_000)
         (task.map if stage == "map" else task.reduce)(source)
 
 

@@ -1,6 +1,7 @@
 """`kontiki.KMeans` against scikit-learn's conventions and results."""
 
 import unittest
+from unittest import mock
 
 import numpy as np
 import pandas as pd
@@ -37,6 +38,7 @@ class Results(unittest.TestCase):
             assert_allclose(ours.inertia_, theirs.inertia_, rtol=1e-6)
             assert_allclose(ours.score(POINTS, sample_weight=weights), -ours.inertia_, rtol=1e-6)
 
+    @mock.patch("kontiki._kmeans._FILE_VALUES_MIN", 1)
     def test_layout_and_threads_do_not_matter(self) -> None:
         expected = KMeans(4, random_state=0, n_jobs=1).fit(POINTS)
         strided = np.repeat(POINTS, 2, axis=1)[:, ::2]

@@ -249,27 +249,29 @@ impl Bench {
             }
         }
         add_rows(shape, &kontiki, &peers, rows);
-        let pyspark = [("pyspark", "pyspark")];
-        if shape.whole && !args.quick && python::with(&pyspark)?.is_some() {
-            let k = shape.k.to_string();
-            match self.peer(python, &["spark", &csv, &k, "6"]) {
-                Ok(line) => {
-                    let spark = rate(&[number(&line, "marginal")?]);
-                    let what = format!("{}: iterations", shape.name);
-                    rows.push(Row {
-                        unit: "iterations/s".to_owned(),
-                        ..Row::at_least(
-                            &what,
-                            (rate(&kontiki.iteration), spark),
-                            "Spark MLlib",
-                            20.0,
-                        )
-                    });
-                }
-                Err(error) => eprintln!("  skipped Spark: {error:#}"),
-            }
+        if shape.whole && !args.quick {
+            rows.extend(self.spark(shape, &csv, &kontiki)?);
         }
         Ok(())
+    }
+
+    fn spark(&self, shape: &Shape, csv: &str, kontiki: &Times) -> Result<Option<Row>> {
+        let Some(python) = python::with(&[("pyspark", "pyspark")])? else {
+            return Ok(None);
+        };
+        let line = self.peer(&python, &["spark", csv, &shape.k.to_string(), "6"]);
+        let Ok(line) = line.inspect_err(|error| eprintln!("  skipped Spark: {error:#}")) else {
+            return Ok(None);
+        };
+        let rates = (
+            rate(&kontiki.iteration),
+            rate(&[number(&line, "marginal")?]),
+        );
+        let what = format!("{}: iterations", shape.name);
+        Ok(Some(Row {
+            unit: "iterations/s".to_owned(),
+            ..Row::at_least(&what, rates, "Spark MLlib", 20.0)
+        }))
     }
 
     /// Times the Python package's estimator beside scikit-learn's.

@@ -61,11 +61,14 @@ pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
 
 /// Writes a field such that it reads back as `text`.
 pub fn quote(text: &[u8], delimiter: u8, out: &mut Vec<u8>) {
-    let has_end = match text.len() {
-        0..16 => (text.iter()).any(|byte| *byte == delimiter || matches!(byte, b'\n' | b'\r')),
-        _ => memchr::memchr3(delimiter, b'\n', b'\r', text).is_some(),
-    };
-    if text.first() != Some(&b'"') && !has_end {
+    // RFC 4180 allows a quote only in a quoted field. Tab-separated text has no such rule, and
+    // its readers often know no quoting.
+    let quote = if delimiter == b'\t' { delimiter } else { b'"' };
+    let mut is_special = text.first() == Some(&b'"');
+    for &byte in text {
+        is_special |= (byte == delimiter) | (byte == quote) | (byte == b'\n') | (byte == b'\r');
+    }
+    if !is_special {
         out.extend_from_slice(text);
         return;
     }
@@ -134,6 +137,15 @@ mod tests {
             let fields = split(&written, b',');
             assert_eq!(fields.len(), 2, "{text}");
             assert_eq!(unquote(fields[0]), text.as_bytes());
+        }
+    }
+
+    #[test]
+    fn an_inner_quote_is_quoted_except_between_tabs() {
+        for (delimiter, expected) in [(b',', r#""5"" disk""#), (b'\t', r#"5" disk"#)] {
+            let mut written = Vec::new();
+            quote(b"5\" disk", delimiter, &mut written);
+            assert_eq!(written, expected.as_bytes());
         }
     }
 

@@ -12,8 +12,9 @@ use kmeans::{Dataset, Distance, Init, Isa, Options, Preprocessing, Reading};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct InProcessArgs {
-    /// The points.
-    input: String,
+    /// The files of the points, in order.
+    #[arg(required = true)]
+    inputs: Vec<String>,
     /// Number of clusters.
     #[arg(long)]
     k: usize,
@@ -53,8 +54,7 @@ pub(super) fn run(args: &InProcessArgs) -> Result<ExitCode> {
         weight_column: args.weight_column.clone(),
         ..Preprocessing::default()
     };
-    let inputs = std::slice::from_ref(&args.input);
-    let dataset = Dataset::inspect_with(inputs, &Reading::default(), &preprocessing)?;
+    let dataset = Dataset::inspect_with(&args.inputs, &Reading::default(), &preprocessing)?;
     let options = Options {
         k: args.k,
         mappers: 1,

@@ -146,8 +146,8 @@ impl Screen {
             }
             // SAFETY: a line is one aligned register.
             unsafe {
-                _mm512_store_si512((&raw mut self.packed[word * TILES + tile]).cast(), packed)
-            };
+                _mm512_store_si512((&raw mut self.packed[word * TILES + tile]).cast(), packed);
+            }
         }
         (scale, residual)
     }

@@ -284,14 +284,14 @@ impl RowMapper for GroupMapper {
             None => self.insert(hash, row),
         };
         let states = &mut self.groups.states[first..][..self.aggregates.len()];
-        for at in 0..states.len() {
+        for (at, state) in states.iter_mut().enumerate() {
             let (aggregate, Some((index, column))) = &self.aggregates[at] else {
-                states[at].count += 1;
+                state.count += 1;
                 continue;
             };
             let value = row.get(*index);
             if !value.is_null() {
-                self.groups.bytes += states[at].add(aggregate, column, value)?;
+                self.groups.bytes += state.add(aggregate, column, value)?;
             }
         }
         if self.groups.bytes >= GROUPS_BYTES_MAX {
