@@ -154,40 +154,6 @@ impl Centroids {
     }
 }
 
-/// Fills the lower triangle of a matrix with the squared distances between rows, summed in `f32`.
-/// Inlined into functions that enable wider instructions.
-#[inline(always)]
-pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
-    /// This many rows stay in the L1 cache while the others pass.
-    const TILE: usize = 6;
-    let count = rows.len() / dimension;
-    for first in (0..count).step_by(TILE) {
-        let end = count.min(first + TILE);
-        for b in 0..end {
-            let (right, right_rest) = rows[b * dimension..][..dimension].as_chunks::<32>();
-            for a in first.max(b + 1)..end {
-                let (left, left_rest) = rows[a * dimension..][..dimension].as_chunks::<32>();
-                let mut sums = [0.0_f32; 32];
-                for chunk in 0..left.len() {
-                    let (x, y) = (&left[chunk], &right[chunk]);
-                    for at in 0..32 {
-                        sums[at] += (x[at] - y[at]) * (x[at] - y[at]);
-                    }
-                }
-                let mut quarters = [0.0; 8];
-                for at in 0..8 {
-                    quarters[at] = (sums[at] + sums[at + 16]) + (sums[at + 8] + sums[at + 24]);
-                }
-                let mut square: f32 = quarters.iter().sum();
-                for at in 0..left_rest.len() {
-                    square += (left_rest[at] - right_rest[at]).powi(2);
-                }
-                squares[a * count + b] = square;
-            }
-        }
-    }
-}
-
 /// The distance between two rows.
 pub(crate) fn apart(a: &[f32], b: &[f32]) -> f64 {
     let mut sums = [0.0f64; 8];

@@ -153,12 +153,6 @@ pub fn add_rows(
 #[inline(always)]
 #[must_use]
 pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
-    squared_difference(row, from)
-}
-
-/// [`distance_squared`] from a point of either precision.
-#[inline(always)]
-pub(crate) fn squared_difference<T: Copy + Into<f64>>(row: &[f32], from: &[T]) -> f64 {
     let (rows, row_rest) = row.as_chunks::<16>();
     let (points, point_rest) = from[..row.len()].as_chunks::<16>();
     let mut total = 0.0;
@@ -168,7 +162,7 @@ pub(crate) fn squared_difference<T: Copy + Into<f64>>(row: &[f32], from: &[T]) -
         for chunk in 0..rows.len() {
             let (x, c) = (&rows[chunk], &points[chunk]);
             for at in 0..16 {
-                let difference = f64::from(x[at]) - c[at].into();
+                let difference = f64::from(x[at]) - c[at];
                 sums[at] += difference * difference;
             }
         }
@@ -180,7 +174,7 @@ pub(crate) fn squared_difference<T: Copy + Into<f64>>(row: &[f32], from: &[T]) -
         total = ((a + e) + (c + g)) + ((b + f) + (d + h));
     }
     for at in 0..row_rest.len() {
-        let difference = f64::from(row_rest[at]) - point_rest[at].into();
+        let difference = f64::from(row_rest[at]) - point_rest[at];
         total += difference * difference;
     }
     total
@@ -194,6 +188,7 @@ pub(crate) fn squares(
     centers: &[f64],
     nearest: &[u32],
     out: &mut [f64],
+    distance_squared: impl Fn(&[f32], &[f64]) -> f64,
 ) {
     let dimension = points.dimension();
     for at in 0..nearest.len() {

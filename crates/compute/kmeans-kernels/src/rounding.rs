@@ -16,7 +16,6 @@
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
-use crate::fixed::distance_squared;
 use crate::number::{ENOUGH, TINY, above, below};
 
 /// Half a unit in the last place of an `f32` 1.
@@ -98,7 +97,12 @@ impl Rounding {
 
 /// The nearest candidate by `f64` distances; the first one on a tie.
 #[inline(always)]
-pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
+pub(crate) fn nearest(
+    point: &[f64],
+    centroids: &Centroids,
+    candidates: &[u32],
+    distance_squared: impl Fn(&[f32], &[f64]) -> f64,
+) -> Nearest {
     let (mut index, mut best, mut second) = (0, f64::INFINITY, f64::INFINITY);
     for &candidate in candidates {
         let square = distance_squared(centroids.row(candidate as usize), point);

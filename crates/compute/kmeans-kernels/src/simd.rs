@@ -22,8 +22,8 @@
 )]
 
 use crate::BLOCK;
-use crate::centroids::{self, Centroids};
-use crate::fixed::{self, Moved, move_rows};
+use crate::centroids::Centroids;
+use crate::fixed::{self, Moved, distance_squared, move_rows};
 use crate::isa::Isa;
 use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
@@ -32,6 +32,8 @@ use crate::rounding::{self, Nearest, Rounding, Scores};
 mod avx2;
 #[cfg(target_arch = "x86_64")]
 mod avx512;
+#[cfg(target_arch = "x86_64")]
+mod exact;
 pub(crate) mod flat;
 mod portable;
 #[cfg(target_arch = "x86_64")]
@@ -151,7 +153,7 @@ pub(crate) fn shift_rows<const N: usize>(
     }
 }
 
-/// Runs [`centroids::mutual_squares`] with the widest instructions.
+/// Fills the lower triangle of a matrix with the squared distances between rows, summed in `f32`.
 pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
     // SAFETY: the instructions were detected; the code inside is safe.
     unsafe {
@@ -160,12 +162,12 @@ pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]
             Isa::Avx512 => avx512::mutual_squares(dimension, rows, squares),
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::mutual_squares(dimension, rows, squares),
-            _ => centroids::mutual_squares(dimension, rows, squares),
+            _ => mutual_lanes::<portable::Portable>(dimension, rows, squares),
         }
     }
 }
 
-/// For the rows from `first` on, writes the [`distance_squared`](crate::distance_squared) of each
+/// For the rows from `first` on, writes the [`distance_squared`] of each
 /// from the centre that `nearest` names.
 ///
 /// # Panics
@@ -187,7 +189,7 @@ pub fn distances_squared(
             Isa::Avx512 => avx512::squares(points, first, centers, nearest, out),
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::squares(points, first, centers, nearest, out),
-            _ => fixed::squares(points, first, centers, nearest, out),
+            _ => fixed::squares(points, first, centers, nearest, out, distance_squared),
         }
     }
 }
@@ -281,7 +283,7 @@ pub(crate) fn nearest(
             Isa::Avx512 => avx512::nearest(point, centroids, candidates),
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::nearest(point, centroids, candidates),
-            _ => rounding::nearest(point, centroids, candidates),
+            _ => rounding::nearest(point, centroids, candidates, distance_squared),
         }
     }
 }
@@ -302,6 +304,50 @@ pub(crate) fn accumulate(
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::accumulate(points, moved, factor, sums),
             _ => move_rows(points, moved, factor, sums),
+        }
+    }
+}
+
+/// # Safety
+///
+/// The instructions are here.
+#[inline(always)]
+unsafe fn mutual_lanes<L: Lanes>(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+    let (count, whole) = (rows.len() / dimension, dimension - dimension % L::WIDTH);
+    // A group of rows stays in the L1 cache while the others pass.
+    for first in (0..count).step_by(GROUP) {
+        let mut group = [rows; GROUP];
+        for c in 0..GROUP {
+            group[c] = &rows[(first + c).min(count - 1) * dimension..][..dimension];
+        }
+        for b in 0..count.min(first + GROUP) {
+            let other = &rows[b * dimension..][..dimension];
+            let mut lanes = [[0.0; 16]; GROUP];
+            // SAFETY: loads end within `dimension`, and no register has more than 16 lanes.
+            unsafe {
+                let (one, mut sums, mut j) = (L::splat(1.0), [L::splat(0.0); GROUP], 0);
+                while j < whole {
+                    let y = L::load(other.as_ptr().add(j));
+                    for c in 0..GROUP {
+                        let x = L::subtract_product(y, one, L::load(group[c].as_ptr().add(j)));
+                        sums[c] = L::add_product(x, x, sums[c]);
+                    }
+                    j += L::WIDTH;
+                }
+                for c in 0..GROUP {
+                    L::store(lanes[c].as_mut_ptr(), sums[c]);
+                }
+            }
+            for c in 0..GROUP.min(count - first) {
+                let mut square = 0.0;
+                for lane in 0..L::WIDTH {
+                    square += lanes[c][lane];
+                }
+                for j in whole..dimension {
+                    square += (group[c][j] - other[j]).powi(2);
+                }
+                squares[(first + c) * count + b] = square;
+            }
         }
     }
 }

@@ -22,6 +22,8 @@ const CHUNK_ROWS_MAX: usize = 1 << 18;
 const REACH: f32 = 1.15;
 /// A pruned step that evaluated more than this share of all distances was not worth it.
 const WORTH: f64 = 0.8;
+/// From this many centroids on, a scan costs enough more than a gather to defer rows.
+const DEFERRED_CENTROIDS_MIN: usize = 128;
 /// After such a step one goes without bounds, after the next such step two, up to this many.
 const PAUSE_MAX: u8 = 8;
 
@@ -83,6 +85,8 @@ struct Step<'a> {
     isa: Isa,
     block: Block,
     candidates: Vec<u32>,
+    /// Rows of incomplete blocks that need most centroids anyway; they share blocks at the end.
+    deferred: Vec<u32>,
     moved: Vec<Moved>,
     work: Work,
 }
@@ -126,6 +130,7 @@ impl State {
             isa,
             block: Block::new(isa, points.dimension()),
             candidates: Vec::with_capacity(count),
+            deferred: Vec::new(),
             moved: Vec::with_capacity(BLOCK),
             work: Work::default(),
         };
@@ -143,7 +148,7 @@ impl State {
             }
             _ => {
                 self.pause = self.pause.saturating_sub(1);
-                self.dense(&mut step);
+                self.dense(&mut step, 0);
             }
         }
         self.reference = Some(centroids.clone());
@@ -168,23 +173,24 @@ impl State {
         &self.counts
     }
 
-    /// Looks at every point.
-    fn dense(&mut self, step: &mut Step<'_>) {
+    /// Looks at every point from `first` on.
+    fn dense(&mut self, step: &mut Step<'_>, first: usize) {
         let mut rows = Vec::with_capacity(BLOCK);
-        for start in (0..step.points.rows()).step_by(BLOCK) {
+        for start in (first..step.points.rows()).step_by(BLOCK) {
             rows.clear();
             rows.extend(short(start)..short((start + BLOCK).min(step.points.rows())));
-            step.block.gather(step.points, &rows);
-            step.block.scan(
-                (step.points, &rows),
-                step.centroids,
-                step.centroids.all(),
-                step.rounding,
-            );
-            step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
-            self.settle(step, &rows, None);
+            self.visit_all(step, &rows);
         }
-        step.work.visited += step.points.rows() as u64;
+        step.work.visited += (step.points.rows() - first) as u64;
+    }
+
+    /// Compares up to 64 points with all centroids.
+    fn visit_all(&mut self, step: &mut Step<'_>, rows: &[u32]) {
+        let all = step.centroids.all();
+        step.block.gather(step.points, rows);
+        (step.block).scan((step.points, rows), step.centroids, all, step.rounding);
+        step.work.evaluated += rows.len() as u64 * all.len() as u64;
+        self.settle(step, rows, None);
     }
 
     /// Looks at the points whose bounds do not decide, grouped by their centroid.
@@ -223,6 +229,14 @@ impl State {
                     self.visit(step, group, rows);
                 }
             }
+            for rows in std::mem::take(&mut step.deferred).chunks(BLOCK) {
+                self.visit_all(step, rows);
+            }
+            // Rows are read faster in their order than by groups.
+            let done = rows.min(start + chunk_rows);
+            if step.work.evaluated as f64 > WORTH * done as f64 * ends.len() as f64 {
+                return self.dense(step, done);
+            }
         }
     }
 
@@ -249,17 +263,10 @@ impl State {
 
     /// Looks at up to 64 points of one centroid: its neighbours only, if that is enough.
     fn visit(&mut self, step: &mut Step<'_>, group: usize, rows: &[u32]) {
-        step.block.gather(step.points, rows);
         let Some(distances) = step.centroids.distances(group) else {
-            step.block.scan(
-                (step.points, rows),
-                step.centroids,
-                step.centroids.all(),
-                step.rounding,
-            );
-            step.work.evaluated += rows.len() as u64 * step.centroids.count() as u64;
-            return self.settle(step, rows, None);
+            return step.deferred.extend_from_slice(rows);
         };
+        step.block.gather(step.points, rows);
         step.block.scan(
             (step.points, rows),
             step.centroids,
@@ -279,6 +286,12 @@ impl State {
             } else {
                 beyond = beyond.min(distance);
             }
+        }
+        if rows.len() < BLOCK
+            && distances.len() >= DEFERRED_CENTROIDS_MIN
+            && step.candidates.len() as f64 > WORTH * distances.len() as f64
+        {
+            return step.deferred.extend_from_slice(rows);
         }
         step.work.evaluated += rows.len() as u64 * (step.candidates.len() as u64 + 1);
         if step.candidates.len() > 1 {

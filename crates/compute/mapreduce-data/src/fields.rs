@@ -60,15 +60,12 @@ pub fn unquote(field: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Writes a field such that it reads back as `text`.
+#[inline]
 pub fn quote(text: &[u8], delimiter: u8, out: &mut Vec<u8>) {
     // RFC 4180 allows a quote only in a quoted field. Tab-separated text has no such rule, and
     // its readers often know no quoting.
     let quote = if delimiter == b'\t' { delimiter } else { b'"' };
-    let mut is_special = text.first() == Some(&b'"');
-    for &byte in text {
-        is_special |= (byte == delimiter) | (byte == quote) | (byte == b'\n') | (byte == b'\r');
-    }
-    if !is_special {
+    if text.first() != Some(&b'"') && !contains_any(text, [delimiter, quote, b'\n', b'\r']) {
         out.extend_from_slice(text);
         return;
     }
@@ -80,6 +77,23 @@ pub fn quote(text: &[u8], delimiter: u8, out: &mut Vec<u8>) {
         }
     }
     out.push(b'"');
+}
+
+/// Searches eight bytes at a time. Fields are too short for `memchr`.
+#[inline]
+fn contains_any(text: &[u8], wanted: [u8; 4]) -> bool {
+    const ONES: u64 = u64::MAX / 255;
+    let Some(last) = text.last_chunk::<8>() else {
+        return text.iter().any(|byte| wanted.contains(byte));
+    };
+    let mut found = 0;
+    for word in text.as_chunks::<8>().0.iter().chain([last]) {
+        for byte in wanted {
+            let zeros = u64::from_ne_bytes(*word) ^ ONES.wrapping_mul(byte.into());
+            found |= zeros.wrapping_sub(ONES) & !zeros;
+        }
+    }
+    found & ONES << 7 != 0
 }
 
 /// What is usually between fields. Where lines could be cut at two of them, it is the first one: a
@@ -130,7 +144,16 @@ mod tests {
 
     #[test]
     fn fields_read_back() {
-        for text in ["a", "a,b", "\"a", "5\" pipe", "two\nlines \"quoted\"", ""] {
+        for text in [
+            "a",
+            "a,b",
+            "a long one,",
+            "a, long one",
+            "\"a",
+            "5\" pipe",
+            "two\nlines \"quoted\"",
+            "",
+        ] {
             let mut written = Vec::new();
             quote(text.as_bytes(), b',', &mut written);
             written.extend_from_slice(b",x");

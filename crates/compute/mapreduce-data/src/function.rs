@@ -44,7 +44,7 @@ pub trait Mapper {
         None
     }
 
-    /// Maps some rows of a batch, taking each from `rows` before it is mapped.
+    /// Maps some rows of a batch. After an error, `rows` starts behind the row that failed.
     ///
     /// # Errors
     ///

@@ -27,12 +27,13 @@ use crate::error::SpecError;
 
 pub use batch::Batch;
 #[cfg(feature = "parquet")]
-pub(crate) use batch::{Texts, Vector};
+pub(crate) use batch::Texts;
+pub(crate) use batch::Vector;
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
-pub(crate) use mapper::{RowMapper, RowView, TableMapper};
+pub(crate) use mapper::{BatchView, RowMapper, RowView, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
 };

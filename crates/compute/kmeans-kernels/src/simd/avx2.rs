@@ -8,12 +8,12 @@ use std::arch::x86_64::{
 };
 
 use crate::BLOCK;
-use crate::centroids::{self, Centroids};
+use crate::centroids::Centroids;
 use crate::fixed::{self, Moved, move_rows};
 use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
 use crate::simd::x86::lanes;
-use crate::simd::{Best, Lanes, Scan, gather_lanes, scan_lanes};
+use crate::simd::{Best, Lanes, Scan, exact, gather_lanes, mutual_lanes, scan_lanes};
 
 lanes!(
     Avx2,

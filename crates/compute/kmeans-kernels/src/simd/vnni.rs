@@ -11,13 +11,12 @@ use std::arch::x86_64::{
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
-use crate::fixed::squared_difference;
 use crate::number::{ENOUGH, TINY, above, below};
 use crate::points::{Line, Points};
 use crate::quantized::{LEVELS, OFFSET, PACKED, Quantized, SCALE_MIN};
 use crate::rounding::Scores;
 use crate::simd::avx512::Avx512;
-use crate::simd::{Best, GROUP, Lanes as _, Screening};
+use crate::simd::{Best, GROUP, Lanes as _, Screening, exact};
 
 const WIDTH: usize = 16;
 const TILES: usize = BLOCK / WIDTH;
@@ -47,6 +46,8 @@ struct Pass<'a> {
 impl Screen {
     pub(crate) fn is_available() -> bool {
         is_x86_feature_detected!("avx512vnni")
+            && is_x86_feature_detected!("bmi1")
+            && is_x86_feature_detected!("popcnt")
     }
 
     /// Finds each point's nearest candidate and its bounds. Returns false, without a result, if too
@@ -56,7 +57,7 @@ impl Screen {
     ///
     /// The instructions are here; `columns` holds `dimension * BLOCK` floats; there are 1 to
     /// `BLOCK` rows; the candidates are centroids.
-    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma")]
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     pub(super) unsafe fn run(&mut self, screening: Screening<'_>) -> bool {
         let Screening {
             points,
@@ -119,7 +120,7 @@ impl Screen {
     }
 
     /// Packs a tile of points. Returns their scales and the squared lengths of their residuals.
-    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma")]
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     #[inline]
     fn quantize(&mut self, columns: &[f32], tile: usize) -> (__m512, __m512) {
         let (columns, _) = columns.as_chunks::<BLOCK>();
@@ -155,7 +156,7 @@ impl Screen {
     /// # Safety
     ///
     /// As for [`Self::run`], with buffers of the right size.
-    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma")]
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     unsafe fn score_all<const USED: usize>(&mut self, pass: &mut Pass<'_>, candidates: &[u32]) {
         let mut at = 0;
         // SAFETY: passed on from the caller; each group lies within the candidates.
@@ -236,7 +237,7 @@ impl Screen {
 
     /// Lists the candidates whose scores are within the limits of uncertain points. Returns the
     /// number of such pairs.
-    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma")]
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     fn select(&mut self, candidates: &[u32], limits: &[f32; BLOCK], uncertain: u64) -> usize {
         let (scores, _) = self.scores[..candidates.len() * TILES].as_chunks::<TILES>();
         self.left.resize(candidates.len(), (0, 0));
@@ -259,7 +260,7 @@ impl Screen {
     }
 
     /// Compares the candidates that are left in `f64`; the first one wins a tie.
-    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma")]
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     fn decide(
         &self,
         (points, rows): (&Points, &[u32]),
@@ -274,7 +275,7 @@ impl Screen {
             while lanes != 0 {
                 let lane = lanes.trailing_zeros() as usize;
                 lanes &= lanes - 1;
-                let square = squared_difference(center, points.row(rows[lane] as usize));
+                let square = exact::distance_squared(center, points.row(rows[lane] as usize));
                 index[lane] =
                     std::hint::select_unpredictable(square < best[lane], candidate, index[lane]);
                 second[lane] = second[lane].min(best[lane].max(square));

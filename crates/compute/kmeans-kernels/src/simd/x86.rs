@@ -45,7 +45,8 @@ macro_rules! lanes {
 
         #[target_feature(enable = $features)]
         pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
-            centroids::mutual_squares(dimension, rows, squares);
+            // SAFETY: this function has the instructions.
+            unsafe { mutual_lanes::<$lanes>(dimension, rows, squares) }
         }
 
         #[target_feature(enable = $features)]
@@ -56,7 +57,8 @@ macro_rules! lanes {
             nearest: &[u32],
             out: &mut [f64],
         ) {
-            fixed::squares(points, first, centers, nearest, out);
+            let distance = |row: &[f32], from: &[f64]| exact::distance_squared(row, from);
+            fixed::squares(points, first, centers, nearest, out, distance);
         }
 
         #[target_feature(enable = $features)]
@@ -75,7 +77,8 @@ macro_rules! lanes {
 
         #[target_feature(enable = $features)]
         pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
-            rounding::nearest(point, centroids, candidates)
+            let distance = |row: &[f32], from: &[f64]| exact::distance_squared(row, from);
+            rounding::nearest(point, centroids, candidates, distance)
         }
 
         // SAFETY, for every block below: only called from the functions above, which enable the

@@ -57,6 +57,9 @@ impl Journal {
 
     /// Adds centroids, one line each.
     pub(crate) fn centers(&self, centers: &[f64], dimension: usize) {
+        if self.open.is_none() {
+            return;
+        }
         for center in centers.chunks_exact(dimension) {
             self.line(format_args!("  {}", coordinates(center)));
         }

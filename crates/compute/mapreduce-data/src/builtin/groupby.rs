@@ -3,28 +3,22 @@
 //! Mappers aggregate in a bounded hash table and emit partial states. Sums are exact, so the result
 //! does not depend on how the input was split.
 
-use std::collections::BTreeSet;
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
-
-use hashbrown::HashTable;
 
 use crate::builtin::Arguments;
 use crate::builtin::tables::{self, HeaderLine, TableArgs, TablePlan, unplanned};
 use crate::error::{SpecError, TaskError, UserError};
-use crate::function::{Emit, InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
+use crate::function::{InputPlan, Job, Mapper, Output, Reducer, TaskContext, Values};
 use crate::spec::Args;
 use crate::split::Split;
-use crate::table::{Column, Decoder, Dialect, RowMapper, RowView, Schema, TableMapper};
+use crate::table::{Decoder, Dialect, Schema, TableMapper};
 
+mod ids;
+mod mapper;
 mod state;
 
+use mapper::GroupMapper;
 use state::State;
-
-/// A mapper emits its groups when they take about this much memory.
-const GROUPS_BYTES_MAX: usize = 16 << 20;
-/// The estimated memory of a group, besides its key and states.
-const GROUP_BYTES: usize = 48;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let aggregates = parse_aggregates(arguments.value("agg").unwrap_or("count"));
@@ -130,17 +124,12 @@ impl Job for GroupBy {
         let decoder = Decoder::open(Arc::new(plan.schema.clone()), split)?;
         // A table without columns has no rows.
         let bound = |at: &usize| Some((*at, plan.schema.columns().get(*at)?.clone()));
-        let key =
-            |(at, column): (usize, Column)| (at, plan.dialect.separator(&column.name), column);
         let sources = columns.iter().map(|at| at.as_ref().and_then(bound));
-        let mapper = GroupMapper {
-            dialect: plan.dialect,
-            is_grouped: !keys.is_empty(),
-            keys: keys.iter().filter_map(bound).map(key).collect(),
-            aggregates: self.aggregates.iter().cloned().zip(sources).collect(),
-            groups: Groups::default(),
-            identity: Vec::new(),
-        };
+        let mapper = GroupMapper::new(
+            plan.dialect,
+            (!keys.is_empty()).then(|| keys.iter().filter_map(bound).collect()),
+            self.aggregates.iter().cloned().zip(sources).collect(),
+        );
         let is_used = |at| keys.contains(&at) || columns.contains(&Some(at));
         Ok(Box::new(TableMapper::new(mapper, decoder, is_used)))
     }
@@ -178,144 +167,6 @@ impl Job for GroupBy {
         let names: Vec<String> = self.by.iter().chain(columns).cloned().collect();
         self.table
             .plan(plan, &names, |schema| self.bind(schema).map(drop))
-    }
-}
-
-/// The groups that a mapper has not emitted yet, in order of their first rows.
-#[derive(Default)]
-struct Groups {
-    /// By the key values as the file stores them, which saves rendering the key of every row. Two
-    /// spellings of one key are two groups until the reducer merges them.
-    table: HashTable<Group>,
-    hasher: foldhash::fast::RandomState,
-    identities: Vec<u8>,
-    /// The key columns as fragments of output lines, and the end of each.
-    keys: Vec<u8>,
-    ends: Vec<usize>,
-    /// For each group, one for each aggregate.
-    states: Vec<State>,
-    bytes: usize,
-}
-
-/// Offsets fit in 32 bits because of [`GROUPS_BYTES_MAX`] and the limit on records.
-#[derive(Clone, Copy)]
-struct Group {
-    identity: (u32, u32),
-    first_state: u32,
-}
-
-impl Group {
-    #[inline]
-    fn identity(self, identities: &[u8]) -> &[u8] {
-        &identities[self.identity.0 as usize..self.identity.1 as usize]
-    }
-}
-
-struct GroupMapper {
-    dialect: Dialect,
-    is_grouped: bool,
-    /// The index, separator and column of each key.
-    keys: Vec<(usize, Vec<u8>, Column)>,
-    aggregates: Vec<(Aggregate, Option<(usize, Column)>)>,
-    groups: Groups,
-    identity: Vec<u8>,
-}
-
-impl GroupMapper {
-    /// Starts a group with the key of this row, and returns the index of its first state.
-    fn insert(&mut self, hash: u64, row: &impl RowView) -> usize {
-        let groups = &mut self.groups;
-        let short = |offset: usize| u32::try_from(offset).expect("memory is bounded");
-        let (start, first_state) = (groups.identities.len(), groups.states.len());
-        groups.identities.extend_from_slice(&self.identity);
-        let group = Group {
-            identity: (short(start), short(groups.identities.len())),
-            first_state: short(first_state),
-        };
-        let rehash = |group: &Group| groups.hasher.hash_one(group.identity(&groups.identities));
-        groups.table.insert_unique(hash, group, rehash);
-        for (at, separator, Column { kind, .. }) in &self.keys {
-            groups.keys.extend_from_slice(separator);
-            (row.get(*at)).write_key(*kind, *kind, self.dialect, &mut groups.keys);
-        }
-        let key_len = groups.keys.len() - groups.ends.last().unwrap_or(&0);
-        groups.ends.push(groups.keys.len());
-        let count = self.aggregates.len();
-        groups
-            .states
-            .resize_with(first_state + count, State::default);
-        groups.bytes += GROUP_BYTES + self.identity.len() + key_len + count * size_of::<State>();
-        first_state
-    }
-
-    fn flush(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        let groups = &mut self.groups;
-        let (mut start, mut value) = (0, Vec::new());
-        for (end, states) in (groups.ends.iter()).zip(groups.states.chunks(self.aggregates.len())) {
-            value.clear();
-            for (state, (aggregate, _)) in states.iter().zip(&self.aggregates) {
-                state.encode(aggregate.function, &mut value);
-            }
-            out.emit(&groups.keys[start..*end], &value)?;
-            start = *end;
-        }
-        groups.table.clear();
-        groups.identities.clear();
-        groups.keys.clear();
-        groups.ends.clear();
-        groups.states.clear();
-        groups.bytes = 0;
-        Ok(())
-    }
-}
-
-impl RowMapper for GroupMapper {
-    #[inline]
-    fn map_row(&mut self, _: u64, row: &impl RowView, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.identity.clear();
-        for (at, ..) in &self.keys {
-            row.get(*at).write_identity(&mut self.identity);
-        }
-        let (groups, identity) = (&self.groups, self.identity.as_slice());
-        let hash = groups.hasher.hash_one(identity);
-        let is_same = |group: &Group| group.identity(&groups.identities) == identity;
-        let first = match groups.table.find(hash, is_same) {
-            Some(group) => group.first_state as usize,
-            None => self.insert(hash, row),
-        };
-        let states = &mut self.groups.states[first..][..self.aggregates.len()];
-        for (at, state) in states.iter_mut().enumerate() {
-            let (aggregate, Some((index, column))) = &self.aggregates[at] else {
-                state.count += 1;
-                continue;
-            };
-            let value = row.get(*index);
-            if !value.is_null() {
-                self.groups.bytes += state.add(aggregate, column, value)?;
-            }
-        }
-        if self.groups.bytes >= GROUPS_BYTES_MAX {
-            self.flush(out)?;
-        }
-        Ok(())
-    }
-
-    fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        let mut noted = BTreeSet::new();
-        for (aggregate, source) in &self.aggregates {
-            if let (Function::Min | Function::Max, Some((at, column))) =
-                (aggregate.function, source)
-                && noted.insert(*at)
-            {
-                tables::note_text_order(Some(column), out);
-            }
-        }
-        if !self.is_grouped && self.groups.ends.is_empty() {
-            // Without keys there is one group, even in an empty table.
-            self.groups.ends.push(0);
-            (self.groups.states).resize_with(self.aggregates.len(), State::default);
-        }
-        self.flush(out)
     }
 }
 

@@ -125,7 +125,7 @@ impl<W: Write> RunWriter<W> {
         let enough = match self.compression {
             ShuffleCompression::Never => return false,
             ShuffleCompression::Always => block.len().saturating_sub(1),
-            ShuffleCompression::Auto => block.len() / 2,
+            ShuffleCompression::Auto => block.len() / 3,
         };
         if self.untried > 0 {
             self.untried -= 1;

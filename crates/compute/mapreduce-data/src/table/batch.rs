@@ -13,6 +13,8 @@ pub struct Batch {
     /// The position of the first row; the others follow by one.
     pub(crate) position: u64,
     pub(crate) rows: usize,
+    /// Changes whenever the dictionaries do.
+    pub(crate) row_group: usize,
     /// In the order in which the mapper named them.
     pub(crate) columns: Vec<Vector>,
 }
@@ -34,6 +36,8 @@ pub(crate) struct Texts {
     pub(crate) bytes: Vec<u8>,
     /// The start and end of each row's string, or [`Texts::NULL`].
     pub(crate) ranges: Vec<(usize, usize)>,
+    /// Each row's index in the row group's dictionary. Shorter than `ranges` unless all have one.
+    pub(crate) codes: Vec<u32>,
 }
 
 impl Texts {

@@ -29,6 +29,19 @@ pub(crate) trait RowMapper {
         out: &mut dyn Emit,
     ) -> Result<(), UserError>;
 
+    /// Maps some rows of a batch. After an error, `rows` starts behind the row that failed.
+    fn map_batch(
+        &mut self,
+        batch: BatchView<'_>,
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        for at in rows {
+            self.map_row(batch.batch.position + at as u64, &batch.row(at), out)?;
+        }
+        Ok(())
+    }
+
     /// Called after the last row.
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError>;
 }
@@ -107,16 +120,12 @@ impl<M: RowMapper> Mapper for TableMapper<M> {
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
-        for at in rows {
-            let row = BatchRow {
-                columns: &batch.columns,
-                at,
-                sources: &self.sources,
-                defaults: &self.defaults,
-            };
-            self.mapper.map_row(batch.position + at as u64, &row, out)?;
-        }
-        Ok(())
+        let batch = BatchView {
+            batch,
+            sources: &self.sources,
+            defaults: &self.defaults,
+        };
+        self.mapper.map_batch(batch, rows, out)
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
@@ -157,19 +166,42 @@ impl RowView for Fields<'_> {
     }
 }
 
-struct BatchRow<'a> {
-    columns: &'a [Vector],
-    at: usize,
+/// A batch with the columns of the schema.
+#[derive(Clone, Copy)]
+pub(crate) struct BatchView<'a> {
+    batch: &'a Batch,
     sources: &'a [usize],
     defaults: &'a [Cell<'static>],
 }
 
-impl RowView for BatchRow<'_> {
+impl<'a> BatchView<'a> {
+    pub(crate) const fn row_group(self) -> usize {
+        self.batch.row_group
+    }
+
     #[inline(always)]
-    fn get(&self, column: usize) -> Value<'_> {
-        match self.columns[self.sources[column]].get(self.at) {
+    pub(crate) fn vector(self, column: usize) -> &'a Vector {
+        &self.batch.columns[self.sources[column]]
+    }
+
+    #[inline(always)]
+    pub(crate) fn get(self, row: usize, column: usize) -> Value<'a> {
+        match self.vector(column).get(row) {
             Some(value) => value,
             None => Value::Cell(&self.defaults[column]),
         }
+    }
+
+    pub(crate) fn row(self, row: usize) -> impl RowView + use<'a> {
+        BatchRow(self, row)
+    }
+}
+
+struct BatchRow<'a>(BatchView<'a>, usize);
+
+impl RowView for BatchRow<'_> {
+    #[inline(always)]
+    fn get(&self, column: usize) -> Value<'_> {
+        self.0.get(self.1, column)
     }
 }

@@ -183,7 +183,7 @@ pub(crate) fn fixed_of_text(text: &[u8]) -> Option<i128> {
 }
 
 /// The fixed-point form of the shortest decimal text of a float, if that text is short.
-#[inline]
+#[inline(always)]
 #[expect(clippy::cast_possible_truncation, reason = "an integer below 10^15")]
 pub(crate) fn fixed_of_float(number: f64) -> Option<i128> {
     /// Adding and subtracting this rounds to an integer.
@@ -193,6 +193,10 @@ pub(crate) fn fixed_of_float(number: f64) -> Option<i128> {
     if millionths.abs() < 1e15 && millionths / 1e6 == number {
         return Some(i128::from(millionths as i64) * 1_000_000_000_000);
     }
+    fixed_of_long_float(number)
+}
+
+fn fixed_of_long_float(number: f64) -> Option<i128> {
     let mut text = std::io::Cursor::new([0; 32]);
     serde_json::to_writer(&mut text, &number).ok()?;
     fixed_of_text(&text.get_ref()[..usize::try_from(text.position()).ok()?])
@@ -205,7 +209,7 @@ pub(crate) fn write_integer(number: i64, out: &mut Vec<u8>) {
 
 /// Writes the last `count` digits of a number, with leading zeros.
 #[inline]
-pub(crate) fn write_digits(mut number: u64, count: usize, out: &mut Vec<u8>) {
+fn write_digits(mut number: u64, count: usize, out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + count, b'0');
     for digit in out[start..].iter_mut().rev() {

@@ -68,7 +68,7 @@ impl<'a> Value<'a> {
     }
 
     /// The value in multiples of 10^-18, if it is a number of ordinary size and spelling.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn fixed(self) -> Option<i128> {
         match self {
             Self::Field(text, _) | Self::Text(text) => fixed_of_text(text),
@@ -79,24 +79,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Appends bytes that differ for different values of one column of one file. Equal values may
-    /// differ too (`1` and `1.0`).
-    #[inline]
-    pub(crate) fn write_identity(self, out: &mut Vec<u8>) {
-        let (tag, text) = match self {
-            Self::Null | Self::Missing(..) => return out.push(0),
-            Self::Integer(number) => return write_tagged(1, number.to_le_bytes(), out),
-            Self::Float(number) => return write_tagged(2, number.to_le_bytes(), out),
-            Self::Field(text, _) => (3, text),
-            Self::Text(text) => (4, text),
-            Self::Stored(cell) | Self::Cell(cell) => (5 + cell.kind() as u64, cell.text()),
-        };
-        out.extend_from_slice(&((text.len() as u64) << 8 | tag).to_le_bytes()[..5]);
-        out.extend_from_slice(text);
-    }
-
     /// Writes the value, which is in a column of this type.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn write(self, column: Kind, dialect: Dialect, out: &mut Vec<u8>) {
         match (self, dialect) {
             (Self::Field(field, own) | Self::Missing(field, own), Dialect::Csv(delimiter))
@@ -144,12 +128,6 @@ const fn has_bare_numbers(dialect: Dialect) -> bool {
         dialect,
         Dialect::Json | Dialect::Csv(b',' | b';' | b'\t' | b'|')
     )
-}
-
-#[inline]
-fn write_tagged(tag: u8, bytes: [u8; 8], out: &mut Vec<u8>) {
-    out.push(tag);
-    out.extend_from_slice(&bytes);
 }
 
 /// The shortest text that reads back as this finite number.

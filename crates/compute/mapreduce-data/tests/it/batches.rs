@@ -106,16 +106,18 @@ fn every_encoding_gives_the_values_of_the_rows_as_json() {
 }
 
 #[test]
-fn aggregates_are_those_of_the_same_rows_as_csv() {
-    let world = World::new();
+fn aggregates_are_those_of_the_same_rows_as_json() {
+    let mut world = World::new();
+    // One task reads both row groups, whose dictionaries differ.
+    world.split_bytes = 1 << 30;
     let parquet = [write(&world, WriterProperties::default())];
-    let csv = world.run(&builtin("convert", &[("output", "csv")]), &parquet);
-    let csv = [world.write("a.csv", csv.concat())];
-    let agg = "count,count(never),sum(cents),sum(x),mean(y),min(x),max(cents),max(day),min(count)";
-    for by in ["flag", "day,flag", "y"] {
+    let json = world.run(&builtin("convert", &[("output", "jsonl")]), &parquet);
+    let json = [world.write("a.jsonl", json.concat())];
+    let agg = "count,count(never),sum(cents),sum(x),mean(y),min(y),max(id),max(day),min(count)";
+    for by in ["flag", "day,flag", "y", "name,code,flag"] {
         let job = builtin("groupby", &[("by", by), ("agg", agg), ("output", "csv")]);
         assert!(
-            world.lines(&job, &parquet) == world.lines(&job, &csv),
+            world.lines(&job, &parquet) == world.lines(&job, &json),
             "{by}"
         );
     }

@@ -160,7 +160,7 @@ fn joined_files_may_be_saved_in_any_way() {
     check(
         "1;Ann;\"a\"\n2;Bob;b\n",
         "1,\"x;y\"\n2,\"say \"\"hi\"\"\"\n",
-        &["1;Ann;\"a\";\"x;y\"\n", "2;Bob;b;say \"hi\"\n"],
+        &["1;Ann;\"a\";\"x;y\"\n", "2;Bob;b;\"say \"\"hi\"\"\"\n"],
     );
     check("1,a\n,\n\n", "1,b\n,\n,\n", &["1,a,b\n"]);
     let key = [("key", "2")];

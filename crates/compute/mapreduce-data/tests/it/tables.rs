@@ -397,6 +397,21 @@ fn groupby_and_top_agree_with_a_plain_loop() {
 }
 
 #[test]
+fn groups_beyond_a_mappers_memory_are_merged_later() {
+    let mut world = World::new();
+    world.split_bytes = 1 << 30;
+    let key = |at: usize| format!("{:k>500}", at % 20_000);
+    let rows: String = (0..40_000).map(|at| key(at) + ",1.5\n").collect();
+    let input = [world.write("a.csv", format!("k,x\n{rows}"))];
+    let job = builtin("groupby", &[("by", "k"), ("agg", "sum(x)")]);
+    let made = world.try_run(&job, &input).unwrap();
+    assert!(made.maps[0].emitted_records > 20_000);
+    let lines = world.lines(&job, &input);
+    assert_eq!(lines.len(), 20_001);
+    assert!(lines[1..].iter().all(|line| line.ends_with(",3")));
+}
+
+#[test]
 fn aggregates_are_exact_beyond_fixed_point() {
     let world = &mut World::new();
     let big = "k,999999999999999999\n".repeat(400);

@@ -129,6 +129,7 @@ impl Batches {
     fn open_group(&mut self) -> Result<()> {
         let group = self.file.get_row_group(self.next_group)?;
         self.next_group += 1;
+        self.batch.row_group = self.next_group;
         self.left = usize::try_from(group.metadata().num_rows())?;
         for chunk in group.metadata().columns() {
             let (start, len) = chunk.byte_range();

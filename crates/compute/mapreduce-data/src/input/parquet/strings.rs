@@ -63,6 +63,7 @@ impl Strings {
     /// Replaces the rows of `out` with the next `count`. Every call must get the same `out`.
     pub(super) fn read(&mut self, count: usize, out: &mut Texts) -> Result<()> {
         out.ranges.clear();
+        out.codes.clear();
         out.bytes
             .truncate(self.dictionary.last().map_or(0, |last| last.1));
         while out.ranges.len() < count {
@@ -88,6 +89,7 @@ impl Strings {
                     }
                     let ranges = self.indexes.iter().map(|at| self.dictionary[*at as usize]);
                     out.ranges.extend(ranges);
+                    out.codes.extend_from_slice(&self.indexes);
                 }
             }
             if stored < rows {

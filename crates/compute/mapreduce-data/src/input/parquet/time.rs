@@ -1,7 +1,5 @@
 //! Dates and times as text. The library's own formatting panics on very distant dates.
 
-use crate::table::number::write_digits;
-
 const DAY_SECONDS: i64 = 86_400;
 
 /// A timestamp without a time zone, counted from 1970 in units of 10^-`digits` seconds.
@@ -34,24 +32,24 @@ pub(super) fn write_date(day: i64, out: &mut Vec<u8>) {
     const CYCLE_DAYS: i64 = 146_097;
     // Years that begin in March have their leap day at the end.
     let day = day + 719_468;
-    let (cycle, day) = (day.div_euclid(CYCLE_DAYS), day.rem_euclid(CYCLE_DAYS));
+    let cycle = day.div_euclid(CYCLE_DAYS);
+    // Unsigned 32-bit divisions are the quickest.
+    let day = u32::try_from(day.rem_euclid(CYCLE_DAYS)).expect("it is within a cycle");
     let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;
     let day = day - (153 * month + 2) / 5 + 1;
-    let (month, next) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
-    };
-    let year = 400 * cycle + year + next;
-    if (0..=9_999).contains(&year) {
-        write_digits(year.unsigned_abs(), 4, out);
-    } else {
-        out.extend_from_slice(format!("{year:+05}").as_bytes());
+    let next = u32::from(month >= 10);
+    let month = month + 3 - 12 * next;
+    let year = 400 * cycle + i64::from(year + next);
+    let two = |number: u32| [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8];
+    match u32::try_from(year) {
+        Ok(year @ ..=9_999) => {
+            let ([a, b], [c, d]) = (two(year / 100), two(year));
+            out.extend_from_slice(&[a, b, c, d]);
+        }
+        _ => out.extend_from_slice(format!("{year:+05}").as_bytes()),
     }
-    for part in [month, day] {
-        out.push(b'-');
-        write_digits(part.unsigned_abs(), 2, out);
-    }
+    let ([a, b], [c, d]) = (two(month), two(day));
+    out.extend_from_slice(&[b'-', a, b, b'-', c, d]);
 }
