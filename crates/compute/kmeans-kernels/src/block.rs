@@ -42,7 +42,7 @@ impl Block {
     /// If this CPU lacks the instructions.
     #[must_use]
     pub fn new(isa: Isa, dimension: usize) -> Self {
-        assert!(isa.is_here(), "the processor has these instructions");
+        assert!(isa.is_here(), "the CPU has these instructions");
         Self {
             isa,
             columns: vec![0.0; dimension * BLOCK],

@@ -188,7 +188,7 @@ pub(crate) fn squares(
     centers: &[f64],
     nearest: &[u32],
     out: &mut [f64],
-    distance_squared: impl Fn(&[f32], &[f64]) -> f64,
+    mut distance_squared: impl FnMut(&[f32], &[f64]) -> f64,
 ) {
     let dimension = points.dimension();
     for at in 0..nearest.len() {

@@ -16,6 +16,7 @@ use crate::points::{Line, Points};
 use crate::quantized::{LEVELS, OFFSET, PACKED, Quantized, SCALE_MIN};
 use crate::rounding::Scores;
 use crate::simd::avx512::Avx512;
+use crate::simd::x86::prefetch;
 use crate::simd::{Best, GROUP, Lanes as _, Screening, exact};
 
 const WIDTH: usize = 16;
@@ -39,6 +40,8 @@ struct Pass<'a> {
     centroids: &'a Centroids,
     quantized: &'a Quantized,
     scales: [f32; BLOCK],
+    /// The rows that are likely to be gathered next, which are prefetched meanwhile.
+    ahead: &'a [f32],
     scores: &'a mut Scores,
     index: &'a mut [u32; BLOCK],
 }
@@ -70,18 +73,7 @@ impl Screen {
             index,
         } = screening;
         let (quantized, tiles) = (centroids.quantized(), rows.len().div_ceil(WIDTH));
-        let (mut scales, mut errors) = ([0.0; BLOCK], [0.0; BLOCK]);
-        let zero = Line([0.0; WIDTH]);
-        (self.packed).resize(centroids.dimension().div_ceil(PACKED) * TILES, zero);
-        if self.scores.len() < candidates.len() * TILES {
-            self.scores.resize(candidates.len() * TILES, zero);
-        }
-        for tile in 0..tiles {
-            let columns = &columns[..centroids.dimension() * BLOCK];
-            let (scale, residual) = self.quantize(columns, tile);
-            store(&mut scales, tile, scale);
-            store(&mut errors, tile, residual);
-        }
+        let (scales, mut errors) = self.prepare(columns, centroids, candidates.len(), tiles);
         let mut is_finite = true;
         for lane in 0..BLOCK {
             errors[lane] = quantized.score_error(scores.norms[lane], errors[lane], relative);
@@ -95,6 +87,7 @@ impl Screen {
             centroids,
             quantized,
             scales,
+            ahead: following(points, rows),
             scores,
             index,
         };
@@ -117,6 +110,29 @@ impl Screen {
         }
         self.decide((points, rows), centroids, uncertain, scores, index);
         true
+    }
+
+    /// Sizes the buffers and packs the points. Returns what [`Self::quantize`] does, for all tiles.
+    #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
+    fn prepare(
+        &mut self,
+        columns: &[f32],
+        centroids: &Centroids,
+        candidates: usize,
+        tiles: usize,
+    ) -> ([f32; BLOCK], [f32; BLOCK]) {
+        let (dimension, zero) = (centroids.dimension(), Line([0.0; WIDTH]));
+        self.packed.resize(dimension.div_ceil(PACKED) * TILES, zero);
+        if self.scores.len() < candidates * TILES {
+            self.scores.resize(candidates * TILES, zero);
+        }
+        let (mut scales, mut residuals) = ([0.0; BLOCK], [0.0; BLOCK]);
+        for tile in 0..tiles {
+            let (scale, residual) = self.quantize(&columns[..dimension * BLOCK], tile);
+            store(&mut scales, tile, scale);
+            store(&mut residuals, tile, residual);
+        }
+        (scales, residuals)
     }
 
     /// Packs a tile of points. Returns their scales and the squared lengths of their residuals.
@@ -158,10 +174,12 @@ impl Screen {
     /// As for [`Self::run`], with buffers of the right size.
     #[target_feature(enable = "avx512f,avx512dq,avx512vnni,avx2,fma,bmi1,popcnt")]
     unsafe fn score_all<const USED: usize>(&mut self, pass: &mut Pass<'_>, candidates: &[u32]) {
-        let mut at = 0;
+        let share = (pass.ahead.len() * GROUP / candidates.len()).next_multiple_of(WIDTH);
+        let (mut at, mut shares) = (0, pass.ahead.chunks(share.max(WIDTH)));
         // SAFETY: passed on from the caller; each group lies within the candidates.
         unsafe {
             while at + GROUP <= candidates.len() {
+                prefetch(shares.next().unwrap_or_default());
                 self.score::<USED, GROUP>(pass, candidates, at);
                 at += GROUP;
             }
@@ -210,7 +228,13 @@ impl Screen {
                 }
                 lines = lines.add(TILES);
             }
+            // Read by a tile number that is not constant, the sums would live on the stack.
             let out = self.scores.as_mut_ptr().add(first * TILES);
+            for c in 0..COUNT {
+                for tile in 0..USED {
+                    _mm512_store_si512(out.add(c * TILES + tile).cast(), sums[c][tile]);
+                }
+            }
             for tile in 0..USED {
                 let lane = tile * WIDTH;
                 let scale = Avx512::load(pass.scales.as_ptr().add(lane));
@@ -223,7 +247,8 @@ impl Screen {
                     let at = *group.add(c) as usize;
                     let own = _mm512_set1_ps(*quantized.scales.get_unchecked(at));
                     let half = _mm512_set1_ps(*pass.centroids.halves().get_unchecked(at));
-                    let product = _mm512_mul_ps(_mm512_cvtepi32_ps(sums[c][tile]), own);
+                    let sum = _mm512_load_si512(out.add(c * TILES + tile).cast());
+                    let product = _mm512_mul_ps(_mm512_cvtepi32_ps(sum), own);
                     let score = _mm512_fnmadd_ps(product, scale, half);
                     _mm512_store_ps(out.add(c * TILES + tile).cast(), score);
                     Avx512::keep(&mut best, score, *group.add(c));
@@ -289,6 +314,16 @@ impl Screen {
             scores.lower[lane] = scores.lower[lane].min(below(second[lane].sqrt()));
         }
     }
+}
+
+/// The block after consecutive rows; nothing after others.
+fn following<'a>(points: &'a Points, rows: &[u32]) -> &'a [f32] {
+    let (first, dimension) = (rows[0] as usize, points.dimension());
+    if rows[rows.len() - 1] as usize + 1 != first + BLOCK {
+        return &[];
+    }
+    let range = (first + BLOCK) * dimension..(first + 2 * BLOCK) * dimension;
+    points.values().get(range).unwrap_or_default()
 }
 
 /// Derives distance bounds from approximate scores. Returns the worst score that may belong to each

@@ -1,5 +1,16 @@
 //! What AVX2 and AVX-512 have in common: everything but the names and the shuffles.
 
+use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+
+/// Asks for some values in the L2 cache, so that their loading overlaps with arithmetic.
+#[inline(always)]
+pub(super) fn prefetch(values: &[f32]) {
+    for at in 0..values.len().div_ceil(16) {
+        // SAFETY: every x86-64 CPU has the instruction, and it changes nothing but caches.
+        unsafe { _mm_prefetch::<_MM_HINT_T1>(values.as_ptr().wrapping_add(16 * at).cast()) };
+    }
+}
+
 /// Makes an implementation of `Lanes` out of instructions, and the functions that enable them.
 ///
 /// `$select` picks, in each lane, the new index where the score is less than the best, and
@@ -57,7 +68,13 @@ macro_rules! lanes {
             nearest: &[u32],
             out: &mut [f64],
         ) {
-            let distance = |row: &[f32], from: &[f64]| exact::distance_squared(row, from);
+            // Callers go through the rows in order.
+            let next = points.values().get((first + BLOCK) * points.dimension()..);
+            let mut ahead = next.unwrap_or_default().chunks(points.dimension());
+            let distance = |row: &[f32], from: &[f64]| {
+                super::x86::prefetch(ahead.next().unwrap_or_default());
+                exact::distance_squared(row, from)
+            };
             fixed::squares(points, first, centers, nearest, out, distance);
         }
 
