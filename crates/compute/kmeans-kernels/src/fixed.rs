@@ -180,6 +180,23 @@ pub fn distance_squared(row: &[f32], from: &[f64]) -> f64 {
     total
 }
 
+/// For the rows from `first` on, the squared distance of each from the centre that `nearest` names.
+#[inline(always)]
+pub(crate) fn squares(
+    points: &Points,
+    first: usize,
+    centers: &[f64],
+    nearest: &[u32],
+    out: &mut [f64],
+    mut distance_squared: impl FnMut(&[f32], &[f64]) -> f64,
+) {
+    let dimension = points.dimension();
+    for at in 0..nearest.len() {
+        let center = &centers[nearest[at] as usize * dimension..][..dimension];
+        out[at] = distance_squared(points.row(first + at), center);
+    }
+}
+
 /// A sum of non-negative numbers, kept as an integer of 128 bits so that its order does not
 /// matter: numbers up to `2^exponent`, in steps of `2^(exponent - 80)`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

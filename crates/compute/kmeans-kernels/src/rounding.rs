@@ -16,11 +16,10 @@
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
-use crate::fixed::distance_squared;
 use crate::number::{ENOUGH, TINY, above, below};
 
 /// Half a unit in the last place of an `f32` 1.
-const UNIT: f64 = 1.0 / 16_777_216.0;
+pub(crate) const UNIT: f64 = 1.0 / 16_777_216.0;
 /// The error of two `f64` distances, as a multiple of `g D`, with a factor of 4 to spare.
 const EXACT_ERROR: f64 = 1.0 / 67_108_864.0;
 
@@ -28,7 +27,7 @@ const EXACT_ERROR: f64 = 1.0 / 67_108_864.0;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rounding {
     /// `g`.
-    relative: f32,
+    pub(crate) relative: f32,
     /// The error of `2 score` for the longest point and the longest centroid.
     worst: f32,
 }
@@ -98,7 +97,12 @@ impl Rounding {
 
 /// The nearest candidate by `f64` distances; the first one on a tie.
 #[inline(always)]
-pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
+pub(crate) fn nearest(
+    point: &[f64],
+    centroids: &Centroids,
+    candidates: &[u32],
+    distance_squared: impl Fn(&[f32], &[f64]) -> f64,
+) -> Nearest {
     let (mut index, mut best, mut second) = (0, f64::INFINITY, f64::INFINITY);
     for &candidate in candidates {
         let square = distance_squared(centroids.row(candidate as usize), point);

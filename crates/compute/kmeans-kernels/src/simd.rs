@@ -23,19 +23,26 @@
 
 use crate::BLOCK;
 use crate::centroids::Centroids;
-use crate::fixed::{Moved, move_rows};
+use crate::fixed::{self, Moved, distance_squared, move_rows};
 use crate::isa::Isa;
-use crate::points::Points;
+use crate::points::{self, Points};
 use crate::rounding::{self, Nearest, Rounding, Scores};
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
 #[cfg(target_arch = "x86_64")]
 mod avx512;
+#[cfg(target_arch = "x86_64")]
+mod exact;
 pub(crate) mod flat;
 mod portable;
 #[cfg(target_arch = "x86_64")]
+mod vnni;
+#[cfg(target_arch = "x86_64")]
 mod x86;
+
+#[cfg(target_arch = "x86_64")]
+pub(crate) use vnni::Screen;
 
 /// Centroids scored together: with four registers of points the sums fill 24 of AVX-512's 32
 /// registers; with two, 12 of AVX2's 16.
@@ -87,6 +94,104 @@ pub(crate) struct Scan<'a> {
     pub(crate) best: &'a mut [f32; BLOCK],
     pub(crate) second: &'a mut [f32; BLOCK],
     pub(crate) index: &'a mut [u32; BLOCK],
+}
+
+/// What a screening reads and writes: a block that was gathered from these rows.
+#[cfg(target_arch = "x86_64")]
+#[derive(Debug)]
+pub(crate) struct Screening<'a> {
+    pub(crate) points: &'a Points,
+    pub(crate) rows: &'a [u32],
+    pub(crate) columns: &'a [f32],
+    pub(crate) centroids: &'a Centroids,
+    pub(crate) candidates: &'a [u32],
+    /// The relative error of an `f32` sum over the coordinates.
+    pub(crate) relative: f32,
+    pub(crate) scores: &'a mut Scores,
+    pub(crate) index: &'a mut [u32; BLOCK],
+}
+
+/// Assigns the points of a block by screening; false if that did not pay, or the CPU cannot.
+#[cfg(target_arch = "x86_64")]
+pub(crate) fn screen(isa: Isa, screen: &mut Screen, screening: Screening<'_>) -> bool {
+    if isa != Isa::Avx512 || !Screen::is_available() {
+        return false;
+    }
+    let centroids = screening.centroids;
+    assert!(
+        (1..=BLOCK).contains(&screening.rows.len()),
+        "a block has 1 to 64 points"
+    );
+    assert!(
+        screening.columns.len() >= centroids.dimension() * BLOCK,
+        "the columns are whole"
+    );
+    let largest = screening.candidates.iter().max();
+    assert!(
+        largest.is_some_and(|at| (*at as usize) < centroids.count()),
+        "candidates are centroids"
+    );
+    // SAFETY: all of it was just checked.
+    unsafe { screen.run(screening) }
+}
+
+/// Runs [`points::shift_rows`] with the widest instructions.
+pub(crate) fn shift_rows<const N: usize>(
+    values: &[[u8; N]],
+    shift: &[f64],
+    out: &mut [f32],
+) -> Option<(f32, f64)> {
+    // SAFETY: the instructions were detected; the code inside is safe.
+    unsafe {
+        match Isa::detect() {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::shift_rows(values, shift, out),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::shift_rows(values, shift, out),
+            _ => points::shift_rows(values, shift, out),
+        }
+    }
+}
+
+/// Fills the lower triangle of a matrix with the squared distances between rows, summed in `f32`.
+pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+    // SAFETY: the instructions were detected; the code inside is safe.
+    unsafe {
+        match Isa::detect() {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::mutual_squares(dimension, rows, squares),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::mutual_squares(dimension, rows, squares),
+            _ => mutual_lanes::<portable::Portable>(dimension, rows, squares),
+        }
+    }
+}
+
+/// For the rows from `first` on, writes the [`distance_squared`] of each
+/// from the centre that `nearest` names.
+///
+/// # Panics
+///
+/// If this CPU lacks the instructions, `out` is too short, or a row or a centre does not exist.
+pub fn distances_squared(
+    isa: Isa,
+    points: &Points,
+    first: usize,
+    centers: &[f64],
+    nearest: &[u32],
+    out: &mut [f64],
+) {
+    assert!(isa.is_here(), "the CPU has these instructions");
+    // SAFETY: `isa` is here; the code inside is safe.
+    unsafe {
+        match isa {
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx512 => avx512::squares(points, first, centers, nearest, out),
+            #[cfg(target_arch = "x86_64")]
+            Isa::Avx2 => avx2::squares(points, first, centers, nearest, out),
+            _ => fixed::squares(points, first, centers, nearest, out, distance_squared),
+        }
+    }
 }
 
 /// Transposes rows into `columns` and computes their squared lengths.
@@ -178,7 +283,7 @@ pub(crate) fn nearest(
             Isa::Avx512 => avx512::nearest(point, centroids, candidates),
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::nearest(point, centroids, candidates),
-            _ => rounding::nearest(point, centroids, candidates),
+            _ => rounding::nearest(point, centroids, candidates, distance_squared),
         }
     }
 }
@@ -199,6 +304,50 @@ pub(crate) fn accumulate(
             #[cfg(target_arch = "x86_64")]
             Isa::Avx2 => avx2::accumulate(points, moved, factor, sums),
             _ => move_rows(points, moved, factor, sums),
+        }
+    }
+}
+
+/// # Safety
+///
+/// The instructions are here.
+#[inline(always)]
+unsafe fn mutual_lanes<L: Lanes>(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+    let (count, whole) = (rows.len() / dimension, dimension - dimension % L::WIDTH);
+    // A group of rows stays in the L1 cache while the others pass.
+    for first in (0..count).step_by(GROUP) {
+        let mut group = [rows; GROUP];
+        for c in 0..GROUP {
+            group[c] = &rows[(first + c).min(count - 1) * dimension..][..dimension];
+        }
+        for b in 0..count.min(first + GROUP) {
+            let other = &rows[b * dimension..][..dimension];
+            let mut lanes = [[0.0; 16]; GROUP];
+            // SAFETY: loads end within `dimension`, and no register has more than 16 lanes.
+            unsafe {
+                let (one, mut sums, mut j) = (L::splat(1.0), [L::splat(0.0); GROUP], 0);
+                while j < whole {
+                    let y = L::load(other.as_ptr().add(j));
+                    for c in 0..GROUP {
+                        let x = L::subtract_product(y, one, L::load(group[c].as_ptr().add(j)));
+                        sums[c] = L::add_product(x, x, sums[c]);
+                    }
+                    j += L::WIDTH;
+                }
+                for c in 0..GROUP {
+                    L::store(lanes[c].as_mut_ptr(), sums[c]);
+                }
+            }
+            for c in 0..GROUP.min(count - first) {
+                let mut square = 0.0;
+                for lane in 0..L::WIDTH {
+                    square += lanes[c][lane];
+                }
+                for j in whole..dimension {
+                    square += (group[c][j] - other[j]).powi(2);
+                }
+                squares[(first + c) * count + b] = square;
+            }
         }
     }
 }

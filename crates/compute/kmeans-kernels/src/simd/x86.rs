@@ -1,5 +1,16 @@
 //! What AVX2 and AVX-512 have in common: everything but the names and the shuffles.
 
+use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+
+/// Asks for some values in the L2 cache, so that their loading overlaps with arithmetic.
+#[inline(always)]
+pub(super) fn prefetch(values: &[f32]) {
+    for at in 0..values.len().div_ceil(16) {
+        // SAFETY: every x86-64 CPU has the instruction, and it changes nothing but caches.
+        unsafe { _mm_prefetch::<_MM_HINT_T1>(values.as_ptr().wrapping_add(16 * at).cast()) };
+    }
+}
+
 /// Makes an implementation of `Lanes` out of instructions, and the functions that enable them.
 ///
 /// `$select` picks, in each lane, the new index where the score is less than the best, and
@@ -12,7 +23,7 @@ macro_rules! lanes {
         $load_indexes:ident, $store_indexes:ident, $splat_index:ident,
         $select:ident, $transposed:ident
     ) => {
-        struct $lanes;
+        pub(super) struct $lanes;
 
         /// # Safety
         ///
@@ -44,13 +55,47 @@ macro_rules! lanes {
         }
 
         #[target_feature(enable = $features)]
+        pub(crate) fn mutual_squares(dimension: usize, rows: &[f32], squares: &mut [f32]) {
+            // SAFETY: this function has the instructions.
+            unsafe { mutual_lanes::<$lanes>(dimension, rows, squares) }
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn squares(
+            points: &Points,
+            first: usize,
+            centers: &[f64],
+            nearest: &[u32],
+            out: &mut [f64],
+        ) {
+            // Callers go through the rows in order.
+            let next = points.values().get((first + BLOCK) * points.dimension()..);
+            let mut ahead = next.unwrap_or_default().chunks(points.dimension());
+            let distance = |row: &[f32], from: &[f64]| {
+                super::x86::prefetch(ahead.next().unwrap_or_default());
+                exact::distance_squared(row, from)
+            };
+            fixed::squares(points, first, centers, nearest, out, distance);
+        }
+
+        #[target_feature(enable = $features)]
+        pub(crate) fn shift_rows<const N: usize>(
+            values: &[[u8; N]],
+            shift: &[f64],
+            out: &mut [f32],
+        ) -> Option<(f32, f64)> {
+            points::shift_rows(values, shift, out)
+        }
+
+        #[target_feature(enable = $features)]
         pub(crate) fn bound(rounding: Rounding, scores: &mut Scores) {
             rounding.bound(scores);
         }
 
         #[target_feature(enable = $features)]
         pub(crate) fn nearest(point: &[f64], centroids: &Centroids, candidates: &[u32]) -> Nearest {
-            rounding::nearest(point, centroids, candidates)
+            let distance = |row: &[f32], from: &[f64]| exact::distance_squared(row, from);
+            rounding::nearest(point, centroids, candidates, distance)
         }
 
         // SAFETY, for every block below: only called from the functions above, which enable the

@@ -397,6 +397,42 @@ fn groupby_and_top_agree_with_a_plain_loop() {
 }
 
 #[test]
+fn groups_beyond_a_mappers_memory_are_merged_later() {
+    let mut world = World::new();
+    world.split_bytes = 1 << 30;
+    let key = |at: usize| format!("{:k>500}", at % 20_000);
+    let rows: String = (0..40_000).map(|at| key(at) + ",1.5\n").collect();
+    let input = [world.write("a.csv", format!("k,x\n{rows}"))];
+    let job = builtin("groupby", &[("by", "k"), ("agg", "sum(x)")]);
+    let made = world.try_run(&job, &input).unwrap();
+    assert!(made.maps[0].emitted_records > 20_000);
+    let lines = world.lines(&job, &input);
+    assert_eq!(lines.len(), 20_001);
+    assert!(lines[1..].iter().all(|line| line.ends_with(",3")));
+}
+
+#[test]
+fn aggregates_are_exact_beyond_fixed_point() {
+    let world = &mut World::new();
+    let big = "k,999999999999999999\n".repeat(400);
+    let rows = "1,1e-30\n1.0,\"2.50\"\n1e0,-7\n1,1e40\n1,2.5\n1,-1e40\n";
+    let input = [
+        world.write("a.csv", format!("k,x\n{rows}")),
+        world.write("b.csv", format!("k,x\n{}", big.replace('k', "2"))),
+    ];
+    let job = builtin("groupby", &[("by", "k"), ("agg", "sum(x),min(x),max(x)")]);
+    let expected = [
+        "1,-1.999999999999999999999999999999,-1e40,1e40",
+        "2,399999999999999999600,999999999999999999,999999999999999999",
+        "k,sum(x),min(x),max(x)",
+    ];
+    for bytes in [2_000, 1 << 20] {
+        world.split_bytes = bytes;
+        assert_eq!(world.lines(&job, &input), expected);
+    }
+}
+
+#[test]
 fn numbers_are_not_silently_ordered_as_text() {
     let world = &mut World::new();
     let input = [world.write("a.csv", "n,price\n9,$9\nNA,$1\n12,$12\n")];
