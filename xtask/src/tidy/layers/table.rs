@@ -49,6 +49,11 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "",
     },
     Layer {
+        name: "push-core",
+        uses: "bytes kv-core stdx",
+        tests_use: "",
+    },
+    Layer {
         name: "shard-sim",
         uses: "bytes futures-util kv-core shard-core sim stdx",
         tests_use: "",
@@ -179,7 +184,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-node",
         uses: "accounts base64 bytes crc32c engine files group-core kv-commands kv-core \
-            libc listen metrics parking_lot passwords raft ring rustix shard-core \
+            libc listen metrics parking_lot passwords push-core raft ring rustix shard-core \
             socket2 stdx thiserror tokio tonic tracing wal",
         tests_use: "tempfile",
     },

@@ -1,0 +1,19 @@
+//! Decides which client is sent a message, woken, or told to invalidate a key.
+//!
+//! | Type | Decides |
+//! | --- | --- |
+//! | [`Subscriptions`] | the receivers of a published message at one node |
+//! | [`WaitQueues`] | the order in which blocked clients of all nodes are served |
+//! | [`Tracking`] | the clients that may have cached a key |
+//!
+//! [`wire`] is the protocol between nodes. None of this state is in the Raft log: it describes
+//! connections, and ends with them. `docs/internals/push.md` has the design.
+
+mod subscriptions;
+mod tracking;
+mod waiters;
+pub mod wire;
+
+pub use subscriptions::{Kind, Message, Subscriptions};
+pub use tracking::Tracking;
+pub use waiters::{Ticket, WaitQueues, Waiter, Wanted};

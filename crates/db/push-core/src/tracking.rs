@@ -1,0 +1,91 @@
+//! The invalidation table of client-side caching (`CLIENT TRACKING`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+/// The memory charged for a key beyond its name, and for each of its readers.
+const KEY_OVERHEAD_BYTES: usize = 160;
+const READER_BYTES: usize = 16;
+
+/// Remembers which clients have read a key since it last changed, and which follow a prefix.
+#[derive(Debug)]
+pub struct Tracking {
+    /// May name clients that have left; they are dropped with the key.
+    readers: BTreeMap<Bytes, BTreeSet<u64>>,
+    /// The memory charged for `readers`.
+    bytes: usize,
+    bytes_max: usize,
+    /// Broadcast mode. No set is empty.
+    prefixes: BTreeMap<Bytes, BTreeSet<u64>>,
+}
+
+impl Tracking {
+    /// An empty table that evicts keys beyond `bytes_max`.
+    #[must_use]
+    pub const fn new(bytes_max: usize) -> Self {
+        Self {
+            readers: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            prefixes: BTreeMap::new(),
+        }
+    }
+
+    /// Records a read. Returns the keys evicted to make room, whose readers must invalidate them.
+    pub fn read(&mut self, client: u64, key: &[u8]) -> Vec<(Bytes, BTreeSet<u64>)> {
+        let mut evicted = Vec::new();
+        while self.bytes > self.bytes_max
+            && let Some((key, readers)) = self.readers.pop_first()
+        {
+            self.bytes -= cost(&key, &readers);
+            evicted.push((key, readers));
+        }
+        if let Some(readers) = self.readers.get_mut(key) {
+            self.bytes += usize::from(readers.insert(client)) * READER_BYTES;
+        } else {
+            let readers = BTreeSet::from([client]);
+            self.bytes += cost(key, &readers);
+            self.readers.insert(Bytes::copy_from_slice(key), readers);
+        }
+        evicted
+    }
+
+    /// Makes a client hear of every change of a key with this prefix.
+    pub fn follow(&mut self, client: u64, prefix: Bytes) {
+        self.prefixes.entry(prefix).or_default().insert(client);
+    }
+
+    /// Removes a client's prefixes.
+    pub fn unfollow(&mut self, client: u64) {
+        self.prefixes.retain(|_, clients| {
+            clients.remove(&client);
+            !clients.is_empty()
+        });
+    }
+
+    /// The clients that must invalidate a changed key. A reader is told once per read.
+    pub fn changed(&mut self, key: &[u8]) -> BTreeSet<u64> {
+        let readers = self.readers.remove(key);
+        self.bytes -= readers.as_ref().map_or(0, |readers| cost(key, readers));
+        let mut clients = readers.unwrap_or_default();
+        let matching = self.prefixes.iter().filter(|it| key.starts_with(it.0));
+        clients.extend(matching.flat_map(|(_, clients)| clients));
+        clients
+    }
+
+    /// Forgets all reads, once every client has been told to drop its whole cache.
+    pub fn clear(&mut self) {
+        (self.readers, self.bytes) = (BTreeMap::new(), 0);
+    }
+
+    /// The number of keys that have readers.
+    #[must_use]
+    pub fn key_count(&self) -> usize {
+        self.readers.len()
+    }
+}
+
+fn cost(key: &[u8], readers: &BTreeSet<u64>) -> usize {
+    KEY_OVERHEAD_BYTES + key.len() + readers.len() * READER_BYTES
+}

@@ -1,0 +1,192 @@
+//! The order of blocked clients, across all nodes.
+//!
+//! Every node mirrors the queues of the whole cluster. A waiter is never handed an element: it is
+//! woken when it heads the queue of a changed key, and then runs an ordinary, atomic pop. So these
+//! queues decide only fairness. If the mirrors disagree, no element is lost or duplicated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use stdx::NodeId;
+
+/// A waiter's identity and its position in the arrival order.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Ticket {
+    /// A hybrid logical clock: above that of every waiter that the node had heard of.
+    pub stamp: u64,
+    /// The node of the client's connection.
+    pub node: NodeId,
+}
+
+/// What a client waits for. Clients that want the same of a key share a queue.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Wanted {
+    /// An element of a list.
+    List,
+    /// A member of a sorted set.
+    SortedSet,
+    /// Stream entries for the consumer group of this name.
+    Group(Bytes),
+    /// Stream entries, which it does not consume. These clients do not compete: all are woken.
+    Entries,
+}
+
+/// A blocked client.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Waiter {
+    /// Its identity.
+    pub ticket: Ticket,
+    /// What it waits for.
+    pub wanted: Wanted,
+    /// The keys, in the order of the client's preference.
+    pub keys: Vec<Bytes>,
+}
+
+/// One node's mirror of all wait queues. Methods that change it return the waiters to wake.
+#[derive(Debug)]
+pub struct WaitQueues {
+    node: NodeId,
+    /// The highest stamp issued or seen.
+    clock: u64,
+    waiters: BTreeMap<Ticket, Waiter>,
+    /// An index of `waiters` by key. No inner map or set is empty.
+    queues: BTreeMap<Bytes, BTreeMap<Wanted, BTreeSet<Ticket>>>,
+}
+
+impl WaitQueues {
+    /// The empty mirror of a node.
+    #[must_use]
+    pub const fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            clock: 0,
+            waiters: BTreeMap::new(),
+            queues: BTreeMap::new(),
+        }
+    }
+
+    /// Queues a client of this node behind all known waiters. `now_us` is the time of day, which
+    /// orders arrivals that have not heard of each other.
+    pub fn arrive(&mut self, now_us: u64, wanted: Wanted, keys: Vec<Bytes>) -> Ticket {
+        let ticket = Ticket {
+            stamp: now_us.max(self.clock.saturating_add(1)),
+            node: self.node,
+        };
+        self.join(Waiter {
+            ticket,
+            wanted,
+            keys,
+        });
+        ticket
+    }
+
+    /// Queues a waiter that another node announced. A repeated announcement changes nothing.
+    pub fn join(&mut self, waiter: Waiter) {
+        self.clock = self.clock.max(waiter.ticket.stamp);
+        if self.waiters.contains_key(&waiter.ticket) {
+            return;
+        }
+        for key in &waiter.keys {
+            let queues = self.queues.entry(key.clone()).or_default();
+            let queue = queues.entry(waiter.wanted.clone()).or_default();
+            queue.insert(waiter.ticket);
+        }
+        self.waiters.insert(waiter.ticket, waiter);
+    }
+
+    /// Removes a waiter. Its successors are woken, because it may have left elements behind.
+    pub fn leave(&mut self, ticket: Ticket) -> BTreeSet<Ticket> {
+        let mut woken = BTreeSet::new();
+        let Some(Waiter { wanted, keys, .. }) = self.waiters.remove(&ticket) else {
+            return woken;
+        };
+        for key in &keys {
+            let Some(queues) = self.queues.get_mut(key) else {
+                continue;
+            };
+            let Some(queue) = queues.get_mut(&wanted) else {
+                continue;
+            };
+            let was_first = queue.first() == Some(&ticket);
+            queue.remove(&ticket);
+            if was_first && wanted != Wanted::Entries {
+                woken.extend(queue.first());
+            }
+            if queue.is_empty() {
+                queues.remove(&wanted);
+            }
+            if queues.is_empty() {
+                self.queues.remove(key);
+            }
+        }
+        woken
+    }
+
+    /// Removes the waiters of a node that has failed or does not answer.
+    pub fn forget(&mut self, node: NodeId) -> BTreeSet<Ticket> {
+        let tickets: Vec<_> = self.of_node(node).map(|it| it.ticket).collect();
+        let woken = tickets.into_iter().flat_map(|ticket| self.leave(ticket));
+        woken.filter(|ticket| ticket.node != node).collect()
+    }
+
+    /// The waiters to wake after a key has changed.
+    pub fn changed(&self, key: &[u8]) -> impl Iterator<Item = Ticket> {
+        self.queues.get(key).into_iter().flat_map(heads)
+    }
+
+    /// The waiters to wake if any key may have changed.
+    pub fn all_changed(&self) -> impl Iterator<Item = Ticket> {
+        self.queues.values().flat_map(heads)
+    }
+
+    /// The index of the key that a waiter may take from, given the elements that each key has.
+    ///
+    /// A waiter that has blocked must head the key's queue. A new one may also take a surplus that
+    /// the waiters ahead of it do not need. Otherwise a backlog would be served one commit at a
+    /// time, for as long as anyone is queued.
+    #[must_use]
+    pub fn choose(&self, ticket: Ticket, available: &[u64], is_new: bool) -> Option<usize> {
+        let waiter = self.waiters.get(&ticket)?;
+        let may_take = |(key, &available): (&Bytes, &u64)| {
+            let queue = self.queues.get(key).and_then(|it| it.get(&waiter.wanted));
+            let mut ahead = queue.into_iter().flat_map(|queue| queue.range(..ticket));
+            let surplus = match (available, &waiter.wanted) {
+                (0, _) => return false,
+                (_, Wanted::Entries) => return true,
+                _ if is_new => usize::try_from(available - 1).unwrap_or(usize::MAX),
+                _ => 0,
+            };
+            ahead.nth(surplus).is_none()
+        };
+        waiter.keys.iter().zip(available).position(may_take)
+    }
+
+    /// A waiter, if it is queued.
+    #[must_use]
+    pub fn get(&self, ticket: Ticket) -> Option<&Waiter> {
+        self.waiters.get(&ticket)
+    }
+
+    /// The waiters of one node, in arrival order.
+    pub fn of_node(&self, node: NodeId) -> impl Iterator<Item = &Waiter> {
+        let waiters = self.waiters.values();
+        waiters.filter(move |waiter| waiter.ticket.node == node)
+    }
+
+    /// Whether no client of any node waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+}
+
+/// The waiters whose turn it is at one key.
+fn heads(queues: &BTreeMap<Wanted, BTreeSet<Ticket>>) -> impl Iterator<Item = Ticket> {
+    queues.iter().flat_map(|(wanted, queue)| {
+        let count = match wanted {
+            Wanted::Entries => queue.len(),
+            _ => 1,
+        };
+        queue.iter().copied().take(count)
+    })
+}
