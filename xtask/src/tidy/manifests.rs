@@ -19,6 +19,7 @@ pub(crate) const CORES: &[&str] = &[
     "mapreduce-sim",
     "mud-core",
     "miner-core",
+    "push-core",
     "raft",
     "raft-sim",
     "resp",

@@ -1,8 +1,10 @@
 //! An engine's stream of effects: its subscribers, and the latest changes for readers that lag.
 
 use core::fmt;
+use core::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use kv_core::{Effects, HistoryGone, Piece};
+use kv_core::{Effects, EventFilter, HistoryGone, Piece};
 use parking_lot::{Mutex, RwLock};
 use stdx::{ByteSize, LogIndex};
 
@@ -13,6 +15,7 @@ pub type Subscriber = Box<dyn Fn(&Effects) + Send + Sync>;
 pub struct History {
     revisions: Mutex<kv_core::History>,
     subscribers: RwLock<Vec<Subscriber>>,
+    event_bits: OnceLock<Arc<AtomicU32>>,
 }
 
 impl History {
@@ -21,7 +24,19 @@ impl History {
         Self {
             revisions: Mutex::new(kv_core::History::new(bytes_max, applied)),
             subscribers: RwLock::default(),
+            event_bits: OnceLock::new(),
         }
+    }
+
+    /// Records the keyspace events that pass the [`EventFilter`] with these bits, which are read
+    /// once per entry. Only the first call counts.
+    pub fn select_events(&self, bits: Arc<AtomicU32>) {
+        self.event_bits.get_or_init(|| bits);
+    }
+
+    pub(crate) fn event_filter(&self) -> EventFilter {
+        let bits = self.event_bits.get();
+        EventFilter::from_bits(bits.map_or(0, |bits| bits.load(Ordering::Relaxed)))
     }
 
     pub(crate) fn subscribe(&self, subscriber: Subscriber) {

@@ -16,6 +16,7 @@ mod log_entry;
 pub mod log_lines;
 pub mod log_text;
 pub mod node;
+pub mod push;
 pub mod shards;
 mod snapshot;
 pub mod survivor;

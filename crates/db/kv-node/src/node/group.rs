@@ -45,6 +45,7 @@ impl Shell {
             HOME_GROUP => {
                 let view = replica.engine.view();
                 replica.node.permissions.applied(view.system());
+                replica.node.push.settings_applied(view.system());
                 replica.node.shards.home_applied(&view);
             }
             CONTROLLER => {

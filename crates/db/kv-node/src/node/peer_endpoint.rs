@@ -17,6 +17,7 @@ use crate::node::full_disk;
 use crate::node::handle::ReplicaHandle;
 use crate::node::inbox::Refusal;
 use crate::node::replica::Replica;
+use crate::push::bus;
 use crate::shards::follow::remote::answer_follow;
 use crate::shards::supply::remote::answer_fetch;
 use crate::trace::Record;
@@ -191,6 +192,7 @@ impl Owner for PeerEndpoint {
             };
             match first {
                 (Kind::Fetch, body) => answer_fetch(&home, body, reader, writer).await,
+                (Kind::Push, body) => bus::serve(&home, body, reader, writer).await,
                 (_, body) => answer_follow(&home, body, reader, writer).await,
             }
         })

@@ -7,8 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kv_core::{Passed, Revision};
 use parking_lot::Mutex;
+use push_core::Message;
+use stdx::{GroupId, LogIndex};
 use tokio::sync::Notify;
 
 /// An effect that a client waits for.
@@ -20,6 +23,26 @@ pub(crate) enum Push {
     LockGranted(Passed),
     /// See [`kv_core::Effect::Reset`].
     Reset,
+    /// See [`crate::push::Mailbox`].
+    Notice(Notice),
+}
+
+/// Something that a client is sent without having asked for it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Notice {
+    /// A published message.
+    Message {
+        /// The message.
+        message: Arc<Message>,
+        /// The subscription that matched, if it is a pattern.
+        pattern: Option<Bytes>,
+        /// Of a keyspace event: the entry that caused it.
+        origin: Option<(GroupId, LogIndex)>,
+    },
+    /// A cached key has changed; `None` stands for all keys.
+    Invalidate(Option<Bytes>),
+    /// A line of `MONITOR`.
+    Command(Bytes),
 }
 
 /// The capacity of a [`PushQueue`].
@@ -55,7 +78,14 @@ impl Push {
         match self {
             Self::Revision(revision) => revision.changes.len(),
             Self::LockGranted(grant) => grant.name.len() + grant.owner.len(),
-            Self::Reset => 0,
+            Self::Reset | Self::Notice(Notice::Invalidate(None)) => 0,
+            Self::Notice(Notice::Message {
+                message, pattern, ..
+            }) => {
+                let pattern = pattern.as_ref().map_or(0, Bytes::len);
+                message.channel.len() + message.payload.len() + pattern
+            }
+            Self::Notice(Notice::Invalidate(Some(bytes)) | Notice::Command(bytes)) => bytes.len(),
         }
     }
 }
@@ -81,6 +111,14 @@ impl PushQueue {
 
     pub(crate) fn push(&self, push: Push) {
         self.push_locked(&mut self.queued.lock(), push);
+    }
+
+    /// As [`Self::push`]. Returns true if this push made the queue overflow.
+    pub(crate) fn push_overflows(&self, push: Push) -> bool {
+        let mut queued = self.queued.lock();
+        let had_overflowed = queued.has_overflowed;
+        self.push_locked(&mut queued, push);
+        queued.has_overflowed && !had_overflowed
     }
 
     /// Pushes a revision unless it is the last push: several of its changes may match one watch.
@@ -120,6 +158,13 @@ impl PushQueue {
         Ok(queued.pushes)
     }
 
+    /// Removes all pushes. A queue that has overflowed stays so, and has none.
+    pub(crate) fn take_unless_overflowed(&self) -> VecDeque<Push> {
+        let mut queued = self.queued.lock();
+        queued.bytes = 0;
+        core::mem::take(&mut queued.pushes)
+    }
+
     /// Returns after a push or an overflow, which may have been taken already.
     pub(crate) async fn ready(&self) {
         self.ready.notified().await;
@@ -137,8 +182,6 @@ impl Queued {
 
 #[cfg(test)]
 mod tests {
-    use stdx::LogIndex;
-
     use super::*;
 
     fn revision(index: u64, bytes: usize) -> Revision {

@@ -46,7 +46,12 @@ impl Replica {
         let clock_error = Arc::clone(&node.config.clock_error_ms);
         let waiters = Arc::<Waiters>::default();
         let subscriber = Arc::clone(&waiters);
-        engine.subscribe(Box::new(move |effects| subscriber.deliver(effects)));
+        let hub = Arc::clone(&node.push);
+        engine.history().select_events(Arc::clone(&hub.event_bits));
+        engine.subscribe(Box::new(move |effects| {
+            subscriber.deliver(effects);
+            hub.applied(effects);
+        }));
         let applied = engine.view().time();
         Self {
             group,

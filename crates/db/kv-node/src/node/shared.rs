@@ -18,6 +18,7 @@ use crate::node::inbox::Inbox;
 use crate::node::replica::Replicas;
 use crate::node::status::{DiskStatus, LineStatus};
 use crate::node::telemetry::Metrics;
+use crate::push::hub::Hub;
 use crate::shards::state::Shards;
 use crate::trace::Trace;
 use crate::transport::Identity;
@@ -33,6 +34,8 @@ pub(crate) struct Shared {
     pub(crate) replicas: Replicas,
     /// Which group has which slots.
     pub(crate) shards: Shards,
+    /// Subscribers and blocked clients.
+    pub(crate) push: Arc<Hub>,
     /// Who may do what.
     pub(crate) permissions: Permissions,
     pub(crate) other_grpc: OtherGrpc,

@@ -46,6 +46,8 @@ use crate::node::watches::tell_watches;
 use crate::node::worker::{self, Worker};
 use crate::node::zones::declare_home;
 use crate::node::{Node, fetcher, repair};
+use crate::push::hub::Hub;
+use crate::push::{bus, feed};
 use crate::shards::state::Shards;
 use crate::shards::tend::tend_groups;
 use crate::snapshot::{self, SnapshotThread};
@@ -410,6 +412,7 @@ fn share(
         features,
         replicas: Replicas::default(),
         shards: Shards::default(),
+        push: Hub::new(identity.node),
         permissions,
         other_grpc: OtherGrpc::new(GRPC_BACKLOG),
         resp_address: OnceLock::new(),
@@ -531,6 +534,8 @@ fn spawn_tasks(
     tasks.push(tokio::spawn(finish_upgrade(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tell_watches(handle.clone())).abort_handle());
     tasks.push(tokio::spawn(tend_groups(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(bus::maintain_links(handle.clone())).abort_handle());
+    tasks.push(tokio::spawn(feed::run(handle.clone())).abort_handle());
     if found.joining && !handle.node().config.learner {
         let task = promote_when_ready(handle.clone(), Arc::downgrade(runner), found);
         tasks.push(tokio::spawn(task).abort_handle());

@@ -134,7 +134,7 @@ async fn converse(transport: &Transport, stream: Stream) -> Result<(), FrameErro
         writer.shutdown().await?;
         return Ok(());
     }
-    if matches!(kind, Kind::Fetch | Kind::Follow) {
+    if matches!(kind, Kind::Fetch | Kind::Follow | Kind::Push) {
         let owner = transport.owner();
         return owner.serve_stream((kind, body), &mut reader, writer).await;
     }

@@ -16,6 +16,7 @@
 //! fetch        group u64 | length u32 | halt | hello             instead of a hello; see fetch.rs
 //! piece        bytes                                             what answers a fetch; empty the other way
 //! follow       what is asked | hello                             instead of a hello; see follow.rs
+//! push         hello, then requests                              instead of a hello; see push/bus.rs
 //! clocks       nothing, or 1 u8 | time of day in ms u64 | count known u8 | count in ms u64 | leads u8
 //! levels       nothing, or 3 u8 | length u32 | supported u32 | enabled u32 | pledged u32 | founding u8
 //! proofs       nothing, or 2 u8 | what accounts::Proofs tells
@@ -71,6 +72,7 @@ pub(crate) enum Kind {
     Piece = 10,
     Follow = 11,
     Pulse = 12,
+    Push = 13,
 }
 
 impl Kind {
@@ -88,6 +90,7 @@ impl Kind {
             10 => Self::Piece,
             11 => Self::Follow,
             12 => Self::Pulse,
+            13 => Self::Push,
             _ => return None,
         })
     }

@@ -105,7 +105,11 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
             take_chunk(&mut body)?;
             decode(Kind::Hello, body)?;
         }
-        Kind::Piece => drop(take_piece(body)?),
+        Kind::Push => drop(push_core::wire::Request::decode(&body)),
+        Kind::Piece => {
+            drop(push_core::wire::Response::decode(&body));
+            drop(take_piece(body)?);
+        }
         Kind::Follow => {
             take_u64(&mut body)?;
             take_u8(&mut body)?;
@@ -128,7 +132,7 @@ mod tests {
         for _ in 0..100_000 {
             let mut bytes = vec![0; 9 + prng.index(120)];
             prng.fill(&mut bytes);
-            bytes[8] = u8::try_from(1 + prng.below(11)).expect("a kind");
+            bytes[8] = u8::try_from(1 + prng.below(13)).expect("a kind");
             // Small numbers are lengths and kinds that make sense more often.
             for byte in &mut bytes[9..] {
                 if prng.chance(2, 3) {

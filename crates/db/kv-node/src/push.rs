@@ -1,0 +1,28 @@
+//! Pub/sub, blocked clients, keyspace notifications and client-side caching: the drivers of
+//! `push_core`. The API is on [`crate::api::Database`].
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | [`mailbox`] | one connection's bounded queue of notices |
+//! | [`broker`] | this node's subscriptions and invalidation table |
+//! | [`hub`] | the state that all of these share, and waking blocked clients |
+//! | [`link`], [`bus`] | requests to peers, outside the log |
+//! | [`waiting`] | one blocked client |
+//! | [`feed`] | follows all groups, for keyspace events and invalidations |
+//!
+//! Nothing here connects or runs until a client uses it. `docs/internals/push.md` has the design.
+
+mod api;
+mod broker;
+pub(crate) mod bus;
+pub(crate) mod feed;
+pub(crate) mod hub;
+mod link;
+pub(crate) mod mailbox;
+mod waiting;
+
+pub use crate::node::push::Notice;
+pub use broker::Broker;
+pub use mailbox::Mailbox;
+pub use push_core::{Kind, Message, Wanted};
+pub use waiting::Waiting;

@@ -1,0 +1,138 @@
+//! The part of [`Database`] that publishes, counts subscribers and queues blocked clients.
+//!
+//! Requests go to every member, and need feature level 4. A member that is down is skipped. One
+//! that does not respond delays a request by at most `leader_wait`, and is skipped until it does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::{Batch, Command, EventFilter, Reply, SystemChange};
+use push_core::wire::{Request, Response};
+use push_core::{Kind, Message, Wanted};
+use tokio::sync::oneshot;
+
+use crate::api::database::Database;
+use crate::error::{ExecuteError, ReadError};
+use crate::features::level::Feature;
+use crate::node::handle::execute_error;
+use crate::push::broker::Broker;
+use crate::push::feed;
+use crate::push::hub::EVENTS_RECORD;
+use crate::push::waiting::Waiting;
+use crate::shards::follow::{FollowError, Places};
+
+/// Messages are sent to a peer in pieces of about this size.
+const PUBLISH_BYTES_AIM: usize = 1 << 20;
+
+impl Database {
+    /// This node's subscriptions and tracked keys.
+    #[must_use]
+    pub fn broker(&self) -> &Broker {
+        &self.home.node().push.broker
+    }
+
+    /// Publishes messages in order, without the log. Returns the number of receivers of each, on
+    /// all nodes, once it is queued for them.
+    pub async fn publish(&self, messages: Vec<Message>) -> Vec<u64> {
+        let mut counts = Vec::with_capacity(messages.len());
+        let mut messages = messages.into_iter().peekable();
+        while messages.peek().is_some() {
+            let (mut piece, mut bytes) = (Vec::new(), 0);
+            while let Some(message) = messages.next_if(|_| bytes < PUBLISH_BYTES_AIM) {
+                bytes += size_of::<Message>() + message.channel.len() + message.payload.len();
+                piece.push(message);
+            }
+            let responses = self.ask_peers(&Request::Publish(piece.clone()));
+            let local = piece.into_iter().map(|it| self.broker().deliver(it, None));
+            let local = local.collect();
+            counts.extend(sum(local, responses).await);
+        }
+        counts
+    }
+
+    /// The channels or patterns that match a pattern and have a subscriber on any node.
+    pub async fn subscribed_names(&self, kind: Kind, pattern: Bytes) -> BTreeSet<Bytes> {
+        let mut names = BTreeSet::from_iter(self.broker().names(kind, &pattern));
+        for response in self.ask_peers(&Request::Names(kind, pattern)) {
+            names.extend(response.await.unwrap_or_default().names);
+        }
+        names
+    }
+
+    /// The subscribers of each name, on all nodes. The names must fit a batch.
+    pub async fn subscriber_counts(&self, kind: Kind, names: Vec<Bytes>) -> Vec<u64> {
+        let local = self.broker().counts(kind, &names);
+        sum(local, self.ask_peers(&Request::Count(kind, names))).await
+    }
+
+    /// Queues a client behind those that wait for the same keys. Call it before reading the keys:
+    /// any later change wakes the client when it is its turn.
+    #[must_use]
+    pub fn wait_for(&self, wanted: Wanted, keys: Vec<Bytes>) -> Waiting {
+        Waiting::new(Arc::clone(&self.home.node().push), wanted, keys)
+    }
+
+    /// The keyspace events that are published, as far as this node knows.
+    #[must_use]
+    pub fn event_filter(&self) -> EventFilter {
+        *self.home.node().push.events.borrow()
+    }
+
+    /// Selects the keyspace events of the whole cluster, durably.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::execute`].
+    pub async fn set_event_filter(&self, filter: EventFilter) -> Result<(), ExecuteError> {
+        let (text, mut batch) = (filter.to_string(), Batch::new());
+        batch.push(&Command::System(Box::new(SystemChange {
+            expected: Vec::new(),
+            writes: vec![(EVENTS_RECORD, Some(text.as_bytes()))],
+        })));
+        let Some(Reply::Version(_)) = self.execute(batch).await?.pop() else {
+            return Err(ExecuteError::Overloaded);
+        };
+        let responses = self.ask_peers(&Request::Sync);
+        feed::sync(&self.home).await.map_err(execute_error)?;
+        sum(Vec::new(), responses).await;
+        Ok(())
+    }
+
+    /// The next revision of each group. Events of earlier ones precede a new subscription.
+    ///
+    /// # Errors
+    ///
+    /// When a group cannot be reached.
+    pub async fn next_revisions(&self) -> Result<Places, FollowError> {
+        feed::until_following(&self.home).await?;
+        Ok(feed::begin(&self.home).await?.places())
+    }
+
+    /// Waits until this node follows all changes, which it starts to when a client tracks keys.
+    ///
+    /// # Errors
+    ///
+    /// When some group cannot be reached in time.
+    pub async fn until_following(&self) -> Result<(), ReadError> {
+        feed::until_following(&self.home).await
+    }
+
+    fn ask_peers(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
+        if !self.supports(Feature::Collections) {
+            return Vec::new();
+        }
+        self.home.node().push.broadcast(request)
+    }
+}
+
+/// Adds the counts of the peers that respond.
+async fn sum(mut totals: Vec<u64>, responses: Vec<oneshot::Receiver<Response>>) -> Vec<u64> {
+    for response in responses {
+        let counts = response.await.unwrap_or_default().counts;
+        for (total, count) in totals.iter_mut().zip(counts) {
+            *total = total.saturating_add(count);
+        }
+    }
+    totals
+}

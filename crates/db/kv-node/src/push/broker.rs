@@ -1,0 +1,178 @@
+//! Delivers messages and invalidations to this node's clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::{Change, glob_match};
+use parking_lot::{Mutex, RwLock};
+use push_core::{Kind, Message, Subscriptions, Tracking};
+use stdx::{GroupId, LogIndex};
+use tokio::sync::watch;
+
+use crate::node::push::Notice;
+use crate::push::mailbox::Mailbox;
+
+/// Memory of the invalidation table. Beyond it, keys are invalidated although they did not change.
+const TRACKING_BYTES_MAX: usize = 64 << 20;
+
+/// Bytes of channel names that one node contributes to a listing.
+const NAMES_BYTES_MAX: usize = 32 << 20;
+
+/// The subscriptions and tracked keys of this node's clients, which it knows by their ids.
+#[derive(Debug)]
+pub struct Broker {
+    subscriptions: RwLock<Subscriptions<Arc<Mailbox>>>,
+    caches: Mutex<Caches>,
+    /// Whether any client tracks keys.
+    pub(super) is_tracking: watch::Sender<bool>,
+}
+
+#[derive(Debug)]
+struct Caches {
+    table: Tracking,
+    /// The mailbox that receives each tracking client's invalidations.
+    clients: BTreeMap<u64, Arc<Mailbox>>,
+}
+
+impl Broker {
+    pub(super) fn new() -> Self {
+        Self {
+            subscriptions: RwLock::default(),
+            caches: Mutex::new(Caches {
+                table: Tracking::new(TRACKING_BYTES_MAX),
+                clients: BTreeMap::new(),
+            }),
+            is_tracking: watch::Sender::new(false),
+        }
+    }
+
+    /// Subscribes a client. It receives whatever is published after this returns, at any node.
+    pub fn subscribe(&self, kind: Kind, name: Bytes, client: u64, mailbox: Arc<Mailbox>) {
+        self.subscriptions.write().add(kind, name, client, mailbox);
+    }
+
+    /// Ends a subscription.
+    pub fn unsubscribe(&self, kind: Kind, name: &[u8], client: u64) {
+        self.subscriptions.write().remove(kind, name, client);
+    }
+
+    /// The number of deliveries that a message would have at this node.
+    #[must_use]
+    pub fn receivers(&self, message: &Message) -> u64 {
+        self.subscriptions.read().receivers(message).count() as u64
+    }
+
+    /// The number of channels or patterns that have a subscriber at this node.
+    #[must_use]
+    pub fn name_count(&self, kind: Kind) -> usize {
+        self.subscriptions.read().names(kind).len()
+    }
+
+    /// Queues a message for its receivers, and returns their number.
+    pub(super) fn deliver(&self, message: Message, origin: Option<(GroupId, LogIndex)>) -> u64 {
+        let (message, subscriptions) = (Arc::new(message), self.subscriptions.read());
+        let mut count = 0;
+        for (mailbox, pattern) in subscriptions.receivers(&message) {
+            mailbox.send(Notice::Message {
+                message: Arc::clone(&message),
+                pattern: pattern.cloned(),
+                origin,
+            });
+            count += 1;
+        }
+        count
+    }
+
+    pub(super) fn names(&self, kind: Kind, pattern: &[u8]) -> Vec<Bytes> {
+        let (subscriptions, mut bytes) = (self.subscriptions.read(), 0);
+        let names = subscriptions.names(kind);
+        let matching = names.filter(|name| glob_match(pattern, name));
+        let fitting = matching.take_while(|name| {
+            bytes += name.len() + size_of::<u32>();
+            bytes <= NAMES_BYTES_MAX
+        });
+        fitting.cloned().collect()
+    }
+
+    pub(super) fn counts(&self, kind: Kind, names: &[Bytes]) -> Vec<u64> {
+        let subscriptions = self.subscriptions.read();
+        let counts = names.iter().map(|name| subscriptions.count(kind, name));
+        counts.map(|count| count as u64).collect()
+    }
+
+    /// Sends a client's invalidations to a mailbox: those of the keys that it reads, and of all
+    /// keys with these prefixes. See [`crate::api::Database::until_following`].
+    pub fn start_tracking(&self, client: u64, mailbox: Arc<Mailbox>, prefixes: &[Bytes]) {
+        let mut caches = self.caches.lock();
+        caches.clients.insert(client, mailbox);
+        for prefix in prefixes {
+            caches.table.follow(client, prefix.clone());
+        }
+        self.is_tracking.send_replace(true);
+    }
+
+    /// Ends a client's tracking.
+    pub fn stop_tracking(&self, client: u64) {
+        let mut caches = self.caches.lock();
+        caches.clients.remove(&client);
+        caches.table.unfollow(client);
+        if caches.clients.is_empty() {
+            caches.table.clear();
+            self.is_tracking.send_replace(false);
+        }
+    }
+
+    /// Records that a client may cache a key. Call it before the read, or a write could be missed.
+    pub fn track(&self, client: u64, key: &[u8]) {
+        let mut caches = self.caches.lock();
+        for (evicted, readers) in caches.table.read(client, key) {
+            caches.invalidate(&evicted, &readers);
+        }
+    }
+
+    /// The number of tracking clients, and of the keys that they have read.
+    #[must_use]
+    pub fn tracking_counts(&self) -> (usize, usize) {
+        let caches = self.caches.lock();
+        (caches.clients.len(), caches.table.key_count())
+    }
+
+    /// Invalidates the keys that an entry changed.
+    pub(super) fn invalidate(&self, changes: &[u8]) {
+        let mut caches = self.caches.lock();
+        if caches.clients.is_empty() {
+            return;
+        }
+        for change in Change::all(changes) {
+            if let Some(key) = change.key() {
+                let clients = caches.table.changed(key);
+                caches.invalidate(key, &clients);
+            } else if change == Change::Cleared {
+                caches.invalidate_all();
+            }
+        }
+    }
+
+    /// Makes all clients drop their caches, because changes may have been missed.
+    pub(super) fn invalidate_all(&self) {
+        self.caches.lock().invalidate_all();
+    }
+}
+
+impl Caches {
+    fn invalidate(&self, key: &[u8], clients: &BTreeSet<u64>) {
+        let mut copy = None;
+        for mailbox in clients.iter().filter_map(|id| self.clients.get(id)) {
+            let key = copy.get_or_insert_with(|| Bytes::copy_from_slice(key));
+            mailbox.send(Notice::Invalidate(Some(key.clone())));
+        }
+    }
+
+    fn invalidate_all(&mut self) {
+        self.table.clear();
+        for mailbox in self.clients.values() {
+            mailbox.send(Notice::Invalidate(None));
+        }
+    }
+}

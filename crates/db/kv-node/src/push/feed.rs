@@ -1,0 +1,106 @@
+//! Follows the changes of all groups, for this node's subscribers and tracking clients.
+//!
+//! Every node follows for itself, as a watch does, and delivers only to its own clients. So an
+//! event fires once per subscriber, whichever node leads, and a replayed log fires none.
+
+use core::time::Duration;
+
+use bytes::Bytes;
+use kv_core::{Event, Revision};
+use push_core::{Kind, Message};
+use stdx::GroupId;
+use tokio::time::sleep;
+
+use crate::error::ReadError;
+use crate::node::handle::ReplicaHandle;
+use crate::push::hub::Hub;
+use crate::shards::follow::{FollowError, Following};
+
+/// The pause before a failed feed starts again.
+const RESTART_PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs the feed whenever events are enabled or a client tracks keys. Never returns.
+pub(crate) async fn run(home: ReplicaHandle) {
+    let hub = &home.node().push;
+    loop {
+        until_needed(hub, true).await;
+        tokio::select! {
+            () = until_needed(hub, false) => {}
+            () = follow_forever(&home) => {}
+        }
+        hub.is_following.send_replace(false);
+        // A client may have begun tracking just now, and found the feed running.
+        hub.broker.invalidate_all();
+    }
+}
+
+/// Applies the latest settings at this node, and waits for the feed if they need it.
+pub(super) async fn sync(home: &ReplicaHandle) -> Result<(), ReadError> {
+    home.read_barrier().await?;
+    let hub = &home.node().push;
+    hub.settings_applied(home.view().system());
+    if hub.events.borrow().is_on() {
+        until_following(home).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn until_following(home: &ReplicaHandle) -> Result<(), ReadError> {
+    let mut is_following = home.node().push.is_following.subscribe();
+    let started = is_following.wait_for(|is_following| *is_following);
+    let started = tokio::time::timeout(home.node().config.read_timeout, started).await;
+    started.map(drop).map_err(|_| ReadError::TimedOut)
+}
+
+/// Starts following all groups, after everything that has been acknowledged.
+pub(super) async fn begin(home: &ReplicaHandle) -> Result<Following, FollowError> {
+    Following::begin(home.clone(), Bytes::new(), None).await
+}
+
+async fn until_needed(hub: &Hub, wanted: bool) {
+    let (mut events, mut tracking) = (hub.events.subscribe(), hub.broker.is_tracking.subscribe());
+    while (events.borrow_and_update().is_on() | *tracking.borrow_and_update()) != wanted {
+        // The hub owns both senders, so neither fails.
+        tokio::select! {
+            _ = events.changed() => {}
+            _ = tracking.changed() => {}
+        }
+    }
+}
+
+async fn follow_forever(home: &ReplicaHandle) {
+    let (hub, mut has_gap) = (&home.node().push, false);
+    loop {
+        if let Ok(mut following) = begin(home).await {
+            if has_gap {
+                hub.broker.invalidate_all();
+            }
+            hub.is_following.send_replace(true);
+            let error = loop {
+                match following.next().await {
+                    Ok((group, piece)) => {
+                        (piece.revisions.iter()).for_each(|it| deliver(hub, group, it));
+                    }
+                    Err(error) => break error,
+                }
+            };
+            tracing::info!("keyspace notifications may be lost, and caches are flushed: {error}");
+            hub.is_following.send_replace(false);
+            hub.broker.invalidate_all();
+            has_gap = true;
+        }
+        sleep(RESTART_PAUSE).await;
+    }
+}
+
+fn deliver(hub: &Hub, group: GroupId, revision: &Revision) {
+    hub.broker.invalidate(&revision.changes);
+    for (channel, payload) in Event::all(&revision.changes).flat_map(Event::messages) {
+        let message = Message {
+            kind: Kind::Channel,
+            channel,
+            payload,
+        };
+        hub.broker.deliver(message, Some((group, revision.index)));
+    }
+}

@@ -1,0 +1,49 @@
+//! The notices that one connection has not sent yet.
+
+use std::sync::Arc;
+
+use crate::node::push::{Notice, Push, PushLimits, PushQueue};
+
+/// A [`PushQueue`] whose consumer cannot recover from an overflow, and is disconnected instead.
+pub struct Mailbox {
+    queue: Arc<PushQueue>,
+    disconnect: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Mailbox {
+    /// An empty mailbox. The producer calls `disconnect`, because a slow consumer is stuck writing.
+    #[must_use]
+    pub fn new(limits: PushLimits, disconnect: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            queue: PushQueue::new(limits),
+            disconnect: Box::new(disconnect),
+        })
+    }
+
+    /// Queues a notice. Never waits.
+    pub fn send(&self, notice: Notice) {
+        if self.queue.push_overflows(Push::Notice(notice)) {
+            (self.disconnect)();
+        }
+    }
+
+    /// Removes all notices. There are none after an overflow, so a client never sees a gap.
+    pub fn take(&self) -> impl Iterator<Item = Notice> + use<> {
+        let pushes = self.queue.take_unless_overflowed().into_iter();
+        pushes.filter_map(|push| match push {
+            Push::Notice(notice) => Some(notice),
+            _ => None,
+        })
+    }
+
+    /// Returns after a notice has arrived, which may have been taken already.
+    pub async fn ready(&self) {
+        self.queue.ready().await;
+    }
+}
+
+impl core::fmt::Debug for Mailbox {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Mailbox").finish_non_exhaustive()
+    }
+}

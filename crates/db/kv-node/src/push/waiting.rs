@@ -1,0 +1,63 @@
+//! One client's place in the wait queues of its keys.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use push_core::{Ticket, Wanted};
+use tokio::sync::Notify;
+
+use crate::push::hub::Hub;
+
+/// A client that runs a blocking command. Dropping it passes the turn to the next client.
+#[derive(Debug)]
+pub struct Waiting {
+    hub: Arc<Hub>,
+    ticket: Ticket,
+    wake: Arc<Notify>,
+    has_blocked: bool,
+}
+
+impl Waiting {
+    pub(super) fn new(hub: Arc<Hub>, wanted: Wanted, keys: Vec<Bytes>) -> Self {
+        let wake = Arc::new(Notify::new());
+        Self {
+            ticket: hub.arrive(wanted, keys, Arc::clone(&wake)),
+            hub,
+            wake,
+            has_blocked: false,
+        }
+    }
+
+    /// The index of the key that the client may take from, given the elements that each key has.
+    #[must_use]
+    pub fn choose(&self, available: &[u64]) -> Option<usize> {
+        self.hub.choose(self.ticket, available, !self.has_blocked)
+    }
+
+    /// Tells all nodes that the client has blocked. Any client that arrives afterwards is behind
+    /// it. Returns true if a node was told, which may have seen a change without waking it.
+    pub async fn block(&mut self) -> bool {
+        self.has_blocked = true;
+        let mut is_told = false;
+        for response in self.hub.announce(self.ticket) {
+            is_told |= response.await.is_ok();
+        }
+        is_told
+    }
+
+    /// Makes the next [`Self::woken`] return at once.
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Returns once the client should check its keys again.
+    pub async fn woken(&self) {
+        self.wake.notified().await;
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.hub.leave(self.ticket);
+    }
+}
