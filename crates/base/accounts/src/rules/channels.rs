@@ -1,0 +1,48 @@
+//! Channel permissions: the rules `&pattern`, `allchannels` and `resetchannels`.
+
+use kv_core::glob_match;
+
+use super::{Selector, User};
+
+impl User {
+    /// Checks the channels of a command. One selector must allow the command and all of them.
+    ///
+    /// # Errors
+    ///
+    /// The index of a channel that is not allowed.
+    pub fn check_channels(
+        &self,
+        command: usize,
+        channels: &[&[u8]],
+        are_patterns: bool,
+    ) -> Result<(), usize> {
+        let mut denied = 0;
+        let selectors = self.selectors.iter();
+        for selector in selectors.filter(|it| it.allows(command, channels.first().copied())) {
+            let is_denied = |channel: &&[u8]| !selector.allows_channel(channel, are_patterns);
+            match channels.iter().position(is_denied) {
+                None => return Ok(()),
+                Some(at) => denied = denied.max(at),
+            }
+        }
+        Err(denied)
+    }
+
+    /// Whether an existing subscription may continue.
+    #[must_use]
+    pub fn may_hear(&self, channel: &[u8], is_pattern: bool) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|it| it.allows_channel(channel, is_pattern))
+    }
+}
+
+impl Selector {
+    /// A client's pattern must equal a rule, as in Redis: matching it would not bound what it hears.
+    fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+        let allows = |rule: &Vec<u8>| match is_pattern {
+            true => rule == channel,
+            false => glob_match(rule, channel),
+        };
+        self.all_channels || self.channels.iter().any(allows)
+    }
+}

@@ -1,0 +1,292 @@
+//! Sends a connection's notices, and completes the commands that wait for other nodes.
+//!
+//! Notices are written only between replies, and never while a batch is pending. So an
+//! invalidation cannot precede the reply of the read that it concerns.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kv_commands::{Flags, Spec};
+use kv_node::push::{Kind, Message, Notice};
+use resp::{Encoder, Protocol, Request};
+
+use super::Connection;
+use crate::clients::Client;
+use crate::error::{CommandError, FromNode as _};
+use crate::limits;
+use crate::pushes::{Deferred, Job, Pushes};
+use crate::session::Frontend;
+
+/// A summary of the client's [`Pushes`], so that an ordinary request takes no lock.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Mode {
+    /// A RESP2 connection with subscriptions, which accepts only a few commands.
+    is_restricted: bool,
+    pub(super) is_tracking: bool,
+    pub(super) deferred: usize,
+}
+
+/// The reason why a request cannot run now.
+pub(super) enum Obstacle {
+    /// Earlier commands must complete first.
+    Deferred,
+    Refused(CommandError),
+}
+
+impl Mode {
+    /// Checks a request against the mode, and tracks the keys that it reads.
+    #[inline]
+    pub(super) fn admit(
+        self,
+        (frontend, client): (&Frontend, &Client),
+        spec: &Spec,
+        request: &Request<'_>,
+    ) -> Result<(), Obstacle> {
+        if self == Self::default() {
+            return Ok(());
+        }
+        let joins = spec.name.ends_with("publish") && self.deferred < limits::BATCH_COMMANDS_MAX;
+        if self.deferred > 0 && !joins {
+            return Err(Obstacle::Deferred);
+        }
+        let name = spec.name;
+        if self.is_restricted
+            && !name.ends_with("subscribe")
+            && !matches!(name, "ping" | "quit" | "reset")
+        {
+            return Err(Obstacle::Refused(CommandError::new(format!(
+                "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT \
+                 / RESET are allowed in this context"
+            ))));
+        }
+        if self.is_tracking {
+            track(frontend, client, spec, request);
+        }
+        Ok(())
+    }
+}
+
+/// Registers the keys of a read, before it runs.
+pub(super) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
+    let tracks = |pushes: &Pushes| pushes.tracking.as_ref().is_some_and(|it| it.tracks_reads());
+    if spec.flags.has(Flags::READONLY) && tracks(&client.pushes.lock()) {
+        let broker = frontend.handle.database().broker();
+        for key in spec.keys_of(request) {
+            broker.track(client.id, key);
+        }
+    }
+}
+
+impl Connection {
+    /// Updates [`Mode`] after commands that may have changed it.
+    pub(super) fn update_mode(&mut self) {
+        let pushes = self.client.pushes.lock();
+        self.mode = Mode {
+            is_restricted: self.protocol == Protocol::Resp2 && pushes.is_subscribed(),
+            is_tracking: pushes.tracking.is_some(),
+            deferred: pushes.deferred.len(),
+        };
+    }
+
+    /// Ends the effect of `CLIENT CACHING` once the next command or transaction has been consumed.
+    pub(super) fn end_caching(&self) {
+        let is_client = |spec: &Spec| spec.name.starts_with("client|");
+        let mut is_over = false;
+        self.for_each_unshown(|spec, _| is_over |= !is_client(spec));
+        if is_over
+            && self.transaction.is_none()
+            && let Some(tracking) = &mut self.client.pushes.lock().tracking
+        {
+            tracking.is_inverted = false;
+        }
+    }
+
+    /// Ends the client's subscriptions, tracking and monitoring.
+    pub(super) fn end_pushes(&mut self) {
+        let (id, broker) = (self.client.id, self.frontend.handle.database().broker());
+        let ended = core::mem::take(&mut *self.client.pushes.lock());
+        for (kind, names) in Kind::ALL.into_iter().zip(&ended.subscriptions) {
+            (names.keys()).for_each(|name| broker.unsubscribe(kind, name, id));
+        }
+        if ended.tracking.is_some() {
+            broker.stop_tracking(id);
+        }
+        if ended.is_monitor {
+            self.frontend.monitors.set(id, None);
+        }
+        self.mode = Mode::default();
+    }
+
+    /// Waits for input as [`Self::fill`] does, and sends notices meanwhile.
+    pub(super) async fn receive(&mut self) -> io::Result<usize> {
+        let Some(mailbox) = self.client.mailbox.get().cloned() else {
+            return self.fill().await;
+        };
+        loop {
+            tokio::select! {
+                read = self.fill() => return read,
+                () = mailbox.ready() => self.write_notices(),
+            }
+            self.flush().await?;
+        }
+    }
+
+    /// Moves the queued notices to the output.
+    pub(super) fn write_notices(&mut self) {
+        let Some(mailbox) = self.client.mailbox.get() else {
+            return;
+        };
+        let pushes = self.client.pushes.lock();
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        for notice in mailbox.take() {
+            write_notice(&notice, &pushes, &mut out);
+        }
+    }
+
+    /// Runs the deferred jobs in order, and inserts their replies into the output.
+    pub(super) async fn complete_deferred(&mut self) {
+        let deferred = core::mem::take(&mut self.client.pushes.lock().deferred);
+        let (written, mut copied) = (self.output.split(), 0);
+        let mut copy_through = |at: usize, output: &mut BytesMut| {
+            output.extend_from_slice(written.get(copied..at).unwrap_or_default());
+            copied = at;
+        };
+        let (mut deferred, mut counts) = (deferred.into_iter(), Vec::new().into_iter());
+        while let Some(Deferred { at, protocol, job }) = deferred.next() {
+            copy_through(at, &mut self.output);
+            let result = match job {
+                Job::Publish(first) => {
+                    if counts.len() == 0 {
+                        let messages = consecutive_messages(first, deferred.as_slice());
+                        let database = self.frontend.handle.database();
+                        counts = database.publish(messages).await.into_iter();
+                    }
+                    let count = counts.next().map_or(0, u64::cast_signed);
+                    Encoder::new(&mut self.output, protocol).integer(count);
+                    Ok(())
+                }
+                job => {
+                    let mut out = Encoder::new(&mut self.output, protocol);
+                    run(job, &self.frontend, &self.client, &mut out).await
+                }
+            };
+            if let Err(error) = result {
+                self.frontend.stats.thread(self.thread).errors.add(1);
+                Encoder::new(&mut self.output, protocol).error(error.text());
+            }
+        }
+        copy_through(written.len(), &mut self.output);
+        self.update_mode();
+    }
+}
+
+fn consecutive_messages(first: Message, rest: &[Deferred]) -> Vec<Message> {
+    let others = rest.iter().map_while(|deferred| match &deferred.job {
+        Job::Publish(message) => Some(message.clone()),
+        _ => None,
+    });
+    [first].into_iter().chain(others).collect()
+}
+
+async fn run(
+    job: Job,
+    frontend: &Frontend,
+    client: &Client,
+    out: &mut Encoder<'_>,
+) -> Result<(), CommandError> {
+    let database = frontend.handle.database();
+    match job {
+        Job::Publish(_) => unreachable!("the caller publishes in batches"),
+        Job::Names(kind, pattern) => {
+            let names = database.subscribed_names(kind, pattern).await;
+            out.array(names.len());
+            names.iter().for_each(|name| out.bulk(name));
+        }
+        Job::PatternCount => {
+            let all = Bytes::from_static(b"*");
+            out.count(database.subscribed_names(Kind::Pattern, all).await.len());
+        }
+        Job::SubscriberCounts(kind, names) => {
+            let counts = database.subscriber_counts(kind, names.clone()).await;
+            out.array(2 * names.len());
+            for (name, count) in names.iter().zip(counts) {
+                out.bulk(name);
+                out.integer(count.cast_signed());
+            }
+        }
+        Job::SkipOldEvents(kind, names) => {
+            // Without a leader the subscription stands, and may hear of slightly earlier writes.
+            let first = database.next_revisions().await.ok().map(Arc::new);
+            let subscriptions = &mut client.pushes.lock().subscriptions[kind as usize];
+            for name in names {
+                (subscriptions.entry(name)).and_modify(|since| since.clone_from(&first));
+            }
+        }
+        Job::SetEventFilter(filter) => {
+            let set = database.set_event_filter(filter).await;
+            set.map_err(CommandError::of_execute)?;
+            out.ok();
+        }
+        Job::AwaitTracking => {
+            if let Err(error) = database.until_following().await {
+                client.pushes.lock().tracking = None;
+                database.broker().stop_tracking(client.id);
+                return Err(CommandError::of_read(error));
+            }
+            out.ok();
+        }
+    }
+    Ok(())
+}
+
+/// Writes a notice, unless the client has stopped wanting it since it was queued.
+fn write_notice(notice: &Notice, pushes: &Pushes, out: &mut Encoder<'_>) {
+    match notice {
+        Notice::Message {
+            message,
+            pattern,
+            origin,
+        } => {
+            let (kind, name, title) = match (pattern, message.kind) {
+                (Some(pattern), _) => (Kind::Pattern, pattern, "pmessage"),
+                (None, Kind::Shard) => (Kind::Shard, &message.channel, "smessage"),
+                (None, _) => (Kind::Channel, &message.channel, "message"),
+            };
+            let Some(since) = pushes.subscriptions[kind as usize].get(name) else {
+                return;
+            };
+            if let (Some(since), Some((group, index))) = (since, origin)
+                && since.get(group).is_some_and(|first| index < first)
+            {
+                return;
+            }
+            out.push(3 + usize::from(pattern.is_some()));
+            out.bulk(title.as_bytes());
+            pattern.iter().for_each(|pattern| out.bulk(pattern));
+            out.bulk(&message.channel);
+            out.bulk(&message.payload);
+        }
+        Notice::Invalidate(key) => {
+            if out.protocol() == Protocol::Resp3 {
+                out.push(2);
+                out.bulk(b"invalidate");
+            } else if pushes.is_subscribed() {
+                out.push(3);
+                out.bulk(b"message");
+                out.bulk(b"__redis__:invalidate");
+            } else {
+                return;
+            }
+            match key {
+                Some(key) => {
+                    out.array(1);
+                    out.bulk(key);
+                }
+                None => out.null(),
+            }
+        }
+        Notice::Command(line) if pushes.is_monitor => out.raw(line),
+        Notice::Command(_) => {}
+    }
+}

@@ -1,0 +1,102 @@
+//! Feeds `MONITOR`, `SLOWLOG` and `LATENCY`.
+//!
+//! Requests stay in the input buffer until the next read, so they are decoded again from there, and
+//! only if a monitor is connected or they were slow.
+
+use core::time::Duration;
+
+use kv_commands::{Control, Flags, Handler, Spec};
+use resp::{Decoder, Request};
+
+use super::{Connection, admit};
+use crate::diagnostics::Timing;
+use crate::limits;
+
+/// Offsets in the input, neither of them past the consumed requests.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Marks {
+    /// The first request that monitors have not been shown.
+    shown: usize,
+    /// The first of the requests that run together.
+    segment: usize,
+}
+
+impl Connection {
+    /// Shows the consumed requests to monitors, and marks the start of the next one.
+    #[inline]
+    pub(super) fn mark(&mut self) {
+        if self.frontend.monitors.is_active() {
+            self.show();
+        }
+        self.marks.shown = self.done;
+        if self.pending.is_empty() {
+            self.marks.segment = self.done;
+        }
+    }
+
+    #[cold]
+    fn show(&self) {
+        let now = self.frontend.handle.database().time_of_day();
+        self.for_each_since(self.marks.shown, |spec, request| {
+            if !spec.flags.has(Flags::ADMIN) {
+                self.frontend.monitors.show(now, self.client.peer, request);
+            }
+        });
+    }
+
+    /// Reports the time that the current segment took. Its commands share it equally.
+    #[inline]
+    pub(super) fn took(&self, spent: Duration) {
+        if self.frontend.timings.is_notable(spent) {
+            self.record(spent);
+        }
+    }
+
+    #[cold]
+    fn record(&self, spent: Duration) {
+        let mut count = 0;
+        self.for_each_since(self.marks.segment, |_, _| count += 1);
+        let spent = spent / count.max(1);
+        if !self.frontend.timings.is_notable(spent) {
+            return;
+        }
+        let now = self.frontend.handle.database().time_of_day();
+        let name = self.client.labels.lock().name.clone();
+        self.for_each_since(self.marks.segment, |spec, request| {
+            let timing = Timing {
+                now,
+                spent,
+                is_fast: spec.flags.has(Flags::FAST),
+                peer: self.client.peer,
+                name: &name,
+            };
+            self.frontend.timings.record(request, timing);
+        });
+    }
+
+    /// Visits the consumed requests from an offset on, except those that were not admitted or may
+    /// contain a password.
+    fn for_each_since(&self, offset: usize, mut visit: impl FnMut(&Spec, &Request<'_>)) {
+        let mut decoder = Decoder::new(limits::REQUEST);
+        let mut rest = self.input.get(offset..self.done).unwrap_or_default();
+        while let Ok(Some(request)) = decoder.decode(rest) {
+            rest = &rest[request.consumed()..];
+            if !request.is_empty()
+                && let Ok(command) = admit(&self.frontend, &self.auth, &request)
+                && !is_secret(command.spec, &request)
+            {
+                visit(command.spec, &request);
+            }
+        }
+    }
+}
+
+fn is_secret(spec: &Spec, request: &Request<'_>) -> bool {
+    match spec.handler {
+        Handler::Control(Control::Auth | Control::Hello | Control::SetUser) => true,
+        _ if spec.name == "config|set" => {
+            (request.iter()).any(|word| word.eq_ignore_ascii_case(b"requirepass"))
+        }
+        _ => false,
+    }
+}

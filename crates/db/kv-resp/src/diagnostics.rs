@@ -1,0 +1,214 @@
+//! The records behind `SLOWLOG` and `LATENCY`, and the receivers of `MONITOR`. All are per node.
+
+use core::fmt::Write as _;
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::time::Duration;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_node::push::{Mailbox, Notice};
+use parking_lot::{Mutex, RwLock};
+use resp::Request;
+
+/// Arguments of a slow command that are kept, and bytes of each, as in Redis.
+const ARGUMENTS_MAX: usize = 32;
+const ARGUMENT_BYTES_MAX: usize = 128;
+
+/// Samples of one latency event that are kept, as in Redis.
+const SAMPLES_MAX: usize = 160;
+
+/// The slow commands and latency spikes of one node.
+#[derive(Debug)]
+pub(super) struct Timings {
+    /// The lower of the two thresholds, so that a quick command takes no lock.
+    threshold_us: AtomicU64,
+    pub(super) records: Mutex<Records>,
+}
+
+/// The settings and contents of [`Timings`].
+#[derive(Debug)]
+pub(super) struct Records {
+    /// Negative if no command is logged.
+    pub(super) slower_than_us: i64,
+    pub(super) slow_count_max: usize,
+    /// Zero if no latency is recorded.
+    pub(super) latency_threshold_ms: u64,
+    /// The latest first.
+    pub(super) slow: VecDeque<SlowCommand>,
+    next_id: u64,
+    pub(super) latencies: BTreeMap<&'static str, Latencies>,
+}
+
+/// An entry of the slow log.
+#[derive(Debug)]
+pub(super) struct SlowCommand {
+    pub(super) id: u64,
+    pub(super) at_seconds: u64,
+    pub(super) micros: u64,
+    pub(super) arguments: Vec<Vec<u8>>,
+    pub(super) peer: SocketAddr,
+    pub(super) name: Vec<u8>,
+}
+
+/// The spikes of one event.
+#[derive(Debug, Default)]
+pub(super) struct Latencies {
+    /// A second and the highest latency in it, in milliseconds. The oldest first.
+    pub(super) samples: VecDeque<(u64, u64)>,
+    pub(super) max_ms: u64,
+}
+
+/// One command's duration.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timing<'a> {
+    pub(super) now: Duration,
+    pub(super) spent: Duration,
+    pub(super) is_fast: bool,
+    pub(super) peer: SocketAddr,
+    pub(super) name: &'a [u8],
+}
+
+impl Default for Timings {
+    fn default() -> Self {
+        let timings = Self {
+            threshold_us: AtomicU64::new(0),
+            records: Mutex::new(Records {
+                slower_than_us: 10_000,
+                slow_count_max: 128,
+                latency_threshold_ms: 0,
+                slow: VecDeque::new(),
+                next_id: 0,
+                latencies: BTreeMap::new(),
+            }),
+        };
+        timings.configure(|_| {});
+        timings
+    }
+}
+
+impl Timings {
+    /// Whether a duration reaches either threshold.
+    #[inline]
+    pub(super) fn is_notable(&self, spent: Duration) -> bool {
+        spent.as_micros() >= u128::from(self.threshold_us.load(Ordering::Relaxed))
+    }
+
+    /// Changes the settings.
+    pub(super) fn configure(&self, change: impl FnOnce(&mut Records)) {
+        let records = &mut *self.records.lock();
+        change(records);
+        records.slow.truncate(records.slow_count_max);
+        let slow_us = u64::try_from(records.slower_than_us).unwrap_or(u64::MAX);
+        let latency_us = match records.latency_threshold_ms {
+            0 => u64::MAX,
+            millis => millis.saturating_mul(1_000),
+        };
+        let lower = slow_us.min(latency_us);
+        self.threshold_us.store(lower, Ordering::Relaxed);
+    }
+
+    /// Records a command wherever it reaches the threshold.
+    pub(super) fn record(&self, request: &Request<'_>, timing: Timing<'_>) {
+        let micros = u64::try_from(timing.spent.as_micros()).unwrap_or(u64::MAX);
+        let (at_seconds, millis) = (timing.now.as_secs(), micros / 1_000);
+        let records = &mut *self.records.lock();
+        if u64::try_from(records.slower_than_us).is_ok_and(|threshold| micros >= threshold) {
+            records.slow.push_front(SlowCommand {
+                id: records.next_id,
+                at_seconds,
+                micros,
+                arguments: abridge(request),
+                peer: timing.peer,
+                name: timing.name.to_vec(),
+            });
+            records.next_id += 1;
+            records.slow.truncate(records.slow_count_max);
+        }
+        if (1..=millis).contains(&records.latency_threshold_ms) {
+            let event = if timing.is_fast { "fast-command" } else { "command" };
+            let latencies = records.latencies.entry(event).or_default();
+            latencies.add(at_seconds, millis);
+        }
+    }
+}
+
+impl Latencies {
+    fn add(&mut self, at_seconds: u64, millis: u64) {
+        self.max_ms = self.max_ms.max(millis);
+        match self.samples.back_mut() {
+            Some((second, highest)) if *second == at_seconds => *highest = millis.max(*highest),
+            _ => self.samples.push_back((at_seconds, millis)),
+        }
+        if self.samples.len() > SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+    }
+}
+
+fn abridge(request: &Request<'_>) -> Vec<Vec<u8>> {
+    let kept = match request.len() {
+        count @ ..=ARGUMENTS_MAX => count,
+        _ => ARGUMENTS_MAX - 1,
+    };
+    let shorten = |argument: &[u8]| match argument.split_at_checked(ARGUMENT_BYTES_MAX) {
+        Some((front, rest @ [_, ..])) => {
+            [front, format!("... ({} more bytes)", rest.len()).as_bytes()].concat()
+        }
+        _ => argument.to_vec(),
+    };
+    let mut arguments: Vec<_> = request.iter().take(kept).map(shorten).collect();
+    let omitted = request.len() - kept;
+    arguments.extend((omitted > 0).then(|| format!("... ({omitted} more arguments)").into_bytes()));
+    arguments
+}
+
+/// The clients that have sent `MONITOR`.
+#[derive(Debug, Default)]
+pub(super) struct Monitors {
+    is_active: AtomicBool,
+    mailboxes: RwLock<BTreeMap<u64, Arc<Mailbox>>>,
+}
+
+impl Monitors {
+    #[inline]
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active.load(Ordering::Relaxed)
+    }
+
+    /// Adds a client, or removes it if there is no mailbox.
+    pub(super) fn set(&self, client: u64, mailbox: Option<Arc<Mailbox>>) {
+        let mut mailboxes = self.mailboxes.write();
+        match mailbox {
+            Some(mailbox) => mailboxes.insert(client, mailbox),
+            None => mailboxes.remove(&client),
+        };
+        let is_active = !mailboxes.is_empty();
+        self.is_active.store(is_active, Ordering::Relaxed);
+    }
+
+    /// Sends a request to all monitors, quoted as Redis does.
+    pub(super) fn show(&self, now: Duration, peer: SocketAddr, request: &Request<'_>) {
+        let mut line = format!("+{}.{:06} [0 {peer}]", now.as_secs(), now.subsec_micros());
+        for argument in request.iter() {
+            line.push_str(" \"");
+            argument.iter().for_each(|byte| escape(*byte, &mut line));
+            line.push('"');
+        }
+        let line = Bytes::from(line + "\r\n");
+        for mailbox in self.mailboxes.read().values() {
+            mailbox.send(Notice::Command(line.clone()));
+        }
+    }
+}
+
+fn escape(byte: u8, line: &mut String) {
+    let written = match byte {
+        b'\'' => line.write_char('\''),
+        0x07 => line.write_str("\\a"),
+        0x08 => line.write_str("\\b"),
+        _ => write!(line, "{}", byte.escape_ascii()),
+    };
+    debug_assert!(written.is_ok(), "writing to a string cannot fail");
+}

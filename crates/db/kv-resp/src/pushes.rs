@@ -1,0 +1,119 @@
+//! A client's subscriptions, tracking options and blocked state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::EventFilter;
+use kv_node::push::{Kind, Message};
+use kv_node::shards::follow::Places;
+use resp::{Encoder, Protocol};
+use tokio::sync::oneshot;
+
+/// The part of a client's state that concerns what it is sent unasked.
+#[derive(Debug, Default)]
+pub(super) struct Pushes {
+    /// By [`Kind`], each name with the first revisions whose keyspace events it receives.
+    pub(super) subscriptions: [BTreeMap<Bytes, Option<Arc<Places>>>; 3],
+    /// The memory charged for them.
+    pub(super) subscription_bytes: usize,
+    pub(super) tracking: Option<Tracking>,
+    pub(super) is_monitor: bool,
+    /// The replies that the output still lacks, in order.
+    pub(super) deferred: Vec<Deferred>,
+    /// Present while the client is blocked.
+    pub(super) unblock: Option<oneshot::Sender<Unblock>>,
+}
+
+/// The options of `CLIENT TRACKING ON`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tracking {
+    pub(super) mode: TrackingMode,
+    pub(super) redirect: Option<u64>,
+    pub(super) prefixes: Vec<Bytes>,
+    pub(super) no_loop: bool,
+    /// `CLIENT CACHING` has inverted the mode for the next command or transaction.
+    pub(super) is_inverted: bool,
+}
+
+/// The keys that a tracking client hears of.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum TrackingMode {
+    /// All that it reads.
+    #[default]
+    Reads,
+    /// Those that it reads after `CLIENT CACHING YES`.
+    OptIn,
+    /// Those that it reads, except after `CLIENT CACHING NO`.
+    OptOut,
+    /// All that have one of its prefixes.
+    Broadcast,
+}
+
+/// The way in which `CLIENT UNBLOCK` ends a blocking command.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Unblock {
+    Timeout,
+    Error,
+}
+
+/// The rest of a local command that must wait for other nodes. Its reply is inserted afterwards, so
+/// it works inside `MULTI` too, and consecutive `PUBLISH`es share a round trip.
+#[derive(Debug)]
+pub(super) struct Deferred {
+    /// The offset of its reply in the output.
+    pub(super) at: usize,
+    pub(super) protocol: Protocol,
+    pub(super) job: Job,
+}
+
+/// What a [`Deferred`] command does.
+#[derive(Debug)]
+pub(super) enum Job {
+    Publish(Message),
+    /// Lists the subscribed names that match a pattern.
+    Names(Kind, Bytes),
+    PatternCount,
+    SubscriberCounts(Kind, Vec<Bytes>),
+    /// Hides the events of earlier writes from new subscriptions. It has no reply.
+    SkipOldEvents(Kind, Vec<Bytes>),
+    SetEventFilter(EventFilter),
+    /// Confirms `CLIENT TRACKING ON` once no change can be missed.
+    AwaitTracking,
+}
+
+impl Pushes {
+    /// Leaves the reply of the current command to a job.
+    pub(super) fn defer(&mut self, out: &Encoder<'_>, job: Job) {
+        self.deferred.push(Deferred {
+            at: out.len(),
+            protocol: out.protocol(),
+            job,
+        });
+    }
+
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.subscriptions.iter().any(|names| !names.is_empty())
+    }
+
+    /// The number in a confirmation. Shard channels are counted apart from the other two kinds.
+    pub(super) fn subscription_count(&self, kind: Kind) -> usize {
+        let [channels, patterns, shards] = self.subscriptions.each_ref().map(BTreeMap::len);
+        match kind {
+            Kind::Channel | Kind::Pattern => channels + patterns,
+            Kind::Shard => shards,
+        }
+    }
+}
+
+impl Tracking {
+    /// Whether the keys of the next read are tracked.
+    pub(super) const fn tracks_reads(&self) -> bool {
+        match self.mode {
+            TrackingMode::Reads => true,
+            TrackingMode::OptIn => self.is_inverted,
+            TrackingMode::OptOut => !self.is_inverted,
+            TrackingMode::Broadcast => false,
+        }
+    }
+}
