@@ -3,6 +3,8 @@
 //! A [`User`] is changed rule by rule, as `ACL SETUSER` does. It is stored as the text of
 //! [`User::describe`], from which [`User::parse`] restores exactly the same user.
 
+mod channels;
+
 use core::fmt;
 use std::collections::BTreeMap;
 

@@ -210,6 +210,7 @@ impl FjallEngine {
             return Err(EngineError::Gap { index, applied });
         }
         if !payload.is_empty() {
+            applier.changes.select_events(self.history.event_filter());
             self.run(payload, &mut applier.changes, replies)?;
         }
         let mut state = self.state.write();

@@ -105,6 +105,7 @@ impl Engine for MemoryEngine {
     ) -> Result<(), EngineError> {
         let mut changes = self.changes.lock();
         let changes = &mut *changes;
+        changes.select_events(self.history.event_filter());
         let mut guard = self.state.write();
         let state = &mut *guard;
         if index <= state.applied {

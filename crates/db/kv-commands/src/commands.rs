@@ -9,6 +9,7 @@ mod keys;
 mod lock;
 mod numbers;
 mod object;
+mod pubsub;
 mod server;
 mod strings;
 mod strings_write;
@@ -27,6 +28,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     hashes::SPECS,
     transaction::SPECS,
     lock::SPECS,
+    pubsub::SPECS,
     connection::SPECS,
     acl::SPECS,
     connection::CLIENT_SPECS,

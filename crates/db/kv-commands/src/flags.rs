@@ -35,12 +35,15 @@ impl Flags {
     pub const MOVABLE_KEYS: Self = Self(1 << 10);
     /// Runs at once inside `MULTI` instead of being queued. `COMMAND` does not show this flag.
     pub const IMMEDIATE: Self = Self(1 << 11);
+    /// Belongs to pub/sub.
+    pub const PUBSUB: Self = Self(1 << 15);
 
-    const NAMES: [(Self, &'static str); 11] = [
+    const NAMES: [(Self, &'static str); 12] = [
         (Self::WRITE, "write"),
         (Self::READONLY, "readonly"),
         (Self::DENYOOM, "denyoom"),
         (Self::ADMIN, "admin"),
+        (Self::PUBSUB, "pubsub"),
         (Self::NOSCRIPT, "noscript"),
         (Self::BLOCKING, "blocking"),
         (Self::LOADING, "loading"),

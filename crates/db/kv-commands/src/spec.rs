@@ -228,7 +228,8 @@ impl Spec {
     #[inline]
     #[must_use]
     pub fn needs_collections(&self) -> bool {
-        (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
+        self.flags.has(Flags::PUBSUB)
+            || (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
     }
 
     /// The positions of a request's keys, also where they depend on the arguments.
@@ -247,6 +248,16 @@ impl Spec {
         let request = *request;
         let positions = self.key_positions(&request);
         positions.filter_map(move |at| request.get(at))
+    }
+
+    /// The positions of the channels or patterns that a request needs permission for.
+    #[must_use]
+    pub fn channel_positions(&self, request: &Request<'_>) -> core::ops::Range<usize> {
+        match self.name {
+            "publish" | "spublish" => 1..2,
+            "subscribe" | "psubscribe" | "ssubscribe" => 1..request.len(),
+            _ => 0..0,
+        }
     }
 
     /// The subcommands of a container.

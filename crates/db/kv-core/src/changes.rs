@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use stdx::LogIndex;
 
 use crate::effects::{Effect, Effects};
+use crate::events::{Event, EventFilter};
 use crate::listing::{ListPage, ListQuery};
 use crate::lock::Passed;
 use crate::slot::{SLOT_COUNT, hash_slot};
@@ -61,9 +62,12 @@ pub enum Change<'a> {
 /// ```text
 /// kind u8 | version u64 | key length u32 | value length u32 | key | value
 /// ```
+///
+/// A keyspace event has the same form, with the filter as its version and its name as its value.
 #[derive(Debug, Default)]
 pub struct Recording {
     changes: BytesMut,
+    events: EventFilter,
     /// The writes to slots that a migration is copying.
     touched: Option<Box<Touched>>,
     /// Lock grants.
@@ -105,6 +109,7 @@ const EXPIRED: u8 = 2;
 const CLEARED: u8 = 3;
 const LEFT: u8 = 4;
 const CAME: u8 = 5;
+const EVENT: u8 = 6;
 
 impl Recording {
     /// Adds a change.
@@ -126,6 +131,23 @@ impl Recording {
             Change::Left { shift } => (LEFT, shift, &[][..], &[][..]),
             Change::Came { shift } => (CAME, shift, &[][..], &[][..]),
         };
+        self.append(kind, version, key, value);
+    }
+
+    /// Selects the keyspace events that are recorded from now on.
+    pub const fn select_events(&mut self, filter: EventFilter) {
+        self.events = filter;
+    }
+
+    #[inline]
+    fn notify(&mut self, class: u8, name: &str, key: &[u8]) {
+        if self.events.passes(class) {
+            self.append(EVENT, self.events.bits().into(), key, name.as_bytes());
+        }
+    }
+
+    #[inline]
+    fn append(&mut self, kind: u8, version: u64, key: &[u8], value: &[u8]) {
         let length = FRONT + key.len() + value.len();
         if self.changes.capacity() - self.changes.len() < length {
             let mut larger =
@@ -163,7 +185,7 @@ impl Recording {
                 self.slot_changes.push((slots.clone(), cause));
             }
             Effect::Reset => self.is_lost = true,
-            Effect::Keyspace { .. } => {}
+            Effect::Keyspace { class, name, key } => self.notify(class, name, key),
         }
     }
 
@@ -205,6 +227,7 @@ impl Recording {
         for (key, version) in core::mem::take(&mut self.late) {
             if slots.contains(hash_slot(&key)) {
                 self.push(Change::Expired { key: &key, version });
+                self.notify(b'x', "expired", &key);
             } else {
                 self.late.insert(key, version);
             }
@@ -214,6 +237,7 @@ impl Recording {
     fn expire(&mut self, key: &[u8], slot: u16, version: u64) {
         if self.tells(slot) {
             self.push(Change::Expired { key, version });
+            self.notify(b'x', "expired", key);
         } else if self.late.len() <= LATE_MAX {
             self.late.insert(key.into(), version);
         }
@@ -285,36 +309,22 @@ impl Recording {
 
 impl<'a> Change<'a> {
     /// The changes in what [`Recording::take`] returned.
-    pub fn all(mut changes: &'a [u8]) -> impl Iterator<Item = Self> {
-        core::iter::from_fn(move || {
-            let (change, rest) = Self::split(changes)?;
-            changes = rest;
-            Some(change)
+    pub fn all(changes: &'a [u8]) -> impl Iterator<Item = Self> {
+        records(changes).filter_map(|(kind, version, key, value)| {
+            Some(match kind {
+                PUT => Self::Put {
+                    key,
+                    value,
+                    version,
+                },
+                DELETED => Self::Deleted { key, version },
+                EXPIRED => Self::Expired { key, version },
+                LEFT => Self::Left { shift: version },
+                CAME => Self::Came { shift: version },
+                EVENT => return None,
+                _ => Self::Cleared,
+            })
         })
-    }
-
-    fn split(input: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (&kind, rest) = input.split_first()?;
-        let (&version, rest) = rest.split_first_chunk()?;
-        let (&key_len, rest) = rest.split_first_chunk()?;
-        let (&value_len, rest) = rest.split_first_chunk()?;
-        let version = u64::from_le_bytes(version);
-        let length = |bytes| usize::try_from(u32::from_le_bytes(bytes)).ok();
-        let (key, rest) = rest.split_at_checked(length(key_len)?)?;
-        let (value, rest) = rest.split_at_checked(length(value_len)?)?;
-        let change = match kind {
-            PUT => Self::Put {
-                key,
-                value,
-                version,
-            },
-            DELETED => Self::Deleted { key, version },
-            EXPIRED => Self::Expired { key, version },
-            LEFT => Self::Left { shift: version },
-            CAME => Self::Came { shift: version },
-            _ => Self::Cleared,
-        };
-        Some((change, rest))
     }
 
     /// The key that changed; `None`: it concerns all of them.
@@ -329,6 +339,31 @@ impl<'a> Change<'a> {
     }
 }
 
+impl<'a> Event<'a> {
+    /// The keyspace events among the changes that [`Recording::take`] returned.
+    pub fn all(changes: &'a [u8]) -> impl Iterator<Item = Self> {
+        records(changes).filter_map(|(kind, bits, key, name)| {
+            let filter = EventFilter::from_bits(u32::try_from(bits).ok()?);
+            (kind == EVENT).then_some(Self { filter, name, key })
+        })
+    }
+}
+
+/// The kind, version, key and value of each record of a [`Recording`].
+fn records(mut input: &[u8]) -> impl Iterator<Item = (u8, u64, &[u8], &[u8])> {
+    core::iter::from_fn(move || {
+        let (&kind, rest) = input.split_first()?;
+        let (&version, rest) = rest.split_first_chunk()?;
+        let (&key_len, rest) = rest.split_first_chunk()?;
+        let (&value_len, rest) = rest.split_first_chunk()?;
+        let length = |bytes| usize::try_from(u32::from_le_bytes(bytes)).ok();
+        let (key, rest) = rest.split_at_checked(length(key_len)?)?;
+        let (value, rest) = rest.split_at_checked(length(value_len)?)?;
+        input = rest;
+        Some((kind, u64::from_le_bytes(version), key, value))
+    })
+}
+
 /// A table whose changes are recorded.
 #[derive(Debug)]
 pub struct Recorded<'t, T> {
@@ -336,6 +371,20 @@ pub struct Recorded<'t, T> {
     pub table: &'t mut T,
     /// The recording.
     pub changes: &'t mut Recording,
+}
+
+impl<T: Table> Recorded<'_, T> {
+    /// Records the event `new` if a key is about to be created. A migrating key is not new.
+    #[inline]
+    fn notify_if_new(&mut self, key: T::Key<'_>) -> Result<(), T::Error> {
+        if self.changes.events.passes(b'n')
+            && self.changes.tells(T::slot(key))
+            && self.table.get(key)?.is_none()
+        {
+            self.changes.notify(b'n', "new", T::bytes(key));
+        }
+        Ok(())
+    }
 }
 
 impl<T: Table> Table for Recorded<'_, T> {
@@ -384,6 +433,9 @@ impl<T: Table> Table for Recorded<'_, T> {
     }
 
     fn put(&mut self, key: Self::Key<'_>, meta: Meta, value: &[u8]) -> Result<(), Self::Error> {
+        if !meta.kind.is_hidden() {
+            self.notify_if_new(key)?;
+        }
         self.table.put(key, meta, value)?;
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
@@ -404,6 +456,7 @@ impl<T: Table> Table for Recorded<'_, T> {
         value: &[u8],
         first: impl FnOnce() -> u64,
     ) -> Result<u64, Self::Error> {
+        self.notify_if_new(key)?;
         let version = self.table.overwrite(key, value, first)?;
         self.changes.touch(T::slot(key), T::bytes(key));
         self.changes.settle(T::bytes(key));
@@ -484,8 +537,13 @@ impl<T: Table> Table for Recorded<'_, T> {
             })
     }
 
+    #[inline]
     fn emit(&mut self, effect: Effect<'_>) {
-        self.changes.emit(effect);
+        match effect {
+            // Every `SET` comes through here, so the filter is checked inline.
+            Effect::Keyspace { class, name, key } => self.changes.notify(class, name, key),
+            _ => self.changes.emit(effect),
+        }
         self.table.emit(effect);
     }
 

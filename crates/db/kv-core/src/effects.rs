@@ -34,12 +34,12 @@ pub enum Effect<'a> {
     /// The state changed by more than is reported: a snapshot was installed, a backup restored, or
     /// some slots were cleared. Waiters must read the state again.
     Reset,
-    /// A keyspace event of a collection command.
+    /// A keyspace event. It is recorded only if it passes the [`crate::EventFilter`].
     Keyspace {
         /// Its letter in Redis's `notify-keyspace-events`.
         class: u8,
         /// Its name, such as `hset`.
-        name: &'static str,
+        name: &'a str,
         /// The key.
         key: &'a [u8],
     },

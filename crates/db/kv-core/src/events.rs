@@ -86,7 +86,9 @@ impl Event<'_> {
             (KEYSPACE, b"__keyspace@0__:", self.key, self.name),
             (KEYEVENT, b"__keyevent@0__:", self.name, self.key),
         ];
-        let selected = forms.into_iter().filter(move |it| self.filter.0 & it.0 != 0);
+        let selected = forms
+            .into_iter()
+            .filter(move |it| self.filter.0 & it.0 != 0);
         selected.map(|(_, prefix, suffix, payload)| {
             let channel = [prefix, suffix].concat();
             (channel.into(), Bytes::copy_from_slice(payload))

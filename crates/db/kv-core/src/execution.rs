@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::effects::Effect;
 use crate::lock::Locks;
 use crate::opcode::{Found, Records};
 use crate::options::{Condition, Deadline, Expiry};
@@ -68,6 +69,22 @@ impl<T: Table> Execution<'_, T> {
             ..current
         };
         self.put_record(key, next, value)
+    }
+
+    /// Emits a keyspace event. `class` is its letter in `notify-keyspace-events`.
+    pub(crate) fn notify(&mut self, class: u8, name: &str, key: T::Key<'_>) {
+        let key = T::bytes(key);
+        self.table.emit(Effect::Keyspace { class, name, key });
+    }
+
+    /// Emits the event of a deadline that was set or removed.
+    pub(crate) fn notify_deadline(&mut self, deadline: NewDeadline, key: T::Key<'_>) {
+        match deadline {
+            NewDeadline::At(_) => self.notify(b'g', "expire", key),
+            NewDeadline::Past => self.notify(b'g', "del", key),
+            NewDeadline::Never => self.notify(b'g', "persist", key),
+            NewDeadline::Same => {}
+        }
     }
 
     /// The version of a key after one more write.
@@ -188,6 +205,8 @@ pub(crate) fn overwrite<T: Table>(
     if let Some(versions) = versions {
         versions.reached(version);
     }
+    let (class, name, key) = (b'$', "set", T::bytes(key));
+    table.emit(Effect::Keyspace { class, name, key });
     Ok(())
 }
 

@@ -44,6 +44,7 @@ pub mod codec;
 pub mod collections;
 pub mod command;
 pub mod effects;
+mod events;
 mod execution;
 mod extended;
 pub mod glob;
@@ -84,6 +85,7 @@ pub use command::{
     AppendReturning, Changes, Command, Condition, Deadline, ExpireCondition, Expiry, Put, Returning,
 };
 pub use effects::{Effect, Effects};
+pub use events::{Event, EventFilter};
 pub use extended::Extended;
 pub use glob::glob_match;
 pub use history::{History, HistoryGone, Piece, Revision};

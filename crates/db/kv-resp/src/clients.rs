@@ -8,9 +8,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use kv_node::accounts::{Caller, Permissions};
+use kv_node::push::{Kind, Mailbox};
 use kv_node::visitors::{Connections, Door, Registration};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::limits;
+use crate::pushes::Pushes;
 
 /// What a client says about itself.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +48,9 @@ pub(super) struct Client {
     pub(super) last_command: AtomicU16,
     /// Milliseconds after `since` when it was last heard.
     pub(super) heard_ms: AtomicU64,
+    pub(super) pushes: Mutex<Pushes>,
+    /// Absent until the client can be sent a notice.
+    pub(super) mailbox: OnceLock<Arc<Mailbox>>,
     stopped: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
@@ -73,6 +80,42 @@ impl Client {
         if let Some(waker) = waker {
             waker.wake();
         }
+    }
+
+    /// The client's mailbox, which is created if it has none.
+    pub(super) fn open_mailbox(self: &Arc<Self>) -> Arc<Mailbox> {
+        if let Some(mailbox) = self.mailbox.get() {
+            return Arc::clone(mailbox);
+        }
+        let client = Arc::downgrade(self);
+        let disconnect = move || {
+            if let Some(client) = client.upgrade() {
+                tracing::warn!(
+                    "closing Redis client {} at {}: more than 32 MiB or 262,144 messages wait for it",
+                    client.id,
+                    client.peer
+                );
+                client.stop();
+            }
+        };
+        let create = || Mailbox::new(limits::MAILBOX, disconnect);
+        let mailbox = Arc::clone(self.mailbox.get_or_init(create));
+        // The target of a `REDIRECT` may be idle, and must start to wait for its mailbox.
+        self.waker.lock().iter().for_each(Waker::wake_by_ref);
+        mailbox
+    }
+
+    /// Whether the user has lost a channel that the client subscribes to.
+    fn has_lost_a_channel(&self, permissions: &Permissions) -> bool {
+        let mut caller = self.caller.lock().clone();
+        permissions.refresh(&mut caller);
+        let pushes = self.pushes.lock();
+        let mut kinds = Kind::ALL.into_iter().zip(&pushes.subscriptions);
+        caller.who().is_some_and(|known| {
+            kinds.any(|(kind, names)| {
+                (names.keys()).any(|name| !known.user.may_hear(name, kind == Kind::Pattern))
+            })
+        })
     }
 
     /// The host under which the client reaches this node: what its certificate is for, or else the
@@ -147,6 +190,8 @@ impl Clients {
             read_only: AtomicBool::new(read_only),
             last_command: AtomicU16::new(u16::MAX),
             heard_ms: AtomicU64::new(0),
+            pushes: Mutex::default(),
+            mailbox: OnceLock::new(),
             stopped: AtomicBool::new(false),
             waker: Mutex::new(None),
         });
@@ -166,6 +211,10 @@ impl Clients {
     /// All clients, the oldest first.
     pub(super) fn list(&self) -> Vec<Arc<Client>> {
         self.connected.lock().values().map(Arc::clone).collect()
+    }
+
+    pub(super) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.connected.lock().get(&id).cloned()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -196,7 +245,8 @@ impl Clients {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Ends the connections of clients whose user is gone, or has another password.
+    /// Ends the connections of clients whose user is gone, has another password, or has lost a
+    /// subscribed channel.
     pub(super) fn expel(&self, permissions: &Permissions) {
         for client in self.list() {
             let is_gone = || {
@@ -204,7 +254,9 @@ impl Clients {
                 caller.who().is_some() && !permissions.refresh(&mut caller)
             };
             // Once more, because it may have finished changing its own password in between.
-            if is_gone() && !client.is_changing.load(Ordering::Acquire) && is_gone() {
+            if is_gone() && !client.is_changing.load(Ordering::Acquire) && is_gone()
+                || client.has_lost_a_channel(permissions)
+            {
                 client.stop();
             }
         }

@@ -7,10 +7,13 @@ pub(super) mod cluster;
 mod command;
 mod config;
 mod connection;
+mod diagnostics;
 mod help;
 mod info;
 pub(super) mod migrations;
+mod pubsub;
 mod server;
+mod tracking;
 
 use kv_commands::CommandTable;
 
@@ -19,21 +22,24 @@ pub(super) use client::describe as describe_client;
 pub(super) use connection::{hello, hello_words};
 pub(super) use info::version;
 
-const ALL: [Handlers; 9] = [
+const ALL: &[Handlers] = &[
     acl::HANDLERS,
     client::HANDLERS,
     cluster::HANDLERS,
     command::HANDLERS,
     config::HANDLERS,
     connection::HANDLERS,
+    diagnostics::HANDLERS,
     help::HANDLERS,
     info::HANDLERS,
+    pubsub::HANDLERS,
     server::HANDLERS,
+    tracking::HANDLERS,
 ];
 
 /// The function of each local command, at its index in the table.
 pub(super) fn local_handlers(table: &CommandTable) -> Vec<Option<LocalHandler>> {
-    let find = |name| ALL.into_iter().flatten().find(|it| it.0 == name);
+    let find = |name| ALL.iter().copied().flatten().find(|it| it.0 == name);
     let specs = table.all().iter();
     specs.map(|spec| Some(find(spec.name)?.1)).collect()
 }
@@ -52,7 +58,7 @@ mod tests {
             let is_local = matches!(spec.handler, Handler::Local);
             assert_eq!(handler.is_some(), is_local, "{}", spec.name);
         }
-        let count = ALL.into_iter().flatten().count();
+        let count = ALL.iter().copied().flatten().count();
         assert_eq!(handlers.iter().flatten().count(), count);
     }
 }

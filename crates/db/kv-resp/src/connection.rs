@@ -13,6 +13,8 @@ mod batch;
 mod exec;
 mod listing;
 mod lock;
+mod notices;
+mod observe;
 mod once;
 mod push;
 mod reads;
@@ -79,6 +81,8 @@ enum Next {
     Users(Command, Control),
     /// Slots are migrated.
     Slots(Control),
+    /// Commands wait for other nodes.
+    Deferred,
     /// The client asked for a pause.
     Sleep(Duration),
     /// The output is the last.
@@ -117,6 +121,8 @@ pub(super) struct Connection {
     /// On which terms the open transaction runs.
     terms: once::KeptTerms,
     watched: watched::Watched,
+    mode: notices::Mode,
+    marks: observe::Marks,
 }
 
 impl Connection {
@@ -151,6 +157,8 @@ impl Connection {
             transaction: None,
             terms: once::KeptTerms::default(),
             watched: watched::Watched::default(),
+            mode: notices::Mode::default(),
+            marks: observe::Marks::default(),
         }
     }
 
@@ -166,7 +174,7 @@ impl Connection {
             match self.process() {
                 Next::Read => {
                     self.flush().await?;
-                    if self.fill().await? == 0 {
+                    if self.receive().await? == 0 {
                         return Ok(());
                     }
                 }
@@ -179,8 +187,12 @@ impl Connection {
                     self.execute_transaction().await;
                     let exec = self.client.last_command.load(Ordering::Relaxed);
                     let stats = self.frontend.stats.thread(self.thread);
-                    stats.spend(exec, began.elapsed());
+                    let spent = began.elapsed();
+                    stats.spend(exec, spent);
+                    self.took(spent);
+                    self.update_mode();
                 }
+                Next::Deferred => self.complete_deferred().await,
                 Next::Watch => self.watch().await,
                 Next::Lock => {
                     if !self.take_lock().await? {
@@ -194,6 +206,7 @@ impl Connection {
                 Next::Sleep(pause) => {
                     self.flush().await?;
                     tokio::time::sleep(pause).await;
+                    self.took(pause);
                 }
                 Next::Close => return self.flush().await,
             }
@@ -206,6 +219,7 @@ impl Connection {
             return next;
         }
         loop {
+            self.mark();
             if self.output.len() >= limits::OUTPUT_BYTES_MAX {
                 return Next::Flush;
             }
@@ -235,9 +249,11 @@ impl Connection {
             }
             return None;
         }
-        let command = match redirect::admit_here(&self.frontend, &self.client, &self.auth, &request)
-        {
-            Ok(command) => command,
+        let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);
+        let parties = (&*self.frontend, &*self.client);
+        let command = match admitted.and_then(|it| self.mode.admit(parties, it, &request)) {
+            Ok(None) => return Some(Next::Deferred),
+            Ok(Some(command)) => command,
             Err(Rejected::Denied(denial)) => {
                 self.done += request.consumed();
                 self.deny(*denial);
@@ -296,6 +312,10 @@ impl Connection {
 
     /// Runs the command that the input begins with.
     fn run_local(&mut self, command: Command) -> Option<Next> {
+        if self.mode.deferred == 0 {
+            // A message precedes the reply to a later `PING` or `UNSUBSCRIBE`.
+            self.write_notices();
+        }
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Read);
         };
@@ -310,13 +330,17 @@ impl Connection {
         self.done += request.consumed();
         self.count(command);
         let stats = self.frontend.stats.thread(self.thread);
-        stats.spend(command.index, began.elapsed());
+        let spent = began.elapsed();
+        stats.spend(command.index, spent);
+        self.took(spent);
+        self.update_mode();
         match result {
             Ok(Flow::Continue) => None,
             Ok(Flow::Reset) => {
                 self.transaction = None;
                 self.watched = watched::Watched::default();
                 self.forget_caller();
+                self.end_pushes();
                 None
             }
             Ok(Flow::Close) => Some(Next::Close),
@@ -352,6 +376,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.end_pushes();
         self.frontend.clients.leave(self.client.id);
     }
 }

@@ -25,6 +25,7 @@ const OBJECT_BYTES_MAX: usize = 1_024;
 pub(super) enum Reason {
     Command,
     Key,
+    Channel,
     Auth,
 }
 
@@ -33,6 +34,7 @@ impl Reason {
         match self {
             Self::Command => "command",
             Self::Key => "key",
+            Self::Channel => "channel",
             Self::Auth => "auth",
         }
     }

@@ -59,6 +59,24 @@ pub(crate) const PUSH_QUEUE: PushLimits = PushLimits {
     bytes_max: 1 << 20,
 };
 
+/// Messages, invalidations and `MONITOR` lines that wait for one connection. Beyond this it is
+/// closed. The size is the default of Redis's `client-output-buffer-limit pubsub`.
+pub(super) const MAILBOX: PushLimits = PushLimits {
+    pushes_max: 1 << 18,
+    bytes_max: 32 << 20,
+};
+
+/// Memory of one connection's subscriptions, and the part of it charged for each besides its name.
+pub(super) const SUBSCRIPTION_BYTES_MAX: usize = 64 << 20;
+pub(super) const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
+
+/// Prefixes of `CLIENT TRACKING BCAST`, and their bytes.
+pub(super) const TRACKED_PREFIXES_MAX: usize = 1_024;
+pub(super) const TRACKED_PREFIX_BYTES_MAX: usize = 1 << 20;
+
+/// The largest `slowlog-max-len`.
+pub(super) const SLOW_COMMANDS_MAX: i64 = 100_000;
+
 /// Connections that wait to be taken by their thread.
 pub(super) const HANDOFF_MAX: usize = 1_024;
 

@@ -32,6 +32,7 @@ use super::clients::{Client, Clients};
 use super::commands::local_handlers;
 use super::connection::Connection;
 use super::denials::Denials;
+use super::diagnostics::{Monitors, Timings};
 use super::scans::Scans;
 use super::session::Frontend;
 use super::stats::{Stats, Totals};
@@ -140,6 +141,9 @@ impl RespServer {
             redirects: options.redirects,
             order: options.pipeline_order,
             scans: Scans::default(),
+            timings: Timings::default(),
+            monitors: Monitors::default(),
+            hints: Mutex::default(),
         });
         let (stop, stopping) = watch::channel(false);
         let mut server = Self {

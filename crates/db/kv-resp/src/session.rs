@@ -1,6 +1,7 @@
 //! The state that local commands can read and change.
 
 use core::time::Duration;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,6 +14,7 @@ use resp::{Encoder, Protocol, Request};
 
 use super::clients::{Client, Clients};
 use super::denials::Denials;
+use super::diagnostics::{Monitors, Timings};
 use super::scans::Scans;
 use super::stats::Stats;
 
@@ -42,6 +44,10 @@ pub(crate) struct Frontend {
     /// See [`super::serve::Options::pipeline_order`].
     pub(super) order: Order,
     pub(super) scans: Scans,
+    pub(super) timings: Timings,
+    pub(super) monitors: Monitors,
+    /// The values that clients gave to parameters without effect.
+    pub(super) hints: Mutex<BTreeMap<&'static str, String>>,
 }
 
 /// One request's access to its connection.

@@ -100,22 +100,33 @@ const CLIENT: &[Spec] = &[
     Spec::local("client|reply", 3)
         .flags(QUIET)
         .docs("connection", "3.2.0", "Accepts ON."),
-    Spec::local("client|tracking", -3)
-        .flags(QUIET)
-        .docs("connection", "6.0.0", "Accepts OFF."),
+    Spec::local("client|tracking", -3).flags(QUIET).docs(
+        "connection",
+        "6.0.0",
+        "Turns client-side caching on or off.",
+    ),
+    Spec::local("client|caching", 3).flags(QUIET).docs(
+        "connection",
+        "6.0.0",
+        "Chooses whether the next read is tracked.",
+    ),
     Spec::local("client|trackinginfo", 2).flags(QUIET).docs(
         "connection",
         "6.2.0",
-        "Reports that tracking is off.",
+        "The options of client-side caching.",
     ),
     Spec::local("client|getredir", 2).flags(QUIET).docs(
         "connection",
         "6.0.0",
-        "Reports that tracking is off.",
+        "The client that receives the invalidations.",
     ),
     Spec::local("client|unblock", -3)
         .flags(QUIET.with(Flags::ADMIN))
-        .docs("connection", "5.0.0", "Reports that nobody is blocked."),
+        .docs(
+            "connection",
+            "5.0.0",
+            "Ends a blocking command of a client.",
+        ),
     Spec::local("client|help", 2).docs("connection", "5.0.0", "The subcommands."),
 ];
 

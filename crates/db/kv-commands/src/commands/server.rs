@@ -18,16 +18,18 @@ const SLOWLOG: &[Spec] = &[
     Spec::local("slowlog|get", -2).flags(Flags::ADMIN).docs(
         "server",
         "2.2.12",
-        "Nothing: slow commands are not logged.",
+        "The latest slow commands at this node.",
     ),
     Spec::local("slowlog|len", 2).flags(Flags::ADMIN).docs(
         "server",
         "2.2.12",
-        "Zero: slow commands are not logged.",
+        "The length of the slow log.",
     ),
-    Spec::local("slowlog|reset", 2)
-        .flags(Flags::ADMIN)
-        .docs("server", "2.2.12", "Does nothing."),
+    Spec::local("slowlog|reset", 2).flags(Flags::ADMIN).docs(
+        "server",
+        "2.2.12",
+        "Empties the slow log.",
+    ),
     Spec::local("slowlog|help", 2).docs("server", "6.2.0", "The subcommands."),
 ];
 
@@ -35,16 +37,23 @@ const LATENCY: &[Spec] = &[
     Spec::local("latency|latest", 2).flags(OPERATOR).docs(
         "server",
         "2.8.13",
-        "Nothing: see the metrics.",
+        "The latest latency spike of each event.",
     ),
     Spec::local("latency|history", 3).flags(OPERATOR).docs(
         "server",
         "2.8.13",
-        "Nothing: see the metrics.",
+        "The latency spikes of one event.",
     ),
-    Spec::local("latency|reset", -2)
-        .flags(OPERATOR)
-        .docs("server", "2.8.13", "Does nothing."),
+    Spec::local("latency|reset", -2).flags(OPERATOR).docs(
+        "server",
+        "2.8.13",
+        "Removes latency samples.",
+    ),
+    Spec::local("latency|doctor", 2).flags(OPERATOR).docs(
+        "server",
+        "2.8.13",
+        "A summary of the latency spikes.",
+    ),
     Spec::local("latency|help", 2).docs("server", "2.8.13", "The subcommands."),
 ];
 
@@ -52,6 +61,13 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::local("time", 1)
         .flags(Flags::FAST)
         .docs("server", "2.6.0", "The time of this node."),
+    Spec::local("role", 1)
+        .flags(Flags::NOSCRIPT.with(Flags::FAST))
+        .docs(
+            "server",
+            "2.8.12",
+            "Always master: every node accepts writes.",
+        ),
     Spec::local("wait", 3).only_flags(Flags::NOSCRIPT).docs(
         "generic",
         "3.0.0",
@@ -73,8 +89,8 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::container("debug", DEBUG)
         .flags(OPERATOR.with(Flags::LOADING).with(Flags::STALE))
         .docs("server", "1.0.0", "For testing clients."),
-    Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands: not logged."),
-    Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latencies: see the metrics."),
+    Spec::container("slowlog", SLOWLOG).docs("server", "2.2.12", "Slow commands."),
+    Spec::container("latency", LATENCY).docs("server", "2.8.13", "Latency spikes."),
 ];
 
 pub(crate) const COMMAND_SPECS: &[Spec] =
@@ -88,7 +104,7 @@ const CONFIG: &[Spec] = &[
     ),
     Spec::local("config|set", -4)
         .flags(OPERATOR)
-        .docs("server", "2.0.0", "Changes maxclients."),
+        .docs("server", "2.0.0", "Changes parameters."),
     Spec::local("config|resetstat", 2).flags(OPERATOR).docs(
         "server",
         "2.0.0",

@@ -190,9 +190,17 @@ impl<T: Table> Execution<'_, T> {
         let mut removed = 0;
         for key in keys {
             let key = self.table.key(key);
-            removed += usize::from(self.remove(key)?);
+            removed += usize::from(self.delete_one(key)?);
         }
         Ok(integer(removed))
+    }
+
+    fn delete_one(&mut self, key: T::Key<'_>) -> Result<bool, T::Error> {
+        let existed = self.remove(key)?;
+        if existed {
+            self.notify(b'g', "del", key);
+        }
+        Ok(existed)
     }
 
     fn delete_if(&mut self, key: &[u8], condition: Condition<'_>) -> Result<Reply, T::Error> {
@@ -204,7 +212,7 @@ impl<T: Table> Execution<'_, T> {
                 _ => Reply::Integer(0),
             });
         }
-        Ok(Reply::Integer(i64::from(self.remove(key)?)))
+        Ok(Reply::Integer(i64::from(self.delete_one(key)?)))
     }
 
     fn expire(
@@ -236,6 +244,7 @@ impl<T: Table> Execution<'_, T> {
         }
         let value = record.value.to_vec();
         self.retime(key, meta, deadline, &value)?;
+        self.notify_deadline(deadline, key);
         Ok(Reply::Integer(1))
     }
 
@@ -246,6 +255,7 @@ impl<T: Table> Execution<'_, T> {
             _ => return Ok(Reply::Integer(0)),
         };
         self.retime(key, meta, NewDeadline::Never, &value)?;
+        self.notify_deadline(NewDeadline::Never, key);
         Ok(Reply::Integer(1))
     }
 
@@ -280,17 +290,20 @@ impl<T: Table> Execution<'_, T> {
         }
         if meta.kind.is_collection() || replaced.is_some_and(|it| it.kind.is_collection()) {
             let (source, target) = (T::bytes(source), T::bytes(target));
-            return match transact(self, 0, &mut |keyspace| keyspace.rename(source, target))? {
-                Ok(writes) => writes.apply(self).map(|()| done),
-                Err(failure) => Ok(refusal(failure)),
+            match transact(self, 0, &mut |keyspace| keyspace.rename(source, target))? {
+                Ok(writes) => writes.apply(self)?,
+                Err(failure) => return Ok(refusal(failure)),
+            }
+        } else {
+            let next = Meta {
+                version: self.next_version(target, replaced),
+                ..meta
             };
+            self.put_record(target, next, &value)?;
+            self.remove(source)?;
         }
-        let next = Meta {
-            version: self.next_version(target, replaced),
-            ..meta
-        };
-        self.put_record(target, next, &value)?;
-        self.remove(source)?;
+        self.notify(b'g', "rename_from", source);
+        self.notify(b'g', "rename_to", target);
         Ok(done)
     }
 }

@@ -276,6 +276,12 @@ impl<T: Table> Execution<'_, T> {
             });
         }
         let version = self.store(key, meta, deadline, put.value)?;
+        if deadline != NewDeadline::Past {
+            self.notify(b'$', "set", key);
+        }
+        if matches!(deadline, NewDeadline::At(_)) || version == 0 && meta.is_some() {
+            self.notify_deadline(deadline, key);
+        }
         Ok(match put.returning {
             Returning::Status => Reply::Ok,
             Returning::Old => Reply::Value(old),
@@ -290,7 +296,9 @@ impl<T: Table> Execution<'_, T> {
             Some(Ok(record)) => copy_if(self.wanted, record.value),
             None => None,
         };
-        self.remove(key)?;
+        if self.remove(key)? {
+            self.notify(b'g', "del", key);
+        }
         Ok(Reply::Value(value))
     }
 
@@ -307,6 +315,7 @@ impl<T: Table> Execution<'_, T> {
         };
         if deadline.changes(meta) {
             self.store(key, Some(meta), deadline, &value)?;
+            self.notify_deadline(deadline, key);
         }
         Ok(Reply::Value(self.wanted.then(|| Bytes::from(value))))
     }
@@ -351,6 +360,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Error(ReplyError::TooLarge));
         };
         self.store(key, meta, NewDeadline::Same, &bytes)?;
+        self.notify(b'$', "append", key);
         let old_length = bytes.len() - value.len();
         Ok(match returning {
             AppendReturning::NewLength => integer(bytes.len()),
@@ -383,6 +393,7 @@ impl<T: Table> Execution<'_, T> {
         bytes[..old.len()].copy_from_slice(old);
         bytes[end - value.len()..end].copy_from_slice(value);
         self.store(key, meta, NewDeadline::Same, &bytes)?;
+        self.notify(b'$', "setrange", key);
         Ok(integer(bytes.len()))
     }
 
@@ -400,6 +411,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Error(ReplyError::Overflow));
         };
         self.store(key, meta, NewDeadline::Same, format_i64(sum).as_bytes())?;
+        self.notify(b'$', "incrby", key);
         Ok(Reply::Integer(sum))
     }
 
@@ -417,6 +429,7 @@ impl<T: Table> Execution<'_, T> {
             return Ok(Reply::Error(ReplyError::NotFinite));
         };
         self.store(key, meta, NewDeadline::Same, text.as_bytes())?;
+        self.notify(b'$', "incrbyfloat", key);
         Ok(Reply::Float(Bytes::from(text)))
     }
 }

@@ -21,16 +21,16 @@ const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs the feed whenever events are enabled or a client tracks keys. Never returns.
 pub(crate) async fn run(home: ReplicaHandle) {
-    let hub = &home.node().push;
+    let (hub, mut has_gap) = (&home.node().push, false);
     loop {
         until_needed(hub, true).await;
         tokio::select! {
             () = until_needed(hub, false) => {}
-            () = follow_forever(&home) => {}
+            () = follow_forever(&home, has_gap) => {}
         }
         hub.is_following.send_replace(false);
         // A client may have begun tracking just now, and found the feed running.
-        hub.broker.invalidate_all();
+        has_gap = *hub.broker.is_tracking.borrow();
     }
 }
 
@@ -68,8 +68,9 @@ async fn until_needed(hub: &Hub, wanted: bool) {
     }
 }
 
-async fn follow_forever(home: &ReplicaHandle) {
-    let (hub, mut has_gap) = (&home.node().push, false);
+/// `has_gap` means that clients may have cached keys while no feed ran.
+async fn follow_forever(home: &ReplicaHandle, mut has_gap: bool) {
+    let hub = &home.node().push;
     loop {
         if let Ok(mut following) = begin(home).await {
             if has_gap {

@@ -114,7 +114,8 @@ impl Hub {
     /// Sends a request to every peer. A channel closes if its peer fails.
     pub(super) fn broadcast(&self, request: &Request) -> Vec<oneshot::Receiver<Response>> {
         let (links, mut item) = (self.links.read(), None);
-        let send = |link: &Arc<Link>| link.send(item.get_or_insert_with(|| encode(request)).clone());
+        let send =
+            |link: &Arc<Link>| link.send(item.get_or_insert_with(|| encode(request)).clone());
         links.values().map(send).collect()
     }
 

@@ -164,6 +164,14 @@ impl Following {
             ended: None,
             handle,
         };
+        if !following.handle.was_sharded() {
+            following.handle.read_barrier().await?;
+        }
+        if !following.handle.was_sharded() && places.is_none() {
+            // There is no configuration yet. Groups that begin later are added then.
+            following.add(HOME_GROUP, None).await?;
+            return Ok(following);
+        }
         let known = following.handle.certain_shards().await?;
         let groups = alive(&known.configuration);
         if let Some(places) = &places {
@@ -279,7 +287,9 @@ impl Following {
 
     /// Groups that have just begun are followed from their beginning.
     async fn add_new(&mut self) -> Result<(), FollowError> {
-        let known = self.handle.known_shards()?;
+        let Some(known) = self.handle.node().shards.known() else {
+            return Ok(());
+        };
         for group in alive(&known.configuration) {
             if !self.groups.contains_key(&group) {
                 self.add(group, Some(LogIndex::new(1))).await?;

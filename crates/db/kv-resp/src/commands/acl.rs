@@ -192,13 +192,14 @@ fn dryrun(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     match allows(frontend, known, command, &wanted) {
         Ok(()) => out.ok(),
         Err(denied) => {
-            let (why, _, object) = explain(known, command, &wanted, denied);
+            let (why, reason, object) = explain(known, command, &wanted, denied);
             let (user, object) = (text(&known.name), text(&object));
             // An administrator may know which key it is.
             let why = match denied {
                 accounts::rules::Denied::Command => why,
                 accounts::rules::Denied::Key(_) => {
-                    format!("User {user} has no permissions to access the '{object}' key")
+                    let what = reason.name();
+                    format!("User {user} has no permissions to access the '{object}' {what}")
                 }
             };
             out.bulk(why.as_bytes());

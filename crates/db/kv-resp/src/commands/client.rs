@@ -2,6 +2,7 @@
 
 use core::fmt::Write as _;
 use core::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -10,9 +11,11 @@ use kv_node::visitors::{self, Entry};
 use resp::{Encoder, Request, parse_i64};
 
 use super::help::write_help;
+use super::tracking::redirect_of;
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::limits::LABEL_BYTES_MAX;
+use crate::pushes::Unblock;
 use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
@@ -90,22 +93,18 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
         .who()
         .map_or_else(|| "(none)".to_owned(), |known| text(&known.name));
     drop(caller);
-    let mut flags = String::new();
-    if client.no_evict.load(Ordering::Relaxed) {
-        flags.push('e');
-    }
-    if client.no_touch.load(Ordering::Relaxed) {
-        flags.push('T');
-    }
-    if flags.is_empty() {
-        flags.push('N');
-    }
+    let flags = flags_of(client);
+    let pushes = client.pushes.lock();
+    let [sub, psub, ssub] = pushes.subscriptions.each_ref().map(BTreeMap::len);
+    let redir = redirect_of(pushes.tracking.as_ref());
+    drop(pushes);
     let mut line = String::new();
     let written = write!(
         line,
-        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db=0 sub=0 psub=0 ssub=0 \
+        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db=0 \
+         sub={sub} psub={psub} ssub={ssub} \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
-         tot-mem=0 events=r cmd={command} user={user} redir=-1 resp={} lib-name={} lib-ver={}",
+         tot-mem=0 events=r cmd={command} user={user} redir={redir} resp={} lib-name={} lib-ver={}",
         client.id,
         client.peer,
         client.local,
@@ -123,6 +122,20 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     debug_assert!(written.is_ok(), "writing to a string can't fail");
     line.push('\n');
     line
+}
+
+fn flags_of(client: &Client) -> String {
+    let pushes = client.pushes.lock();
+    let flags = [
+        ('O', pushes.is_monitor),
+        ('P', pushes.is_subscribed()),
+        ('b', pushes.unblock.is_some()),
+        ('t', pushes.tracking.is_some()),
+        ('e', client.no_evict.load(Ordering::Relaxed)),
+        ('T', client.no_touch.load(Ordering::Relaxed)),
+    ];
+    let set: String = flags.iter().filter(|it| it.1).map(|it| it.0).collect();
+    if set.is_empty() { "N".to_owned() } else { set }
 }
 
 fn info(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
@@ -154,8 +167,10 @@ struct Filter {
     peer: Option<String>,
     local: Option<String>,
     user: Option<Vec<u8>>,
-    /// Another type than a normal client: there are none.
+    /// The type is that of a replica or master: there are none.
     nobody: bool,
+    /// Whether the type is `pubsub` or `normal`.
+    is_subscribed: Option<bool>,
     age_secs_min: Option<u64>,
     skip_me: bool,
 }
@@ -163,6 +178,7 @@ struct Filter {
 impl Filter {
     fn takes(&self, client: &Client) -> bool {
         !self.nobody
+            && (self.is_subscribed).is_none_or(|it| it == client.pushes.lock().is_subscribed())
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&client.id))
             && self
                 .peer
@@ -183,13 +199,16 @@ impl Filter {
 
     /// Whether a list has a client of another frontend.
     fn takes_other(&self, id: u64) -> bool {
-        !self.nobody && self.ids.as_ref().is_none_or(|ids| ids.contains(&id))
+        !self.nobody
+            && self.is_subscribed != Some(true)
+            && self.ids.as_ref().is_none_or(|ids| ids.contains(&id))
     }
 
     fn set_type(&mut self, name: &[u8]) -> Result<(), CommandError> {
-        self.nobody = match name.to_ascii_lowercase().as_slice() {
-            b"normal" => false,
-            b"master" | b"replica" | b"slave" | b"pubsub" => true,
+        (self.nobody, self.is_subscribed) = match name.to_ascii_lowercase().as_slice() {
+            b"normal" => (false, Some(false)),
+            b"pubsub" => (false, Some(true)),
+            b"master" | b"replica" | b"slave" => (true, None),
             _ => {
                 return Err(CommandError::new(format!(
                     "ERR Unknown client type '{}'",
@@ -332,36 +351,6 @@ fn no_touch(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
     set_flag(&session.client.no_touch, request, out)
 }
 
-fn tracking(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    if is(&request[2], "OFF") {
-        out.ok();
-        return Ok(Flow::Continue);
-    }
-    if is(&request[2], "ON") {
-        return Err(CommandError::fixed(
-            "ERR client-side caching is not supported",
-        ));
-    }
-    Err(CommandError::SYNTAX)
-}
-
-fn getredir(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.integer(-1);
-    Ok(Flow::Continue)
-}
-
-fn trackinginfo(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.map(3);
-    out.bulk(b"flags");
-    out.set(1);
-    out.bulk(b"off");
-    out.bulk(b"redirect");
-    out.integer(-1);
-    out.bulk(b"prefixes");
-    out.array(0);
-    Ok(Flow::Continue)
-}
-
 fn reply(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     if is(&request[2], "ON") {
         out.ok();
@@ -375,8 +364,7 @@ fn reply(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
     Err(CommandError::SYNTAX)
 }
 
-/// No client ever blocks here.
-fn unblock(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+fn unblock(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     match request.get(3) {
         _ if request.len() > 4 => return Err(CommandError::SYNTAX),
         Some(word) if !is(word, "TIMEOUT") && !is(word, "ERROR") => {
@@ -386,17 +374,25 @@ fn unblock(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
         }
         _ => {}
     }
-    integer(&request[2])?;
-    out.integer(0);
+    let how = match request.get(3) {
+        Some(word) if is(word, "ERROR") => Unblock::Error,
+        _ => Unblock::Timeout,
+    };
+    let id = u64::try_from(integer(&request[2])?).ok();
+    let client = id.and_then(|id| session.frontend.clients.get(id));
+    let blocked = client.and_then(|client| client.pushes.lock().unblock.take());
+    out.integer(blocked.is_some_and(|it| it.send(how).is_ok()).into());
     Ok(Flow::Continue)
 }
 
 fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     let lines = [
+        "CACHING (YES|NO)",
+        "    Track the next read in mode OPTIN, or do not in mode OPTOUT.",
         "GETNAME",
         "    Return the name of the current connection.",
         "GETREDIR",
-        "    Return -1: client-side caching is not supported.",
+        "    Return the ID of the client that receives the invalidations.",
         "ID",
         "    Return the ID of the current connection.",
         "INFO",
@@ -417,12 +413,12 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "    Set LIB-NAME or LIB-VER.",
         "SETNAME <name>",
         "    Assign the name <name> to the current connection.",
-        "TRACKING OFF",
-        "    Accepted without effect.",
+        "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN|OPTOUT] [NOLOOP]",
+        "    Control client-side caching.",
         "TRACKINGINFO",
-        "    Report that client-side caching is off.",
+        "    Report the options of client-side caching.",
         "UNBLOCK <clientid> [TIMEOUT|ERROR]",
-        "    Return 0: no command blocks.",
+        "    End the blocking command of a client of this node.",
     ];
     write_help(out, "CLIENT", &lines);
     Ok(Flow::Continue)
@@ -439,9 +435,6 @@ pub(super) const HANDLERS: Handlers = &[
     ("client|no-evict", no_evict),
     ("client|no-touch", no_touch),
     ("client|reply", reply),
-    ("client|tracking", tracking),
-    ("client|trackinginfo", trackinginfo),
-    ("client|getredir", getredir),
     ("client|unblock", unblock),
     ("client|help", help),
 ];

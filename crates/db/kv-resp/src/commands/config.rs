@@ -1,19 +1,21 @@
-//! `CONFIG`: the few parameters that clients and benchmarks read.
+//! `CONFIG`: the parameters that clients and tools read and set.
+
+use core::ops::RangeInclusive;
 
 use kv_commands::arguments::{from, is, text};
-use kv_core::glob_match;
 use kv_core::limits::VALUE_BYTES_MAX;
+use kv_core::{EventFilter, glob_match};
+use kv_node::node::Feature;
 use listen::KEEPALIVE;
-use resp::{Encoder, Request};
+use resp::{Encoder, Request, parse_i64};
 
 use super::help::write_help;
 use crate::error::CommandError;
+use crate::limits::SLOW_COMMANDS_MAX;
+use crate::pushes::Job;
 use crate::session::{Flow, Frontend, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
-
-/// The parameter that can be changed while the server runs.
-const MAXCLIENTS: &str = "maxclients";
 
 /// What never changes here, as Redis would put it. Writes are on the disks of a majority before
 /// they are acknowledged: Redis calls that an append-only file with a sync for every write.
@@ -22,29 +24,128 @@ const FIXED: &[(&str, &str)] = &[
     ("appendonly", "yes"),
     (
         "client-output-buffer-limit",
-        "normal 0 0 0 slave 0 0 0 pubsub 0 0 0",
+        "normal 0 0 0 slave 0 0 0 pubsub 33554432 0 0",
     ),
     ("cluster-enabled", "no"),
     ("cluster-require-full-coverage", "yes"),
     ("databases", "1"),
     ("enable-debug-command", "no"),
-    ("latency-monitor-threshold", "0"),
     ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),
-    ("notify-keyspace-events", ""),
     ("requirepass", ""),
     ("save", ""),
-    ("slowlog-log-slower-than", "-1"),
-    ("slowlog-max-len", "0"),
     ("timeout", "0"),
 ];
+
+/// Parameters that tune Redis's encodings and housekeeping, with its defaults. They change no reply
+/// but that of `OBJECT ENCODING`, so any value of the right kind is stored, and has no effect.
+const HINTS: &[(&str, &str)] = &[
+    ("activerehashing", "yes"),
+    ("dynamic-hz", "yes"),
+    ("hash-max-listpack-entries", "128"),
+    ("hash-max-listpack-value", "64"),
+    ("hash-max-ziplist-entries", "128"),
+    ("hash-max-ziplist-value", "64"),
+    ("hll-sparse-max-bytes", "3000"),
+    ("hz", "10"),
+    ("lazyfree-lazy-eviction", "no"),
+    ("lazyfree-lazy-expire", "no"),
+    ("lazyfree-lazy-server-del", "no"),
+    ("lazyfree-lazy-user-del", "no"),
+    ("lazyfree-lazy-user-flush", "no"),
+    ("list-compress-depth", "0"),
+    ("list-max-listpack-size", "-2"),
+    ("list-max-ziplist-size", "-2"),
+    ("rdbcompression", "yes"),
+    ("set-max-intset-entries", "512"),
+    ("set-max-listpack-entries", "128"),
+    ("set-max-listpack-value", "64"),
+    ("stop-writes-on-bgsave-error", "yes"),
+    ("stream-node-max-bytes", "4096"),
+    ("stream-node-max-entries", "100"),
+    ("zset-max-listpack-entries", "128"),
+    ("zset-max-listpack-value", "64"),
+    ("zset-max-ziplist-entries", "128"),
+    ("zset-max-ziplist-value", "64"),
+];
+
+/// A valid change of one parameter.
+enum Setting {
+    Clients(usize),
+    SlowerThan(i64),
+    SlowCount(usize),
+    LatencyThreshold(u64),
+    Events(EventFilter),
+    Hint(&'static str, String),
+    Unchanged,
+}
+
+impl Setting {
+    /// The error is the reason in Redis's reply.
+    fn parse(name: &'static str, value: &[u8], now: &str) -> Result<Self, String> {
+        let number = |range: RangeInclusive<i64>| match parse_i64(value) {
+            Some(number) if range.contains(&number) => Ok(number),
+            Some(_) => Err(format!(
+                "argument must be between {} and {} inclusive",
+                range.start(),
+                range.end()
+            )),
+            None => Err("argument couldn't be parsed into an integer".to_owned()),
+        };
+        let size = |number: i64| usize::try_from(number).unwrap_or(usize::MAX);
+        let is_hint = HINTS.iter().any(|hint| hint.0 == name);
+        Ok(match name {
+            "maxclients" => {
+                let limit = number(1..=i64::MAX).map_err(|_| "argument must be 1 or more")?;
+                Self::Clients(size(limit))
+            }
+            "slowlog-log-slower-than" => Self::SlowerThan(number(-1..=i64::MAX)?),
+            "slowlog-max-len" => Self::SlowCount(size(number(0..=SLOW_COMMANDS_MAX)?)),
+            "latency-monitor-threshold" => {
+                Self::LatencyThreshold(number(0..=i64::MAX)?.cast_unsigned())
+            }
+            "notify-keyspace-events" => Self::Events(
+                EventFilter::parse(value)
+                    .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?,
+            ),
+            _ if is_hint && parse_i64(now.as_bytes()).is_some() => {
+                Self::Hint(name, number(i64::MIN..=i64::MAX)?.to_string())
+            }
+            _ if is_hint && (is(value, "yes") || is(value, "no")) => {
+                Self::Hint(name, text(value).to_lowercase())
+            }
+            _ if is_hint => return Err("argument must be 'yes' or 'no'".to_owned()),
+            _ if is(value, now) => Self::Unchanged,
+            // A client that asks for another behaviour must learn that it is not there.
+            _ => return Err("can't set immutable config".to_owned()),
+        })
+    }
+}
 
 fn parameters(frontend: &Frontend, local_port: u16) -> Vec<(&'static str, String)> {
     let mut parameters: Vec<(&str, String)> = FIXED
         .iter()
-        .map(|&(name, value)| (name, value.to_owned()))
+        .chain(HINTS)
+        .map(|&(name, value)| {
+            let given = frontend.hints.lock().get(name).cloned();
+            (name, given.unwrap_or_else(|| value.to_owned()))
+        })
         .collect();
-    parameters.push((MAXCLIENTS, frontend.clients.limit().to_string()));
+    let events = frontend.handle.database().event_filter();
+    let records = frontend.timings.records.lock();
+    parameters.extend([
+        (
+            "latency-monitor-threshold",
+            records.latency_threshold_ms.to_string(),
+        ),
+        ("maxclients", frontend.clients.limit().to_string()),
+        ("notify-keyspace-events", events.to_string()),
+        (
+            "slowlog-log-slower-than",
+            records.slower_than_us.to_string(),
+        ),
+        ("slowlog-max-len", records.slow_count_max.to_string()),
+    ]);
     parameters.push(("port", local_port.to_string()));
     parameters.push(("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()));
     parameters.push(("tcp-keepalive", KEEPALIVE.as_secs().to_string()));
@@ -74,8 +175,9 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
     if !request.len().is_multiple_of(2) {
         return Err(CommandError::wrong_arity("config|set"));
     }
-    let known = parameters(session.frontend, session.client.local.port());
-    let mut limit = None;
+    let frontend = session.frontend;
+    let known = parameters(frontend, session.client.local.port());
+    let mut settings = Vec::new();
     let mut words = from(request, 2);
     while let (Some(name), Some(value)) = (words.next(), words.next()) {
         let Some((name, now)) = known.iter().find(|(known, _)| is(name, known)) else {
@@ -84,19 +186,30 @@ fn set(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) 
                 text(name)
             )));
         };
-        let value = text(value);
-        if *name == MAXCLIENTS {
-            let parsed = value.parse::<usize>().ok().filter(|&limit| limit > 0);
-            limit = Some(parsed.ok_or_else(|| refused(name, "argument must be 1 or more"))?);
-        } else if value != *now {
-            // Not silently: a client that asks for another behaviour must know it isn't there.
-            return Err(refused(name, "can't set immutable config"));
+        let setting = Setting::parse(name, value, now).map_err(|why| refused(name, &why))?;
+        if matches!(setting, Setting::Events(filter) if filter != EventFilter::default())
+            && !frontend.handle.database().supports(Feature::Collections)
+        {
+            return Err(refused(name, "not every node of the cluster is upgraded"));
+        }
+        settings.push(setting);
+    }
+    let (timings, mut events) = (&frontend.timings, None);
+    for setting in settings {
+        match setting {
+            Setting::Clients(limit) => frontend.clients.set_limit(limit),
+            Setting::SlowerThan(micros) => timings.configure(|it| it.slower_than_us = micros),
+            Setting::SlowCount(count) => timings.configure(|it| it.slow_count_max = count),
+            Setting::LatencyThreshold(ms) => timings.configure(|it| it.latency_threshold_ms = ms),
+            Setting::Events(filter) => events = Some(filter),
+            Setting::Hint(name, value) => drop(frontend.hints.lock().insert(name, value)),
+            Setting::Unchanged => {}
         }
     }
-    if let Some(limit) = limit {
-        session.frontend.clients.set_limit(limit);
+    match events {
+        Some(filter) => (session.client.pushes.lock()).defer(out, Job::SetEventFilter(filter)),
+        None => out.ok(),
     }
-    out.ok();
     Ok(Flow::Continue)
 }
 
@@ -123,7 +236,7 @@ fn help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_
         "GET <pattern> [<pattern> ...]",
         "    Return parameters matching the glob-like patterns and their values.",
         "SET <directive> <value> [<directive> <value> ...]",
-        "    Set maxclients. Other parameters only accept the value they have.",
+        "    Set parameters. Those that are fixed here accept only the value they have.",
         "RESETSTAT",
         "    Reset statistics reported by the INFO command.",
         "REWRITE",

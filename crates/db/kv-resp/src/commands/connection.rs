@@ -12,8 +12,16 @@ use crate::session::{Flow, Handlers, Session};
 
 type Done = Result<Flow, CommandError>;
 
-fn ping(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+fn ping(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     match request.len() {
+        1 | 2
+            if out.protocol() == Protocol::Resp2
+                && session.client.pushes.lock().is_subscribed() =>
+        {
+            out.array(2);
+            out.bulk(b"pong");
+            out.bulk(request.get(1).unwrap_or_default());
+        }
         1 => out.raw(b"+PONG\r\n"),
         2 => out.bulk(&request[1]),
         _ => return Err(CommandError::wrong_arity("ping")),

@@ -105,14 +105,20 @@ fn doctor(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'
         0 => "Latency monitoring is off. Enable it with CONFIG SET latency-monitor-threshold \
               <milliseconds>.\n"
             .to_owned(),
-        millis => format!("Events of {millis} ms or more: {}.\n", records.latencies.len()),
+        millis => format!(
+            "Events of {millis} ms or more: {}.\n",
+            records.latencies.len()
+        ),
     };
     for (event, latencies) in &records.latencies {
         let count = latencies.samples.len() as u64;
         let mean = latencies.samples.iter().map(|it| it.1).sum::<u64>() / count.max(1);
         let max = latencies.max_ms;
-        writeln!(report, "{event}: {count} spikes, mean {mean} ms, worst {max} ms.")
-            .map_err(CommandError::generic)?;
+        writeln!(
+            report,
+            "{event}: {count} spikes, mean {mean} ms, worst {max} ms."
+        )
+        .map_err(CommandError::generic)?;
     }
     out.verbatim(*b"txt", report.as_bytes());
     Ok(Flow::Continue)

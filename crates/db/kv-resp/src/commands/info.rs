@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use kv_commands::arguments::from;
 use kv_node::node::NodeStatus;
+use kv_node::push::Kind;
 use resp::{Encoder, Request};
 
 use crate::error::CommandError;
@@ -90,14 +91,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
     let frontend = session.frontend;
     match name {
         "server" => server(frontend, session.client.local.port(), text),
-        "clients" => {
-            text.section("Clients");
-            text.line("connected_clients", frontend.clients.len());
-            text.line("cluster_connections", 0);
-            text.line("maxclients", frontend.clients.limit());
-            text.line("blocked_clients", 0);
-            text.line("tracking_clients", 0);
-        }
+        "clients" => clients(frontend, text),
         "memory" => memory(status, text),
         "persistence" => {
             text.section("Persistence");
@@ -169,6 +163,18 @@ fn server(frontend: &Frontend, port: u16, text: &mut Text) {
     text.line("config_file", "");
 }
 
+fn clients(frontend: &Frontend, text: &mut Text) {
+    let all = frontend.clients.list();
+    let blocked = all.iter().filter(|it| it.pushes.lock().unblock.is_some());
+    let (tracking, _) = frontend.handle.database().broker().tracking_counts();
+    text.section("Clients");
+    text.line("connected_clients", all.len());
+    text.line("cluster_connections", 0);
+    text.line("maxclients", frontend.clients.limit());
+    text.line("blocked_clients", blocked.count());
+    text.line("tracking_clients", tracking);
+}
+
 fn memory(status: &NodeStatus, text: &mut Text) {
     text.section("Memory");
     // What an allocator holds is not known, what the process does is.
@@ -223,8 +229,11 @@ fn stats(frontend: &Frontend, status: &NodeStatus, text: &mut Text) {
     text.line("evicted_keys", 0);
     text.line("keyspace_hits", totals.key_hits);
     text.line("keyspace_misses", totals.key_misses);
-    text.line("pubsub_channels", 0);
-    text.line("pubsub_patterns", 0);
+    let broker = frontend.handle.database().broker();
+    text.line("pubsub_channels", broker.name_count(Kind::Channel));
+    text.line("pubsub_patterns", broker.name_count(Kind::Pattern));
+    text.line("pubsubshard_channels", broker.name_count(Kind::Shard));
+    text.line("tracking_total_keys", broker.tracking_counts().1);
     text.line("total_error_replies", totals.errors);
 }
 

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use kv_commands::arguments::{from, text};
 use kv_core::limits::{BATCH_BYTES_MAX, KEY_BYTES_MAX};
-use kv_node::node::Feature;
 use kv_node::push::{Kind, Message};
 use resp::{Encoder, Request};
 
@@ -18,13 +17,6 @@ type Done = Result<Flow, CommandError>;
 /// The names of the confirmations, by [`Kind`].
 const SUBSCRIBED: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
 const UNSUBSCRIBED: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
-
-/// Older nodes would neither deliver messages nor count subscribers.
-pub(super) fn check_upgraded(session: &Session<'_>) -> Result<(), CommandError> {
-    let database = session.frontend.handle.database();
-    let is_upgraded = database.supports(Feature::Collections);
-    is_upgraded.then_some(()).ok_or(CommandError::NOT_UPGRADED)
-}
 
 /// Bounds the time of matching a pattern, which is proportional to both lengths.
 const fn check_name(name: &[u8]) -> Result<(), CommandError> {
@@ -53,7 +45,6 @@ fn subscribe(
     request: &Request<'_>,
     out: &mut Encoder<'_>,
 ) -> Done {
-    check_upgraded(session)?;
     from(request, 1).try_for_each(check_name)?;
     let (database, client) = (session.frontend.handle.database(), session.client);
     let mut pushes = client.pushes.lock();
@@ -122,7 +113,6 @@ fn unsubscribe(
 }
 
 fn defer(session: &Session<'_>, out: &Encoder<'_>, job: Job) -> Done {
-    check_upgraded(session)?;
     session.client.pushes.lock().defer(out, job);
     Ok(Flow::Continue)
 }
@@ -142,7 +132,11 @@ fn channels(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Enco
     }
     let pattern = request.get(2).unwrap_or(b"*");
     check_name(pattern)?;
-    defer(session, out, Job::Names(kind, Bytes::copy_from_slice(pattern)))
+    defer(
+        session,
+        out,
+        Job::Names(kind, Bytes::copy_from_slice(pattern)),
+    )
 }
 
 fn numsub(kind: Kind, session: &Session<'_>, request: &Request<'_>, out: &Encoder<'_>) -> Done {

@@ -37,16 +37,6 @@ fn wait(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>)
     Ok(Flow::Continue)
 }
 
-/// Nothing is kept, so nothing is to be cleared.
-fn slowlog_reset(
-    _session: &mut Session<'_>,
-    _request: &Request<'_>,
-    out: &mut Encoder<'_>,
-) -> Done {
-    out.ok();
-    Ok(Flow::Continue)
-}
-
 /// Reads of this connection may be a little old from now on, and are answered by this node alone.
 fn readonly(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
     session.client.read_only.store(true, Ordering::Relaxed);
@@ -82,43 +72,13 @@ fn debug_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Enco
     Ok(Flow::Continue)
 }
 
-fn nothing(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+/// Every node accepts writes, so to a client each is a master without replicas.
+fn role(session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
+    let applied = session.frontend.handle.monitor().status().applied;
+    out.array(3);
+    out.bulk(b"master");
+    out.integer(applied.get().cast_signed());
     out.array(0);
-    Ok(Flow::Continue)
-}
-
-fn zero(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    out.integer(0);
-    Ok(Flow::Continue)
-}
-
-fn slowlog_get(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let error = CommandError::fixed("ERR count should be greater than or equal to -1");
-    if let Some(Err(_) | Ok(..-1)) = request.get(2).map(integer) {
-        return Err(error);
-    }
-    nothing(session, request, out)
-}
-
-fn slowlog_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let lines = [
-        "GET [<count>]",
-        "LEN",
-        "RESET",
-        "    Slow commands are not logged.",
-    ];
-    write_help(out, "SLOWLOG", &lines);
-    Ok(Flow::Continue)
-}
-
-fn latency_help(_session: &mut Session<'_>, _request: &Request<'_>, out: &mut Encoder<'_>) -> Done {
-    let lines = [
-        "HISTORY <event>",
-        "LATEST",
-        "RESET [<event> ...]",
-        "    Latencies are in the metrics of the HTTP frontend.",
-    ];
-    write_help(out, "LATENCY", &lines);
     Ok(Flow::Continue)
 }
 
@@ -136,14 +96,7 @@ fn lolwut(_session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'
 pub(super) const HANDLERS: Handlers = &[
     ("debug|sleep", debug_sleep),
     ("debug|help", debug_help),
-    ("slowlog|get", slowlog_get),
-    ("slowlog|len", zero),
-    ("slowlog|reset", slowlog_reset),
-    ("slowlog|help", slowlog_help),
-    ("latency|latest", nothing),
-    ("latency|history", nothing),
-    ("latency|reset", zero),
-    ("latency|help", latency_help),
+    ("role", role),
     ("time", time),
     ("wait", wait),
     ("readonly", readonly),

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use kv_commands::arguments::{from, integer, is, text};
 use resp::{Encoder, Request};
 
-use super::pubsub::check_upgraded;
 use crate::error::CommandError;
 use crate::limits::{TRACKED_PREFIX_BYTES_MAX, TRACKED_PREFIXES_MAX};
 use crate::pushes::{Job, Tracking, TrackingMode};
@@ -96,7 +95,10 @@ fn check_prefixes(new: &[Bytes], earlier: &[Bytes]) -> Result<(), CommandError> 
     }
     for (at, prefix) in new.iter().enumerate() {
         let overlaps = |it: &&Bytes| it.starts_with(prefix) || prefix.starts_with(it);
-        for (others, which) in [(earlier, "an existing"), (&new[at + 1..], "another provided")] {
+        for (others, which) in [
+            (earlier, "an existing"),
+            (&new[at + 1..], "another provided"),
+        ] {
             if let Some(other) = others.iter().find(overlaps) {
                 return Err(CommandError::new(format!(
                     "ERR Prefix '{}' overlaps with {which} prefix '{}'. Prefixes for a single \
@@ -124,7 +126,6 @@ fn tracking(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<
     if !is(&request[2], "ON") {
         return Err(CommandError::SYNTAX);
     }
-    check_upgraded(session)?;
     let tracking = options.check(client.pushes.lock().tracking.as_ref())?;
     let mailbox = match tracking.redirect {
         Some(id) => frontend.clients.get(id).ok_or(NO_TARGET)?.open_mailbox(),

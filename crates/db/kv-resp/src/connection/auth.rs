@@ -144,7 +144,15 @@ pub(crate) fn allows(
         command: index,
         first_argument: request.get(first),
         keys: &keys,
-    })
+    })?;
+    let positions = spec.channel_positions(request);
+    if positions.is_empty() {
+        return Ok(());
+    }
+    // These commands have no keys, so a denied position is that of a channel.
+    let channels: Vec<_> = positions.clone().map(|at| &request[at]).collect();
+    let checked = (known.user).check_channels(index, &channels, spec.name == "psubscribe");
+    checked.map_err(|nth| Denied::Key(positions.start + nth))
 }
 
 /// In Redis's words, which don't tell the key.
@@ -163,6 +171,11 @@ pub(crate) fn explain(
             ),
             Reason::Command,
             command.spec.name.as_bytes().to_vec(),
+        ),
+        Denied::Key(at) if command.spec.flags.has(Flags::PUBSUB) => (
+            "No permissions to access a channel".to_owned(),
+            Reason::Channel,
+            request.get(at).unwrap_or_default().to_vec(),
         ),
         Denied::Key(at) => (
             "No permissions to access a key".to_owned(),
@@ -342,6 +355,7 @@ impl Connection {
             protocol: &mut self.protocol,
         };
         hello(&mut session, &hello_words, &mut encoder);
+        self.update_mode();
         Ok(())
     }
 

@@ -151,6 +151,7 @@ impl Connection {
         };
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
+        self.took(spent);
         let is_write = |pending: &Pending| matches!(pending, Pending::Reply(..));
         if self.pending.iter().any(is_write) {
             stats.writes.record(spent);

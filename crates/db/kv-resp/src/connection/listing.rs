@@ -57,6 +57,7 @@ impl Connection {
         }
         let (stats, now) = (self.frontend.stats.thread(self.thread), Instant::now());
         stats.spend(command.index, now - began);
+        self.took(now - began);
         stats.reads.record(now - self.arrived);
     }
 }

@@ -7,15 +7,15 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use kv_commands::{Flags, Spec};
+use kv_commands::{Command, Flags, Spec};
 use kv_node::push::{Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
-use super::Connection;
+use super::{Connection, Rejected};
 use crate::clients::Client;
 use crate::error::{CommandError, FromNode as _};
 use crate::limits;
-use crate::pushes::{Deferred, Job, Pushes};
+use crate::pushes::{Deferred, Job, Pushes, Tracking};
 use crate::session::Frontend;
 
 /// A summary of the client's [`Pushes`], so that an ordinary request takes no lock.
@@ -27,49 +27,43 @@ pub(super) struct Mode {
     pub(super) deferred: usize,
 }
 
-/// The reason why a request cannot run now.
-pub(super) enum Obstacle {
-    /// Earlier commands must complete first.
-    Deferred,
-    Refused(CommandError),
-}
-
 impl Mode {
-    /// Checks a request against the mode, and tracks the keys that it reads.
+    /// Checks a request against the mode, and tracks the keys that it reads. `None` if deferred
+    /// commands must complete first.
     #[inline]
     pub(super) fn admit(
         self,
         (frontend, client): (&Frontend, &Client),
-        spec: &Spec,
+        command: Command,
         request: &Request<'_>,
-    ) -> Result<(), Obstacle> {
+    ) -> Result<Option<Command>, Rejected> {
         if self == Self::default() {
-            return Ok(());
+            return Ok(Some(command));
         }
-        let joins = spec.name.ends_with("publish") && self.deferred < limits::BATCH_COMMANDS_MAX;
+        let name = command.spec.name;
+        let joins = name.ends_with("publish") && self.deferred < limits::BATCH_COMMANDS_MAX;
         if self.deferred > 0 && !joins {
-            return Err(Obstacle::Deferred);
+            return Ok(None);
         }
-        let name = spec.name;
         if self.is_restricted
             && !name.ends_with("subscribe")
             && !matches!(name, "ping" | "quit" | "reset")
         {
-            return Err(Obstacle::Refused(CommandError::new(format!(
+            return Err(Rejected::Error(CommandError::new(format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT \
                  / RESET are allowed in this context"
             ))));
         }
         if self.is_tracking {
-            track(frontend, client, spec, request);
+            track(frontend, client, command.spec, request);
         }
-        Ok(())
+        Ok(Some(command))
     }
 }
 
 /// Registers the keys of a read, before it runs.
 pub(super) fn track(frontend: &Frontend, client: &Client, spec: &Spec, request: &Request<'_>) {
-    let tracks = |pushes: &Pushes| pushes.tracking.as_ref().is_some_and(|it| it.tracks_reads());
+    let tracks = |pushes: &Pushes| pushes.tracking.as_ref().is_some_and(Tracking::tracks_reads);
     if spec.flags.has(Flags::READONLY) && tracks(&client.pushes.lock()) {
         let broker = frontend.handle.database().broker();
         for key in spec.keys_of(request) {
@@ -87,19 +81,6 @@ impl Connection {
             is_tracking: pushes.tracking.is_some(),
             deferred: pushes.deferred.len(),
         };
-    }
-
-    /// Ends the effect of `CLIENT CACHING` once the next command or transaction has been consumed.
-    pub(super) fn end_caching(&self) {
-        let is_client = |spec: &Spec| spec.name.starts_with("client|");
-        let mut is_over = false;
-        self.for_each_unshown(|spec, _| is_over |= !is_client(spec));
-        if is_over
-            && self.transaction.is_none()
-            && let Some(tracking) = &mut self.client.pushes.lock().tracking
-        {
-            tracking.is_inverted = false;
-        }
     }
 
     /// Ends the client's subscriptions, tracking and monitoring.
@@ -121,11 +102,11 @@ impl Connection {
     /// Waits for input as [`Self::fill`] does, and sends notices meanwhile.
     pub(super) async fn receive(&mut self) -> io::Result<usize> {
         let Some(mailbox) = self.client.mailbox.get().cloned() else {
-            return self.fill().await;
+            return self.fill(false).await;
         };
         loop {
             tokio::select! {
-                read = self.fill() => return read,
+                read = self.fill(true) => return read,
                 () = mailbox.ready() => self.write_notices(),
             }
             self.flush().await?;

@@ -28,6 +28,9 @@ impl Connection {
         if self.frontend.monitors.is_active() {
             self.show();
         }
+        if self.mode.is_tracking {
+            self.end_caching();
+        }
         self.marks.shown = self.done;
         if self.pending.is_empty() {
             self.marks.segment = self.done;
@@ -42,6 +45,19 @@ impl Connection {
                 self.frontend.monitors.show(now, self.client.peer, request);
             }
         });
+    }
+
+    /// Ends the effect of `CLIENT CACHING` once the next command or transaction has been consumed.
+    #[cold]
+    fn end_caching(&self) {
+        if self.transaction.is_none()
+            && let Some(tracking) = &mut self.client.pushes.lock().tracking
+            && tracking.is_inverted
+        {
+            self.for_each_since(self.marks.shown, |spec, _| {
+                tracking.is_inverted &= spec.name.starts_with("client|");
+            });
+        }
     }
 
     /// Reports the time that the current segment took. Its commands share it equally.

@@ -1,5 +1,6 @@
 //! The connection's push queue, and waiting in a blocking command.
 
+use core::future::poll_fn;
 use core::pin::Pin;
 use std::io;
 use std::sync::Arc;
@@ -23,15 +24,19 @@ impl Connection {
         mut command: Pin<&mut F>,
     ) -> io::Result<Option<F::Output>> {
         self.flush().await?;
+        let client = Arc::clone(&self.client);
         loop {
             let may_read = self.input.len() < limits::READ_AHEAD_BYTES_MAX;
             tokio::select! {
-                output = &mut command => return Ok(Some(output)),
-                read = self.fill(), if may_read => {
+                // A command must not proceed for a client that is known to have gone.
+                biased;
+                read = self.receive(), if may_read => {
                     if read? == 0 {
                         return Ok(None);
                     }
                 }
+                () = poll_fn(|cx| client.poll_stopped(cx.waker())), if !may_read => return Ok(None),
+                output = &mut command => return Ok(Some(output)),
             }
         }
     }

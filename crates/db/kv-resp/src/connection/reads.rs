@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use engine::ReadView;
-use kv_commands::{Context, Handler, Source, Spec};
+use kv_commands::{Context, Flags, Handler, Source, Spec};
 use kv_core::ClusterTime;
 use kv_core::opcode::{Found, Records};
 use kv_node::node::{ReadError, Scope};
@@ -141,7 +141,8 @@ impl Connection {
         let mut encoder = Encoder::new(&mut self.output, self.protocol);
         let now_ms = || self.frontend.handle.database().now_ms();
         let mut context = Context::new(&now_ms);
-        let (mut last, mut since) = (None, Instant::now());
+        let began = Instant::now();
+        let (mut last, mut since) = (None, began);
         for _ in 0..limits::READS_PER_VIEW_MAX {
             if encoder.len() >= limits::OUTPUT_BYTES_MAX {
                 break;
@@ -163,7 +164,9 @@ impl Connection {
             let Handler::Read(read) = command.spec.handler else {
                 break;
             };
-            if !may(command.spec, &request) {
+            // These need `step`, which has seen only the first read.
+            let is_special = self.mode.is_tracking || command.spec.flags.has(Flags::BLOCKING);
+            if is_special && last.is_some() || !may(command.spec, &request) {
                 break;
             }
             let result = match view {
@@ -194,5 +197,6 @@ impl Connection {
         let now = Instant::now();
         stats.spend(index, now - since);
         stats.reads.record(now - self.arrived);
+        self.took(now - began);
     }
 }

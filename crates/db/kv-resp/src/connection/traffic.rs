@@ -14,11 +14,15 @@ use resp::Encoder;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 
 use super::Connection;
+use super::observe::Marks;
 use crate::limits;
 
 impl Connection {
     /// Sends the output.
     pub(super) async fn flush(&mut self) -> io::Result<()> {
+        if self.mode.deferred > 0 {
+            self.complete_deferred().await;
+        }
         if self.output.is_empty() {
             return Ok(());
         }
@@ -83,10 +87,11 @@ impl Connection {
         .await
     }
 
-    /// Waits for input; 0 at its end.
-    pub(super) async fn fill(&mut self) -> io::Result<usize> {
+    /// Waits for input; 0 at its end. It also returns, with 1, if the client gets a mailbox.
+    pub(super) async fn fill(&mut self, has_mailbox: bool) -> io::Result<usize> {
+        self.mark();
         self.input.advance(self.done);
-        self.done = 0;
+        (self.done, self.marks) = (0, Marks::default());
         // What was answered is gone.
         let _less = self.hold(self.input.len());
         if self.client.is_stopped() {
@@ -98,15 +103,18 @@ impl Connection {
             self.decoder.shrink();
             self.pending.shrink_to(limits::READS_PER_VIEW_MAX);
             let Self { stream, client, .. } = &mut *self;
-            let stopped = poll_fn(|context| {
+            let interrupted = poll_fn(|context| {
                 if client.poll_stopped(context.waker()).is_ready() {
-                    return Poll::Ready(Ok(true));
+                    return Poll::Ready(Ok(Some(0)));
                 }
-                Poll::Ready(ready!(stream.poll_read_ready(context)).map(|()| false))
+                if !has_mailbox && client.mailbox.get().is_some() {
+                    return Poll::Ready(Ok(Some(1)));
+                }
+                Poll::Ready(ready!(stream.poll_read_ready(context)).map(|()| None))
             })
             .await?;
-            if stopped {
-                return Ok(0);
+            if let Some(result) = interrupted {
+                return Ok(result);
             }
         }
         let Some(ahead) = self.read_size() else {
@@ -165,6 +173,8 @@ impl Connection {
     /// Discards the input, sends a last error, and reports the end of input.
     async fn hang_up(&mut self, error: &str) -> io::Result<usize> {
         self.input = BytesMut::new();
+        // The caller may be cancelled during the flush, and must not read on.
+        self.client.stop();
         Encoder::new(&mut self.output, self.protocol).error(error);
         self.flush().await?;
         Ok(0)

@@ -5,6 +5,7 @@ use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
+use super::notices::track;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::error::CommandError;
@@ -129,6 +130,11 @@ impl Connection {
         let mut is_denied = false;
         queue.for_each(|request| {
             let admitted = admit(&self.frontend, &self.auth, request);
+            if self.mode.is_tracking
+                && let Ok(command) = &admitted
+            {
+                track(&self.frontend, &self.client, command.spec, request);
+            }
             is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
         });
         let result = if is_denied {
