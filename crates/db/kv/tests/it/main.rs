@@ -24,6 +24,7 @@ mod operations;
 mod order;
 mod people;
 mod pipeline;
+mod push;
 mod redirects;
 mod repairs;
 mod resp_atomic;

@@ -241,6 +241,8 @@ async fn connections_and_operators() {
         COMMAND GETKEYS PING => -ERR The command has no key arguments
         COMMAND INFO nosuch => *1 _
         WAIT 0 0 => :0
+        CONFIG SET slowlog-log-slower-than -1 => +OK
+        SLOWLOG RESET => +OK
         SLOWLOG GET => *0
         SLOWLOG LEN => :0
         LATENCY LATEST => *0

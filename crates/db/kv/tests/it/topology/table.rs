@@ -39,10 +39,11 @@ pub(super) const SERVER: &str = "PING|ECHO x|SELECT 0|TIME|WAIT 0 0|LOLWUT|INFO 
     |CLUSTER INFO|CLUSTER NODES|CLUSTER SLOTS|CLUSTER SHARDS|CLUSTER MYID|CLUSTER KEYSLOT a\
     |CLUSTER REPLICAS x|CLUSTER SLAVES x|CLUSTER LEADER|CLUSTER GETSLOTMIGRATIONS|CLUSTER HELP\
     |ACL CAT|ACL DRYRUN default GET a|ACL GENPASS|ACL GETUSER default|ACL LIST|ACL LOG|ACL USERS\
-    |ACL WHOAMI|ACL HELP";
+    |ACL WHOAMI|ACL HELP|ROLE|LATENCY DOCTOR|PUBLISH c x|SPUBLISH c x|PUBSUB CHANNELS|PUBSUB NUMPAT\
+    |PUBSUB NUMSUB c|PUBSUB SHARDCHANNELS|PUBSUB SHARDNUMSUB c|PUBSUB HELP";
 
 /// Commands about the node that fail when they run.
-pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE";
+pub(super) const FAILING: &str = "CONFIG REWRITE|ACL LOAD|ACL SAVE|CLIENT CACHING yes";
 
 /// Commands that cannot be queued. Slots are moved beside the generator, so the two commands that
 /// would interfere get invalid arguments.
@@ -53,6 +54,11 @@ pub(super) const UNQUEUED: &str = "KONTIKI.LOCK lock OWNER 3600000|ACL SETUSER o
 /// What the generator wraps around other commands, and what opens and closes a connection.
 const STRUCTURAL: &str = "MULTI|WATCH|KONTIKI.ONCE|KONTIKI.FENCE|COMMAND|READONLY|RESET|AUTH|HELLO\
     |QUIT";
+
+/// Commands whose replies are pushes, or that make a connection receive some. The tests in `push`
+/// run them on every topology.
+const PUSHING: &str =
+    "SUBSCRIBE|PSUBSCRIBE|SSUBSCRIBE|UNSUBSCRIBE|PUNSUBSCRIBE|SUNSUBSCRIBE|MONITOR";
 
 /// A row of the reply to `COMMAND`.
 pub(super) struct Command {
@@ -122,7 +128,7 @@ impl CommandTable {
             commands.map(|it| &it.name).collect::<BTreeSet<_>>()
         };
         let data = named(&[PORTABLE, EXTENDED, "KONTIKI.LOCK"]);
-        let other = named(&[SERVER, FAILING, UNQUEUED, STRUCTURAL]);
+        let other = named(&[SERVER, FAILING, UNQUEUED, STRUCTURAL, PUSHING]);
         let commands = self.0.values().filter(|it| !it.has_subcommands);
         let missing =
             commands.filter(|it| !if it.is_data { &data } else { &other }.contains(&it.name));

@@ -1,0 +1,80 @@
+//! `CLIENT TRACKING`.
+
+use super::{Client, Site, compare_with_redis};
+use crate::cluster::n;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_gives_the_same_replies() {
+    compare_with_redis(
+        "CLIENT CACHING yes \n CLIENT TRACKING on PREFIX a \n CLIENT TRACKING on BCAST OPTIN
+        CLIENT TRACKING on OPTIN OPTOUT \n CLIENT TRACKING on REDIRECT 99999
+        CLIENT TRACKING on REDIRECT x \n CLIENT TRACKING on REDIRECT \n CLIENT TRACKING on bogus
+        CLIENT TRACKING on BCAST PREFIX a PREFIX ab \n CLIENT TRACKING on BCAST PREFIX b PREFIX a
+        CLIENT TRACKING on BCAST PREFIX ab \n CLIENT TRACKINGINFO \n CLIENT TRACKING on
+        CLIENT TRACKING off \n CLIENT TRACKING on OPTIN NOLOOP \n CLIENT GETREDIR
+        CLIENT CACHING no \n CLIENT CACHING x \n CLIENT CACHING yes \n CLIENT TRACKINGINFO \n PING
+        CLIENT TRACKINGINFO \n CLIENT TRACKING on OPTOUT \n RESET \n CLIENT GETREDIR",
+    )
+    .await;
+}
+
+async fn tracking(site: &Site, options: &str) -> Client {
+    let mut client = site.connect(n(1)).await;
+    client.call("HELLO 3").await;
+    let reply = client.retry(&format!("CLIENT TRACKING on {options}")).await;
+    assert_eq!(reply, "OK");
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_at_any_node_invalidates_a_key_of_any_group_once_per_read() {
+    let site = Site::sharded().await;
+    let keys = site.key_per_group().await;
+    let (mut reader, mut writer) = (tracking(&site, "").await, site.connect(n(3)).await);
+    for key in &keys {
+        let marker = format!("{{{key}}}marker");
+        assert_eq!(reader.retry(&format!("GET {key}")).await, "nil");
+        assert_eq!(reader.retry(&format!("EXISTS {marker}")).await, "0");
+        for written in [key, key, &marker] {
+            writer.write(&format!("SET {written} v")).await;
+        }
+        for invalid in [key, &marker] {
+            assert_eq!(reader.next().await, format!(">[invalidate [{invalid}]]"));
+        }
+    }
+    writer.retry("FLUSHALL").await;
+    assert_eq!(reader.next().await, ">[invalidate nil]");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mode_selects_the_keys_and_a_redirect_the_connection() {
+    let site = Site::of(1).await;
+    let (mut subscriber, mut idle) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    idle.call("HELLO 3").await;
+    let ids = [
+        subscriber.call("CLIENT ID").await,
+        idle.call("CLIENT ID").await,
+    ];
+    subscriber.call("SUBSCRIBE __redis__:invalidate").await;
+    let mut opt_in = tracking(&site, &format!("OPTIN REDIRECT {}", ids[0])).await;
+    let mut opt_out = tracking(&site, &format!("OPTOUT REDIRECT {}", ids[1])).await;
+    let mut broadcast = tracking(&site, "BCAST PREFIX b PREFIX d").await;
+    let script = "GET a \n CLIENT CACHING yes \n GET b \n GET c
+        CLIENT CACHING yes \n MULTI \n GET x \n GET d \n EXEC";
+    opt_in.send(script).await;
+    while opt_in.next().await != "[nil nil]" {}
+    let script = "CLIENT CACHING no \n GET a \n GET b \n GET d";
+    opt_out.send(script).await;
+    opt_out.expect(&["OK", "nil", "nil", "nil"]).await;
+    let mut writer = site.connect(n(1)).await;
+    writer.call("MSET a 1 b 1 c 1 d 1").await;
+    for key in ["b", "d"] {
+        let message = format!("[message __redis__:invalidate [{key}]]");
+        assert_eq!(subscriber.next().await, message);
+        for client in [&mut idle, &mut broadcast] {
+            assert_eq!(client.next().await, format!(">[invalidate [{key}]]"));
+        }
+    }
+    drop((opt_in, opt_out, broadcast));
+    writer.until("INFO clients", "tracking_clients:0").await;
+}

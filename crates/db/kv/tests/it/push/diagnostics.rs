@@ -1,0 +1,91 @@
+//! `MONITOR`, `SLOWLOG`, `LATENCY`, `ROLE` and `CONFIG`.
+
+use super::{Site, compare_with_redis};
+use crate::cluster::n;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_monitor_sees_each_command_once_and_no_password() {
+    let site = Site::of(1).await;
+    let (mut monitor, mut client) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    assert_eq!(monitor.call("MONITOR").await, "OK");
+    let script = "SET k \"é\\ \n GET k \n AUTH user secret \n AUTH \n CONFIG GET save \n NOSUCH
+        KEYS * \n MULTI \n DEL k \n EXEC \n PUBLISH c m";
+    client.send(script).await;
+    let peer = client.stream.local_addr().unwrap();
+    for expected in [
+        r#""SET" "k" "\"\xc3\xa9\\""#,
+        r#""GET" "k""#,
+        r#""KEYS" "*""#,
+        r#""MULTI""#,
+        r#""DEL" "k""#,
+        r#""EXEC""#,
+        r#""PUBLISH" "c" "m""#,
+    ] {
+        let line = monitor.next().await;
+        let (time, rest) = line.split_once(' ').unwrap();
+        assert!(time.parse::<f64>().unwrap() > 1e9);
+        assert_eq!(rest, format!("[0 {peer}] {expected}"));
+    }
+    assert_eq!(monitor.call("RESET").await, "RESET");
+    assert!(monitor.call("CLIENT INFO").await.contains("flags=N"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_slow_log_keeps_the_latest_commands_abridged() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    client.call("CLIENT SETNAME worker").await;
+    let all = "CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2";
+    assert_eq!(client.call(all).await, "OK");
+    let (long, many) = ("v".repeat(130), "k ".repeat(40));
+    client.call(&format!("SET k {long}")).await;
+    client.call(&format!("EXISTS {many}")).await;
+    let log = client.call("SLOWLOG GET -1").await;
+    let peer = client.stream.local_addr().unwrap();
+    let newer = format!(
+        "[EXISTS {}... (10 more arguments)] {peer} worker]",
+        &many[..60]
+    );
+    let older = format!("[SET k {}... (2 more bytes)] {peer} worker]]", &long[..128]);
+    assert!(log.contains(&newer) && log.ends_with(&older), "{log}");
+    client.call("CONFIG SET slowlog-log-slower-than -1").await;
+    client.send("SLOWLOG LEN\nSLOWLOG RESET\nSLOWLOG LEN").await;
+    client.expect(&["2", "OK", "0"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_latency_spike_is_recorded_once_monitoring_is_on() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    client.send("DEBUG SLEEP 0.03\nLATENCY LATEST").await;
+    client.expect(&["OK", "[]"]).await;
+    client.call("CONFIG SET latency-monitor-threshold 20").await;
+    client.call("DEBUG SLEEP 0.03").await;
+    assert!(
+        client
+            .call("LATENCY LATEST")
+            .await
+            .starts_with("[[command ")
+    );
+    assert!(client.call("LATENCY DOCTOR").await.contains("command: "));
+    let history = client.call("LATENCY HISTORY command").await;
+    let millis = history.split([' ', ']']).nth(1).unwrap();
+    assert!(millis.parse::<u64>().unwrap() >= 20, "{history}");
+    client.call("CONFIG SET latency-monitor-threshold 0").await;
+    assert_eq!(client.call("LATENCY RESET other").await, "0");
+    assert_eq!(client.call("LATENCY RESET command").await, "1");
+    let role = client.call("ROLE").await;
+    assert!(role.starts_with("[master ") && role.ends_with(" []]"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parameters_are_validated_as_in_redis_and_set_all_or_none() {
+    compare_with_redis(
+        "CONFIG SET slowlog-max-len x \n CONFIG SET slowlog-log-slower-than -2
+        CONFIG SET slowlog-max-len 5 lazyfree-lazy-expire maybe \n CONFIG GET slowlog-max-len
+        CONFIG SET set-max-intset-entries 7 lazyfree-lazy-expire YES
+        CONFIG GET set-max-intset-entries \n CONFIG GET lazyfree-lazy-expire
+        CONFIG SET maxmemory-policy noeviction \n CONFIG SET notify-keyspace-events Kq",
+    )
+    .await;
+}
