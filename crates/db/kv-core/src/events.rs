@@ -7,6 +7,8 @@ use core::fmt::{self, Write as _};
 
 use bytes::Bytes;
 
+use crate::database::split;
+
 /// The letter of each bit, in the order in which Redis prints them. `A` stands for the first ten.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 const ALL_CLASSES: u32 = (1 << 10) - 1;
@@ -24,7 +26,7 @@ pub struct Event<'a> {
     pub filter: EventFilter,
     /// Its name, such as `expired`.
     pub name: &'a [u8],
-    /// The key.
+    /// The key as it is stored.
     pub key: &'a [u8],
 }
 
@@ -82,15 +84,16 @@ impl fmt::Display for EventFilter {
 impl Event<'_> {
     /// The channels and payloads that announce it.
     pub fn messages(self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let (database, key) = split(self.key);
         let forms = [
-            (KEYSPACE, b"__keyspace@0__:", self.key, self.name),
-            (KEYEVENT, b"__keyevent@0__:", self.name, self.key),
+            (KEYSPACE, "keyspace", key, self.name),
+            (KEYEVENT, "keyevent", self.name, key),
         ];
         let selected = forms
             .into_iter()
             .filter(move |it| self.filter.0 & it.0 != 0);
-        selected.map(|(_, prefix, suffix, payload)| {
-            let channel = [prefix, suffix].concat();
+        selected.map(move |(_, prefix, suffix, payload)| {
+            let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
             (channel.into(), Bytes::copy_from_slice(payload))
         })
     }

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::database::split;
 use kv_node::push::{Mailbox, Notice};
 use parking_lot::{Mutex, RwLock};
 use resp::Request;
@@ -119,7 +120,7 @@ impl Timings {
                 id: records.next_id,
                 at_seconds,
                 micros,
-                arguments: abridge(request),
+                arguments: abridge(original(request)),
                 peer: timing.peer,
                 name: timing.name.to_vec(),
             });
@@ -151,7 +152,16 @@ impl Latencies {
     }
 }
 
-fn abridge(request: &Request<'_>) -> Vec<Vec<u8>> {
+/// The arguments as the client sent them, before its keys were qualified by their database.
+fn original<'a>(request: &Request<'a>) -> Vec<&'a [u8]> {
+    let mut arguments: Vec<_> = request.iter().collect();
+    if request[0].eq_ignore_ascii_case(b"flushdb") {
+        arguments.pop_if(|last| split(last).0 != 0);
+    }
+    arguments.into_iter().map(|it| split(it).1).collect()
+}
+
+fn abridge(request: Vec<&[u8]>) -> Vec<Vec<u8>> {
     let kept = match request.len() {
         count @ ..=ARGUMENTS_MAX => count,
         _ => ARGUMENTS_MAX - 1,
@@ -162,8 +172,8 @@ fn abridge(request: &Request<'_>) -> Vec<Vec<u8>> {
         }
         _ => argument.to_vec(),
     };
-    let mut arguments: Vec<_> = request.iter().take(kept).map(shorten).collect();
     let omitted = request.len() - kept;
+    let mut arguments: Vec<_> = request.into_iter().take(kept).map(shorten).collect();
     arguments.extend((omitted > 0).then(|| format!("... ({omitted} more arguments)").into_bytes()));
     arguments
 }
@@ -193,9 +203,15 @@ impl Monitors {
     }
 
     /// Sends a request to all monitors, quoted as Redis does.
-    pub(super) fn show(&self, now: Duration, peer: SocketAddr, request: &Request<'_>) {
-        let mut line = format!("+{}.{:06} [0 {peer}]", now.as_secs(), now.subsec_micros());
-        for argument in request.iter() {
+    pub(super) fn show(
+        &self,
+        now: Duration,
+        (database, peer): (u8, SocketAddr),
+        request: &Request<'_>,
+    ) {
+        let (seconds, micros) = (now.as_secs(), now.subsec_micros());
+        let mut line = format!("+{seconds}.{micros:06} [{database} {peer}]");
+        for argument in original(request) {
             line.push_str(" \"");
             argument.iter().for_each(|byte| escape(*byte, &mut line));
             line.push('"');

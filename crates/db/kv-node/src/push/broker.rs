@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::database::split;
 use kv_core::{Change, glob_match};
 use parking_lot::{Mutex, RwLock};
 use push_core::{Kind, Message, Subscriptions, Tracking};
@@ -124,9 +125,10 @@ impl Broker {
     }
 
     /// Records that a client may cache a key. Call it before the read, or a write could be missed.
+    /// As in Redis, a key of the same name in another database also invalidates it.
     pub fn track(&self, client: u64, key: &[u8]) {
         let mut caches = self.caches.lock();
-        for (evicted, readers) in caches.table.read(client, key) {
+        for (evicted, readers) in caches.table.read(client, split(key).1) {
             caches.invalidate(&evicted, &readers);
         }
     }
@@ -145,7 +147,7 @@ impl Broker {
             return;
         }
         for change in Change::all(changes) {
-            if let Some(key) = change.key() {
+            if let Some((_, key)) = change.key().map(split) {
                 let clients = caches.table.changed(key);
                 caches.invalidate(key, &clients);
             } else if change == Change::Cleared {

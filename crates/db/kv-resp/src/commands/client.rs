@@ -98,10 +98,10 @@ pub(crate) fn describe(frontend: &Frontend, client: &Client) -> String {
     let [sub, psub, ssub] = pushes.subscriptions.each_ref().map(BTreeMap::len);
     let redir = redirect_of(pushes.tracking.as_ref());
     drop(pushes);
-    let mut line = String::new();
+    let (mut line, database) = (String::new(), client.database());
     let written = write!(
         line,
-        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db=0 \
+        "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={flags} db={database} \
          sub={sub} psub={psub} ssub={ssub} \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
          tot-mem=0 events=r cmd={command} user={user} redir={redir} resp={} lib-name={} lib-ver={}",

@@ -28,7 +28,7 @@ const FIXED: &[(&str, &str)] = &[
     ),
     ("cluster-enabled", "no"),
     ("cluster-require-full-coverage", "yes"),
-    ("databases", "1"),
+    ("databases", "16"),
     ("enable-debug-command", "no"),
     ("maxmemory", "0"),
     ("maxmemory-policy", "noeviction"),

@@ -42,7 +42,8 @@ impl Connection {
         let now = self.frontend.handle.database().time_of_day();
         self.for_each_since(self.marks.shown, |spec, request| {
             if !spec.flags.has(Flags::ADMIN) {
-                self.frontend.monitors.show(now, self.client.peer, request);
+                let source = (self.client.database(), self.client.peer);
+                self.frontend.monitors.show(now, source, request);
             }
         });
     }

@@ -91,6 +91,7 @@ impl Connection {
     pub(super) async fn fill(&mut self, has_mailbox: bool) -> io::Result<usize> {
         self.mark();
         self.input.advance(self.done);
+        self.qualified = self.qualified.saturating_sub(self.done);
         (self.done, self.marks) = (0, Marks::default());
         // What was answered is gone.
         let _less = self.hold(self.input.len());

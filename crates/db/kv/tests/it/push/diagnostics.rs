@@ -26,6 +26,15 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
         assert!(time.parse::<f64>().unwrap() > 1e9);
         assert_eq!(rest, format!("[0 {peer}] {expected}"));
     }
+    client.send("SELECT 2\nGET k\nFLUSHDB").await;
+    for expected in [r#""SELECT" "2""#, r#""GET" "k""#, r#""FLUSHDB""#] {
+        assert!(
+            monitor
+                .next()
+                .await
+                .ends_with(&format!("[2 {peer}] {expected}"))
+        );
+    }
     assert_eq!(monitor.call("RESET").await, "RESET");
     assert!(monitor.call("CLIENT INFO").await.contains("flags=N"));
 }

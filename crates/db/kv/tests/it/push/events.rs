@@ -13,7 +13,8 @@ const WRITES: &str = "SET a 1 \n SET a 2 EX 100 \n SET a 3 NX \n SET a 3 KEEPTTL
     INCR a \n DECRBY a 2 \n INCRBYFLOAT a 0.5 \n INCR b \n MSET c 1 d 2 \n MSETNX d 1 e 2
     EXPIRE c 100 \n EXPIRE c 100 NX \n EXPIRE c -1 \n GETEX d EX 100 \n GETEX d PERSIST \n GETEX d
     RENAME d e \n RENAMENX e a \n COPY e f \n GETDEL e \n GETDEL e \n DEL a b nosuch \n UNLINK f
-    HSET h f v \n HDEL h f \n MULTI \n SET m 1 \n DEL m \n EXEC \n SET last 1";
+    HSET h f v \n HDEL h f \n MULTI \n SET m 1 \n DEL m \n EXEC
+    SELECT 3 \n SET a 1 \n HSET h f v \n MOVE a 2 \n SET last 1";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_fires_the_same_events() {
