@@ -66,7 +66,7 @@ impl Options {
         } else if broadcast && (opt_in || opt_out) {
             "ERR OPTIN and OPTOUT are not compatible with BCAST"
         } else if opt_in && opt_out {
-            "ERR You can't use both OPTIN and OPTOUT"
+            "ERR You can't specify both OPTIN mode and OPTOUT mode"
         } else if (opt_in && was == Some(OptOut)) || (opt_out && was == Some(OptIn)) {
             "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, \
              and then re-enabling it with a different mode."
