@@ -12,6 +12,7 @@ mod lock;
 mod numbers;
 mod object;
 mod pubsub;
+mod scripts;
 mod server;
 mod sets;
 mod sort;
@@ -37,6 +38,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sorted_sets::SPECS,
     sort::SPECS,
     transaction::SPECS,
+    scripts::SPECS,
     lock::SPECS,
     pubsub::SPECS,
     connection::SPECS,

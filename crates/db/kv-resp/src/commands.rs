@@ -12,6 +12,7 @@ mod help;
 mod info;
 pub(super) mod migrations;
 mod pubsub;
+mod scripts;
 mod server;
 mod tracking;
 
@@ -33,6 +34,7 @@ const ALL: &[Handlers] = &[
     help::HANDLERS,
     info::HANDLERS,
     pubsub::HANDLERS,
+    scripts::HANDLERS,
     server::HANDLERS,
     tracking::HANDLERS,
 ];

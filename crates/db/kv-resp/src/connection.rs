@@ -17,6 +17,7 @@ mod lock;
 mod notices;
 mod observe;
 mod once;
+mod optimistic;
 mod push;
 mod reads;
 mod redirect;
@@ -46,6 +47,7 @@ use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
+pub(super) use self::listing::read;
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -71,6 +73,10 @@ enum Next {
     Listing(Command, ListingHandler),
     /// What was queued must run.
     Transaction,
+    /// Scripts must run.
+    Scripts(Command),
+    /// A command whose keys may be in several groups must run by itself.
+    Alone(Command),
     /// The versions of some keys must be noted.
     Watch,
     /// A lock is wanted.
@@ -198,6 +204,8 @@ impl Connection {
                     self.update_mode();
                 }
                 Next::Deferred => self.complete_deferred().await,
+                Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
+                Next::Alone(command) => Box::pin(self.run_alone(command)).await,
                 Next::Watch => self.watch().await,
                 Next::Lock => {
                     if !self.take_lock().await? {
@@ -280,6 +288,11 @@ impl Connection {
             return None;
         }
         match command.spec.handler {
+            _ if optimistic::runs_alone(&self.frontend, command, &request) => Some(if waiting {
+                Next::Execute
+            } else {
+                Next::Alone(command)
+            }),
             Handler::Write(write) => {
                 let bytes = request.consumed();
                 if is_batch_full(&self.pending, &self.batch, bytes) {

@@ -12,6 +12,7 @@ mod connection;
 mod denials;
 mod diagnostics;
 mod error;
+mod executor;
 mod fuzz;
 mod limits;
 mod metrics;

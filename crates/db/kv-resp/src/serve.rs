@@ -33,6 +33,7 @@ use super::commands::local_handlers;
 use super::connection::Connection;
 use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
+use super::executor::Executor;
 use super::scans::Scans;
 use super::session::Frontend;
 use super::stats::{Stats, Totals};
@@ -144,6 +145,7 @@ impl RespServer {
             timings: Timings::default(),
             monitors: Monitors::default(),
             hints: Mutex::default(),
+            executor: Executor::default(),
         });
         let (stop, stopping) = watch::channel(false);
         let mut server = Self {

@@ -15,6 +15,7 @@ use resp::{Encoder, Protocol, Request};
 use super::clients::{Client, Clients};
 use super::denials::Denials;
 use super::diagnostics::{Monitors, Timings};
+use super::executor::Executor;
 use super::scans::Scans;
 use super::stats::Stats;
 
@@ -48,6 +49,7 @@ pub(crate) struct Frontend {
     pub(super) monitors: Monitors,
     /// The values that clients gave to parameters without effect.
     pub(super) hints: Mutex<BTreeMap<&'static str, String>>,
+    pub(super) executor: Executor,
 }
 
 /// One request's access to its connection.

@@ -20,6 +20,7 @@ mod grpc_model;
 mod limits;
 mod line;
 mod model;
+mod scripts;
 mod session;
 mod table;
 
