@@ -1,6 +1,7 @@
 //! The commands, by group. Each file ends with its rows of the table.
 
 mod acl;
+mod blocking;
 mod cluster;
 mod connection;
 mod expiry;
@@ -37,6 +38,7 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sets::SPECS,
     sorted_sets::SPECS,
     sort::SPECS,
+    blocking::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,

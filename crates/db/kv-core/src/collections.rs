@@ -24,6 +24,7 @@ mod tree;
 
 mod algebra;
 mod arguments;
+mod blocking;
 mod budget;
 mod cursor;
 mod dictionary;
@@ -39,6 +40,7 @@ mod sorted_ranges;
 mod sorted_set;
 mod sorted_sets;
 
+pub use self::blocking::parse_timeout;
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
 pub use self::failure::{Done, Failure, integer, is};
@@ -68,6 +70,7 @@ const MODULES: &[&[Op]] = &[
     hashes::OPS,
     hash_expiry::OPS,
     lists::OPS,
+    blocking::OPS,
     sets::OPS,
     algebra::SET_OPS,
     sorted_sets::OPS,

@@ -10,6 +10,7 @@
 
 mod auth;
 mod batch;
+mod blocking;
 mod database;
 mod exec;
 mod listing;
@@ -37,6 +38,7 @@ use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read
 use kv_core::Batch;
 use kv_node::node::Feature;
 use listen::{Held, Stream};
+use push_core::BlockingCommand;
 use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
@@ -79,6 +81,8 @@ enum Next {
     Alone(Command),
     /// The versions of some keys must be noted.
     Watch,
+    /// A command may have to wait for an element.
+    Block(Command, Box<BlockingCommand>),
     /// A lock is wanted.
     Lock,
     /// This node must find out whether it knows the users.
@@ -131,6 +135,7 @@ pub(super) struct Connection {
     /// On which terms the open transaction runs.
     terms: once::KeptTerms,
     watched: watched::Watched,
+    pop_session: blocking::PopSession,
     mode: notices::Mode,
     marks: observe::Marks,
 }
@@ -168,6 +173,7 @@ impl Connection {
             transaction: None,
             terms: once::KeptTerms::default(),
             watched: watched::Watched::default(),
+            pop_session: blocking::PopSession::default(),
             mode: notices::Mode::default(),
             marks: observe::Marks::default(),
         }
@@ -207,6 +213,11 @@ impl Connection {
                 Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
                 Next::Alone(command) => Box::pin(self.run_alone(command)).await,
                 Next::Watch => self.watch().await,
+                Next::Block(command, blocking) => {
+                    if !Box::pin(self.block(command, *blocking)).await? {
+                        return Ok(());
+                    }
+                }
                 Next::Lock => {
                     if !self.take_lock().await? {
                         return Ok(());
@@ -287,12 +298,10 @@ impl Connection {
             self.queue();
             return None;
         }
+        if let Some(next) = outside_batch(&self.frontend, command, &request) {
+            return Some(if waiting { Next::Execute } else { next });
+        }
         match command.spec.handler {
-            _ if optimistic::runs_alone(&self.frontend, command, &request) => Some(if waiting {
-                Next::Execute
-            } else {
-                Next::Alone(command)
-            }),
             Handler::Write(write) => {
                 let bytes = request.consumed();
                 if is_batch_full(&self.pending, &self.batch, bytes) {
@@ -459,6 +468,15 @@ pub(crate) fn not_upgraded(name: &str) -> CommandError {
     CommandError::new(format!(
         "ERR '{name}' is not available until every node of the cluster is upgraded"
     ))
+}
+
+/// The way to run a command that cannot join a batch.
+#[inline]
+fn outside_batch(frontend: &Frontend, command: Command, request: &Request<'_>) -> Option<Next> {
+    if let Some(blocking) = blocking::parse(command, request) {
+        return Some(Next::Block(command, blocking));
+    }
+    optimistic::runs_alone(frontend, command, request).then_some(Next::Alone(command))
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.

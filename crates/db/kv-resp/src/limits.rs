@@ -74,6 +74,12 @@ pub(super) const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 pub(super) const TRACKED_PREFIXES_MAX: usize = 1_024;
 pub(super) const TRACKED_PREFIX_BYTES_MAX: usize = 1 << 20;
 
+/// Bytes of a blocking command, whose keys every node holds while it waits.
+pub(super) const BLOCKING_REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// How long the attempts of a blocked client may fail before it gets the error.
+pub(super) const BLOCKED_OUTAGE_MAX: Duration = Duration::from_secs(30);
+
 /// The largest `slowlog-max-len`.
 pub(super) const SLOW_COMMANDS_MAX: i64 = 100_000;
 

@@ -4,16 +4,19 @@
 //! | --- | --- |
 //! | [`Subscriptions`] | the receivers of a published message at one node |
 //! | [`WaitQueues`] | the order in which blocked clients of all nodes are served |
+//! | [`BlockingCommand`] | the reads and pops that a blocking command consists of |
 //! | [`Tracking`] | the clients that may have cached a key |
 //!
 //! [`wire`] is the protocol between nodes. None of this state is in the Raft log: it describes
 //! connections, and ends with them. `docs/internals/push.md` has the design.
 
+mod blocking;
 mod subscriptions;
 mod tracking;
 mod waiters;
 pub mod wire;
 
+pub use blocking::BlockingCommand;
 pub use subscriptions::{Kind, Message, Subscriptions};
 pub use tracking::Tracking;
 pub use waiters::{Ticket, WaitQueues, Waiter, Wanted};

@@ -197,7 +197,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-resp",
         uses: "accounts bytes engine futures-util kv-commands kv-core kv-node kv-script listen \
-            parking_lot resp stdx thiserror tokio tracing",
+            parking_lot push-core resp stdx thiserror tokio tracing",
         tests_use: "",
     },
     Layer {

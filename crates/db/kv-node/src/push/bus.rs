@@ -236,7 +236,7 @@ async fn respond(
         Request::Names(kind, pattern) => response.names = hub.broker.names(kind, &pattern),
         Request::Count(kind, names) => response.counts = hub.broker.counts(kind, &names),
         Request::Join(waiter) => hub.join(waiter, connection),
-        Request::Leave(ticket) => hub.leave(ticket),
+        Request::Leave(ticket) => drop(hub.leave(ticket)),
         Request::Wake(ticket) => hub.wake_one(ticket),
         Request::Ping => {}
         // A node that is too slow applies the settings once it has caught up.

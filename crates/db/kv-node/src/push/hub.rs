@@ -159,14 +159,16 @@ impl Hub {
     }
 
     /// Removes a waiter of any node, and wakes its successors.
-    pub(super) fn leave(&self, ticket: Ticket) {
+    pub(super) fn leave(&self, ticket: Ticket) -> Vec<oneshot::Receiver<Response>> {
         let mut blocked = self.blocked.lock();
         blocked.local.remove(&ticket);
-        if blocked.announced.remove(&ticket) {
-            self.broadcast(&Request::Leave(ticket));
-        }
+        let responses = match blocked.announced.remove(&ticket) {
+            true => self.broadcast(&Request::Leave(ticket)),
+            false => Vec::new(),
+        };
         let woken = blocked.queues.leave(ticket);
         self.removed(&blocked, woken);
+        responses
     }
 
     /// Registers a peer's new connection, which replaces its old one and the waiters from that.

@@ -45,6 +45,14 @@ impl Waiting {
         is_told
     }
 
+    /// As dropping it, but waits until all nodes know.
+    pub async fn leave(self) {
+        for response in self.hub.leave(self.ticket) {
+            // A peer that has failed forgets the waiters of this node.
+            drop(response.await);
+        }
+    }
+
     /// Makes the next [`Self::woken`] return at once.
     pub fn wake(&self) {
         self.wake.notify_one();

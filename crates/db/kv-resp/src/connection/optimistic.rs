@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_commands::{Command, Context, Control, Flags, Handler, Placement, Source, write_reply};
+use kv_commands::{Command, Context, Control, Handler, Placement, Source, write_reply};
 use kv_core::Batch;
 use resp::{Decoder, Encoder, Request};
 
@@ -27,7 +27,6 @@ pub(super) fn runs_alone(frontend: &Frontend, command: Command, request: &Reques
     let spec = command.spec;
     (spec.op.is_some() || spec.keys.last == 2)
         && frontend.handle.database().is_sharded()
-        && !spec.flags.has(Flags::BLOCKING)
         && spec.spans_slots(request)
 }
 
@@ -78,6 +77,7 @@ impl Connection {
                 Err(error) => self.refuse(error),
             }
         }
+        self.took(began.elapsed());
     }
 
     /// Runs the read or write that the input begins with: see [`runs_alone`].

@@ -25,6 +25,7 @@ use crate::cluster::n;
 const FILES: &[&str] = &[
     include_str!("collections/generic.txt"),
     include_str!("collections/types.txt"),
+    include_str!("collections/blocking.txt"),
     include_str!("collections/streams.txt"),
 ];
 

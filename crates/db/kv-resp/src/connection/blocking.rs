@@ -1,0 +1,314 @@
+//! Drives a [`BlockingCommand`]: attempts it, waits for its turn, and attempts it again.
+//!
+//! A pop is sent only for a client that is still connected. It carries an idempotency key, so after
+//! a leader change it is repeated without taking a second element.
+
+use core::future::pending;
+use core::pin::pin;
+use core::time::Duration;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_commands::{Command, Flags, Shape, write_reply};
+use kv_core::{Batch, Reply, ReplyError, RequestName, hash_slot};
+use kv_node::accounts::Caller;
+use kv_node::node::ExecuteError;
+use kv_node::push::Waiting;
+use push_core::{BlockingCommand, Wanted};
+use resp::{Decoder, Encoder, Request};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::auth::{allows, explain};
+use super::{Connection, listing};
+use crate::clients::Client;
+use crate::error::{CommandError, FromNode as _};
+use crate::pushes::Unblock;
+use crate::session::Frontend;
+use crate::{limits, random};
+
+/// The pause before a failed attempt is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The time for which the reply of a pop is saved. It must exceed [`limits::BLOCKED_OUTAGE_MAX`]
+/// and the last attempt.
+const REPLY_KEPT_MS: u64 = 120_000;
+
+/// The idempotency session of a connection's pops. Each reply replaces the saved one before it.
+#[derive(Debug, Default)]
+pub(super) struct PopSession {
+    name: String,
+    sequence: u64,
+    slot: Option<u16>,
+}
+
+/// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
+struct Wait {
+    frontend: Arc<Frontend>,
+    client: Arc<Client>,
+    caller: Caller,
+    command: Command,
+    /// The request as it arrived, for checking permissions again.
+    request: Bytes,
+    blocking: BlockingCommand,
+    waiting: Waiting,
+    session: PopSession,
+    /// A pop whose outcome is unknown. It must be repeated before anything else happens.
+    in_doubt: Option<Batch>,
+}
+
+/// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
+/// may pass.
+type Attempt = Result<Option<Reply>, CommandError>;
+
+/// The command of a request, if it may have to wait.
+#[inline]
+pub(super) fn parse(command: Command, request: &Request<'_>) -> Option<Box<BlockingCommand>> {
+    let spec = command.spec;
+    let op = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))?;
+    BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).map(Box::new)
+}
+
+impl Connection {
+    /// Runs the blocking command that the input begins with. False if the client has gone.
+    pub(super) async fn block(
+        &mut self,
+        command: Command,
+        blocking: BlockingCommand,
+    ) -> io::Result<bool> {
+        let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
+            return Ok(true);
+        };
+        let consumed = self.done..self.done + request.consumed();
+        self.done = consumed.end;
+        self.count(command);
+        if consumed.len() > limits::BLOCKING_REQUEST_BYTES_MAX || !blocking.is_within_limits() {
+            self.refuse(CommandError::fixed(
+                "ERR a blocking command is limited to 1 MiB and 65,536 keys of 65,472 bytes",
+            ));
+            return Ok(true);
+        }
+        // A client that does not read its replies must not hold a place in a queue.
+        self.flush().await?;
+        let deadline = (blocking.timeout()).and_then(|it| Instant::now().checked_add(it));
+        let database = self.frontend.handle.database();
+        let mut wait = Wait {
+            frontend: Arc::clone(&self.frontend),
+            client: Arc::clone(&self.client),
+            caller: self.auth.caller(),
+            command,
+            request: Bytes::copy_from_slice(&self.input[consumed]),
+            waiting: database.wait_for(blocking.wanted().clone(), blocking.keys().to_vec()),
+            blocking,
+            session: core::mem::take(&mut self.pop_session),
+            in_doubt: None,
+        };
+        let outcome = match wait.attempt().await {
+            Ok(Some(reply)) => Ok(Some(reply)),
+            first => match self.wait(&mut wait, first.is_err(), deadline).await? {
+                Some(outcome) => outcome,
+                None => return Ok(false),
+            },
+        };
+        self.pop_session = wait.session;
+        if outcome == Ok(None) {
+            // Whatever the client does next, no node keeps an element for this command.
+            wait.waiting.leave().await;
+        }
+        let mut out = Encoder::new(&mut self.output, self.protocol);
+        match outcome {
+            Ok(Some(reply)) => write_reply(&reply, command.spec.name, Shape::Plain, &mut out),
+            Ok(None) => out.null_array(),
+            Err(error) => self.refuse(error),
+        }
+        Ok(true)
+    }
+
+    /// `None` if the client has gone.
+    async fn wait(
+        &mut self,
+        wait: &mut Wait,
+        has_failed: bool,
+        deadline: Option<Instant>,
+    ) -> io::Result<Option<Attempt>> {
+        let mut waited = pin!(wait.until_served(has_failed, deadline));
+        let mut outcome = self.block_on(waited.as_mut()).await?;
+        let was_blocked = self.client.pushes.lock().unblock.take().is_some();
+        // The node is closing the connection. A pop in flight still gets its reply.
+        if outcome.is_none() && was_blocked && self.client.is_stopped() {
+            outcome = Some(waited.await).filter(|it| *it != Ok(None));
+        }
+        Ok(outcome)
+    }
+}
+
+impl Wait {
+    /// Waits until the command is served or fails; `None` if it times out or is unblocked.
+    async fn until_served(&mut self, has_failed: bool, deadline: Option<Instant>) -> Attempt {
+        // The local replicas have woken it for every change, but it may lack one of some group.
+        if self.waiting.block().await && self.frontend.handle.database().is_sharded() {
+            self.waiting.wake();
+        }
+        let (sender, mut unblocked) = oneshot::channel();
+        self.client.pushes.lock().unblock = Some(sender);
+        let mut failing_since = has_failed.then(Instant::now);
+        loop {
+            let may_end = self.in_doubt.is_none();
+            tokio::select! {
+                biased;
+                how = &mut unblocked, if may_end => return match how {
+                    Ok(Unblock::Error) => Err(CommandError::fixed(
+                        "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+                    )),
+                    Ok(Unblock::Timeout) | Err(_) => Ok(None),
+                },
+                // A null reply says that the keys were empty, which a failed attempt has not shown.
+                () = until(deadline), if failing_since.is_none() => return Ok(None),
+                () = sleep(RETRY_PAUSE), if failing_since.is_some() => {}
+                () = self.waiting.woken() => {}
+            }
+            // Lets the runtime poll the socket, so that a disconnection is seen before the pop.
+            tokio::task::yield_now().await;
+            if may_end {
+                self.check_permission()?;
+            }
+            match self.attempt().await {
+                Ok(None) => failing_since = None,
+                Ok(served) => return Ok(served),
+                Err(error) => {
+                    let since = failing_since.get_or_insert_with(Instant::now);
+                    if since.elapsed() > limits::BLOCKED_OUTAGE_MAX {
+                        return Err(error);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn attempt(&mut self) -> Attempt {
+        let reply = match self.in_doubt.take() {
+            Some(batch) => Some(self.pop(batch, true).await?),
+            None => self.probe_and_take().await?,
+        };
+        let reply = reply.filter(|reply| {
+            let is_served = self.blocking.is_served(reply);
+            // Another client was faster, but a later key may have an element.
+            if !is_served && matches!(self.blocking.wanted(), Wanted::List | Wanted::SortedSet) {
+                self.waiting.wake();
+            }
+            is_served
+        });
+        self.blocking.found_nothing();
+        Ok(reply)
+    }
+
+    async fn probe_and_take(&mut self) -> Attempt {
+        let (frontend, mut chosen) = (Arc::clone(&self.frontend), None);
+        let database = frontend.handle.database();
+        let probed = match self.blocking.probe() {
+            Some(probe) => Some(settled(listing::read(database, &probe, None).await?)?),
+            None => None,
+        };
+        if let Some(reply) = probed {
+            match self.blocking.probed(reply) {
+                Ok(available) => chosen = self.waiting.choose(&available),
+                Err(reply) => return Ok(Some(reply)),
+            }
+            if chosen.is_none() {
+                return Ok(None);
+            }
+        }
+        let (take, mut plain) = (self.blocking.take(chosen), Batch::new());
+        plain.push(&take);
+        let reply = if take.is_read() {
+            settled(listing::read(database, &take, None).await?)?
+        } else {
+            let named = self.session.name(&plain, take.first_key());
+            self.pop(named, false).await?
+        };
+        if reply != Reply::Error(ReplyError::AcrossGroups) {
+            return Ok(Some(reply));
+        }
+        // A cross-shard transaction has no idempotency key here, so it is never repeated.
+        Ok(Some(match frontend.execute_alone(plain).await {
+            Ok(mut replies) => settled(replies.pop().ok_or(CommandError::NO_REPLY)?)?,
+            Err(error) if error == CommandError::UNKNOWN => Reply::Error(ReplyError::Undecided),
+            Err(error) => return Err(error),
+        }))
+    }
+
+    /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
+    async fn pop(&mut self, batch: Batch, was_in_doubt: bool) -> Result<Reply, CommandError> {
+        let database = self.frontend.handle.database();
+        let refusal = match database.execute(batch.clone()).await.map(|mut it| it.pop()) {
+            Ok(None | Some(Reply::Error(ReplyError::Undecided))) | Err(ExecuteError::Unknown) => {
+                None
+            }
+            Ok(Some(reply)) => match settled(reply) {
+                Ok(reply) => return Ok(reply),
+                Err(error) => Some(error),
+            },
+            Err(error) => Some(CommandError::of_execute(error)),
+        };
+        Err(refusal.filter(|_| !was_in_doubt).unwrap_or_else(|| {
+            self.in_doubt = Some(batch);
+            CommandError::UNKNOWN
+        }))
+    }
+
+    /// Fails if the user has lost the command or a key while the client was blocked.
+    fn check_permission(&mut self) -> Result<(), CommandError> {
+        let permissions = self.frontend.handle.admission().permissions();
+        if permissions.is_present(&self.caller) {
+            return Ok(());
+        }
+        permissions.refresh(&mut self.caller);
+        let unknown = CommandError::fixed("NOAUTH Authentication required.");
+        let known = self.caller.who().ok_or(unknown)?;
+        let mut decoder = Decoder::new(limits::REQUEST);
+        let request = decoder.decode(&self.request).ok().flatten();
+        let request = request.ok_or(CommandError::SYNTAX)?;
+        allows(&self.frontend, known, self.command, &request).map_err(|denied| {
+            let (why, ..) = explain(known, self.command, &request, denied);
+            CommandError::new(format!("NOPERM {why}"))
+        })
+    }
+}
+
+impl PopSession {
+    /// Wraps a pop in the session's next idempotency key.
+    fn name(&mut self, pop: &Batch, key: Option<&[u8]>) -> Batch {
+        if self.name.is_empty() {
+            self.name = random::hex(32);
+        }
+        self.sequence += 1;
+        let name = RequestName {
+            bytes: self.name.as_bytes(),
+            sequence: self.sequence,
+            previous: core::mem::replace(&mut self.slot, key.map(hash_slot)),
+            keep_ms: REPLY_KEPT_MS,
+        };
+        let mut batch = Batch::new();
+        batch.push_once(name, pop);
+        batch
+    }
+}
+
+/// Turns a reply that only says "try again" into a failure.
+fn settled(reply: Reply) -> Result<Reply, CommandError> {
+    use ReplyError::{Elsewhere, Held, NotReached, TooManyAnswers};
+    match reply {
+        Reply::Error(error @ (Elsewhere | Held | NotReached | TooManyAnswers)) => {
+            Err(CommandError::of_reply(error, ""))
+        }
+        reply => Ok(reply),
+    }
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => pending().await,
+    }
+}

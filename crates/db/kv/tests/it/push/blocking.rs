@@ -1,0 +1,207 @@
+//! Blocking commands.
+
+use std::collections::BTreeSet;
+
+use stdx::NodeId;
+use tokio::task::JoinSet;
+
+use super::{Client, Site, compare_with_redis};
+use crate::cluster::{n, within};
+use crate::shards::{change, group};
+
+/// Sends a command on a new connection, and waits until it has blocked.
+async fn blocked(site: &Site, id: NodeId, line: &str) -> Client {
+    let mut client = site.connect(id).await;
+    let list = format!("CLIENT LIST ID {}", client.call("CLIENT ID").await);
+    client.send(line).await;
+    site.connect(id).await.until(&list, "flags=b").await;
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_gives_the_same_replies() {
+    compare_with_redis(
+        "RPUSH l a b c d e f g h \n ZADD z 1 a 2.5 b 3 c 4 d \n SET s x \n XADD x 1-1 f v
+        BLPOP no l s 0 \n BRPOP no l 0 \n BLPOP no s l 0 \n BLPOP no 0.01 \n BLPOP l -1 \n BLPOP l x
+        BLPOP l \n BRPOPLPUSH l m 0 \n BLMOVE l m LEFT RIGHT 0 \n BLMOVE l s LEFT LEFT 0
+        BLMOVE no m LEFT LEFT 0.01 \n BLMOVE no m UP LEFT x \n BRPOPLPUSH no s 0.01
+        BLMPOP 0 2 no l RIGHT COUNT 2 \n BLMPOP 0.01 1 no LEFT \n BLMPOP 0 0 l LEFT
+        BLMPOP 0 2 l LEFT \n BLMPOP 0 1 no LEFT COUNT 0 \n BLMPOP x 1 l LEFT \n BLMPOP 0 1 no UP
+        BZPOPMIN no z 0 \n BZPOPMAX z 0 \n BZPOPMIN l 0 \n BZPOPMIN no 0.01
+        BZMPOP 0 2 no z MIN COUNT 5 \n BZMPOP 0.01 1 z MAX \n LRANGE l 0 -1 \n LRANGE m 0 -1
+        GET s \n XREAD BLOCK 10 STREAMS x no $ $ \n XREAD BLOCK 0 STREAMS no x 0 0
+        XREAD BLOCK 0 STREAMS s $ \n XREAD BLOCK -1 STREAMS x $ \n XREAD BLOCK 0 STREAMS x bad
+        XREADGROUP GROUP g c BLOCK 0 STREAMS x > \n XGROUP CREATE x g 0
+        XREADGROUP GROUP g c BLOCK 0 STREAMS x > \n XREADGROUP GROUP g c BLOCK 10 STREAMS x >
+        XREADGROUP GROUP g other BLOCK 0 STREAMS x 0
+        MULTI \n BLPOP no 0 \n BRPOPLPUSH no m 0 \n BZPOPMAX no 0 \n BLMPOP 0 1 no LEFT
+        XREAD BLOCK 0 STREAMS x $ \n BRPOP no m 0 \n EXEC",
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_all_nodes_are_served_in_arrival_order_from_keys_of_all_groups() {
+    let site = Site::sharded().await;
+    let [a, b, c] = site.key_per_group().await;
+    let mut producer = site.connect(n(2)).await;
+    let line = format!("BLPOP {a} {b} {c} 0");
+    for key in [&a, &c] {
+        let mut waiters = Vec::new();
+        for id in [3, 1, 2, 1, 3].map(n) {
+            waiters.push(blocked(&site, id, &line).await);
+        }
+        producer.write(&format!("RPUSH {key} 0 1 2 3 4 5")).await;
+        for (number, waiter) in waiters.iter_mut().enumerate() {
+            assert_eq!(waiter.next().await, format!("[{key} {number}]"));
+        }
+        assert_eq!(producer.call(&line).await, format!("[{key} 5]"));
+    }
+    for key in [&c, &b] {
+        producer.write(&format!("RPUSH {key} x")).await;
+    }
+    for key in [&b, &c] {
+        assert_eq!(producer.call(&line).await, format!("[{key} x]"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_between_groups_wakes_the_waiter_of_its_destination() {
+    let site = Site::sharded().await;
+    let [a, b, c] = site.key_per_group().await;
+    let mut first = blocked(&site, n(1), &format!("BRPOPLPUSH {c} {b} 0")).await;
+    let mut second = blocked(&site, n(2), &format!("BLMOVE {b} {a} LEFT LEFT 0")).await;
+    let mut last = blocked(&site, n(3), &format!("BRPOP {a} 0")).await;
+    let mut producer = site.connect(n(1)).await;
+    producer.write(&format!("LPUSH {c} job")).await;
+    assert_eq!([first.next().await, second.next().await], ["job", "job"]);
+    assert_eq!(last.next().await, format!("[{a} job]"));
+    assert_eq!(producer.retry(&format!("EXISTS {a} {b} {c}")).await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelined_pops_are_all_answered_and_other_types_do_not_wake_them() {
+    let site = Site::of(1).await;
+    let mut waiter = blocked(&site, n(1), "BLPOP k 0\nBZPOPMIN k 0\nPING").await;
+    let mut producer = site.connect(n(1)).await;
+    let script = "SET k x \n DEL k \n MULTI \n RPUSH k gone \n DEL k \n EXEC \n RPUSH other a";
+    producer.send(script).await;
+    (producer.expect(&["OK", "1", "OK", "QUEUED", "QUEUED", "[1 1]", "1"])).await;
+    producer.call("RENAME other k").await;
+    assert_eq!(waiter.next().await, "[k a]");
+    producer.call("ZADD k 7 m").await;
+    waiter.expect(&["[k m 7]", "PONG"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiters_outlive_the_leader_and_dead_ones_take_nothing() {
+    let mut site = Site::of(3).await;
+    let [leader, other, last] = site.roles().await;
+    let _on_dead_node = blocked(&site, leader, "BLPOP q 0").await;
+    let disconnected = blocked(&site, other, "BLPOP q 0").await;
+    let mut first = blocked(&site, last, "BLPOP q 0").await;
+    let mut second = blocked(&site, other, "BLPOP q 0").await;
+    drop(disconnected);
+    site.kill(leader);
+    let mut producer = site.connect(last).await;
+    producer.write("RPUSH q 1 2 3").await;
+    assert_eq!(
+        [first.next().await, second.next().await],
+        ["[q 1]", "[q 2]"]
+    );
+    assert_eq!(producer.retry("LRANGE q 0 -1").await, "[3]");
+    producer.until("INFO clients", "blocked_clients:0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_job_is_taken_once_while_slots_move_and_the_leader_dies() {
+    const JOBS: usize = 150;
+    let mut site = Site::of(3).await;
+    let [leader, other, last] = site.roles().await;
+    let (sender, mut taken) = tokio::sync::mpsc::channel(JOBS);
+    let mut workers = JoinSet::new();
+    for id in [other, last, other, last] {
+        let (mut worker, sender) = (site.connect(id).await, sender.clone());
+        workers.spawn(async move {
+            while sender
+                .send(worker.call("BRPOP a b c 0").await)
+                .await
+                .is_ok()
+            {}
+        });
+    }
+    let (mut producer, mut expected) = (site.connect(other).await, BTreeSet::new());
+    let (handle, mut moved) = (site.cluster.handle(other), JoinSet::new());
+    for job in 0..JOBS {
+        let key = ["a", "b", "c"][job % 3];
+        producer.write(&format!("LPUSH {key} {job}")).await;
+        expected.insert(format!("[{key} {job}]"));
+        if job == JOBS / 5 {
+            let (handle, nodes) = (handle.clone(), vec![leader, other, last]);
+            moved
+                .spawn(async move { change(&handle, |it| it.join(group(2), nodes.clone())).await });
+        } else if job == JOBS * 2 / 3 {
+            moved.join_next().await.unwrap().unwrap();
+            site.kill(leader);
+        }
+    }
+    while !expected.is_empty() {
+        let job = within("a job", taken.recv()).await.unwrap();
+        assert!(expected.remove(&job), "{job}");
+    }
+    assert_eq!(producer.retry("EXISTS a b c").await, "0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_stream_reader_gets_an_entry_and_one_consumer_of_a_group() {
+    let site = Site::sharded().await;
+    let [a, _, c] = site.key_per_group().await;
+    let mut producer = site.connect(n(3)).await;
+    (producer.write(&format!("XGROUP CREATE {c} g $ MKSTREAM"))).await;
+    producer.write(&format!("XADD {a} 1-0 old v")).await;
+    let read = format!("XREAD BLOCK 0 STREAMS {a} {c} $ $");
+    let consume = |name| format!("XREADGROUP GROUP g {name} BLOCK 0 STREAMS {c} >");
+    let mut served = Vec::new();
+    for (id, line) in [(1, &read), (2, &read), (1, &consume("first"))] {
+        served.push(blocked(&site, n(id), line).await);
+    }
+    let mut second = blocked(&site, n(2), &consume("second")).await;
+    producer.write(&format!("XADD {c} 5-0 f v")).await;
+    for client in &mut served {
+        assert_eq!(client.next().await, format!("[[{c} [[5-0 [f v]]]]]"));
+    }
+    producer.write(&format!("XGROUP DESTROY {c} g")).await;
+    assert!(second.next().await.starts_with("-NOGROUP"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_can_be_unblocked_lose_its_permission_or_be_shut_down() {
+    let mut site = Site::of(1).await;
+    let (mut admin, mut waiter) = (site.connect(n(1)).await, site.connect(n(1)).await);
+    let id = waiter.call("CLIENT ID").await;
+    let error = "-UNBLOCKED client unblocked via CLIENT UNBLOCK";
+    for (how, reply) in [("TIMEOUT", "nil"), ("ERROR", error)] {
+        assert_eq!(admin.call(&format!("CLIENT UNBLOCK {id}")).await, "0");
+        waiter.send("BLPOP q 0").await;
+        admin.until("INFO clients", "blocked_clients:1").await;
+        assert_eq!(admin.call(&format!("CLIENT UNBLOCK {id} {how}")).await, "1");
+        assert_eq!(waiter.next().await, reply);
+    }
+    admin.call("ACL SETUSER app on nopass +@all ~q").await;
+    assert_eq!(waiter.call("AUTH app x\nBLPOP q 0").await, "OK");
+    admin.until("INFO clients", "blocked_clients:1").await;
+    admin.call("ACL SETUSER app resetkeys").await;
+    admin.call("RPUSH q job").await;
+    assert_eq!(
+        waiter.next().await,
+        "-NOPERM No permissions to access a key"
+    );
+    assert_eq!(admin.call("LLEN q").await, "1");
+    let mut last = blocked(&site, n(1), "BLPOP other 0").await;
+    within(
+        "the shutdown",
+        site.servers.remove(&n(1)).unwrap().shutdown(),
+    )
+    .await;
+    assert_eq!(last.try_next().await, None);
+}

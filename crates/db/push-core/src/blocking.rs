@@ -1,0 +1,207 @@
+//! Splits a blocking command into steps that do not block.
+//!
+//! Each attempt first *probes* the keys with a read, so a client that finds nothing writes nothing
+//! to the log. It then *takes* from one key, so keys in several groups need no transaction.
+
+use core::ops::Range;
+use core::time::Duration;
+
+use bytes::Bytes;
+use kv_core::collections::{Call, Op, Token, is, parse_timeout, tokens};
+use kv_core::limits::{BATCH_COMMANDS_MAX, KEY_BYTES_MAX};
+use kv_core::number::parse_i64;
+use kv_core::{Command, MapTable, Reply, ReplyError, StateMachine, Transaction};
+
+use crate::waiters::Wanted;
+
+/// A valid command that may have to wait.
+#[derive(Clone, Debug)]
+pub struct BlockingCommand {
+    op: &'static Op,
+    /// Beginning with the name.
+    args: Vec<Bytes>,
+    /// The positions of the keys that it waits for.
+    keys: Range<usize>,
+    wanted: Wanted,
+    timeout: Duration,
+    /// An attempt has completed and found nothing. From then on a key of another type counts as
+    /// empty, as in Redis.
+    has_waited: bool,
+}
+
+impl BlockingCommand {
+    /// Parses the arguments of a command, its name included. `None` if it is invalid or has no
+    /// `BLOCK` option: run as an ordinary command, it then gives the right reply.
+    #[must_use]
+    pub fn parse(op: &'static Op, args: &[&[u8]]) -> Option<Self> {
+        let mut positions = Vec::new();
+        op.key_positions(args, |at| positions.push(at));
+        let mut keys = *positions.first()?..positions.last()? + 1;
+        let (wanted, timeout) = match op.name {
+            "xread" | "xreadgroup" => stream_options(&args[1..keys.start - 1])?,
+            "blmpop" => (Wanted::List, parse_timeout(args[1]).ok()?),
+            "bzmpop" => (Wanted::SortedSet, parse_timeout(args[1]).ok()?),
+            "bzpopmin" | "bzpopmax" => (Wanted::SortedSet, parse_timeout(args.last()?).ok()?),
+            _ => (Wanted::List, parse_timeout(args.last()?).ok()?),
+        };
+        if matches!(op.name, "blmove" | "brpoplpush") {
+            keys.end = keys.start + 1;
+        }
+        let command = Self {
+            op,
+            args: args.iter().map(|it| Bytes::copy_from_slice(it)).collect(),
+            keys,
+            wanted,
+            timeout,
+            has_waited: false,
+        };
+        // A consumer group's first attempt is the command itself, which validates it.
+        let is_valid = matches!(command.wanted, Wanted::Group(_)) || {
+            let mut empty = MapTable::default();
+            let Ok(reply) = StateMachine::default().execute(&mut empty, &command.whole(), true);
+            is_null(&reply)
+        };
+        is_valid.then_some(command)
+    }
+
+    /// Whether a probe can name all keys.
+    #[must_use]
+    pub fn is_within_limits(&self) -> bool {
+        let keys = self.keys();
+        keys.len() <= BATCH_COMMANDS_MAX && keys.iter().all(|key| key.len() <= KEY_BYTES_MAX)
+    }
+
+    /// The keys that it waits for, in the order of preference.
+    #[must_use]
+    pub fn keys(&self) -> &[Bytes] {
+        &self.args[self.keys.clone()]
+    }
+
+    /// What it waits for.
+    #[must_use]
+    pub const fn wanted(&self) -> &Wanted {
+        &self.wanted
+    }
+
+    /// The longest wait; `None` for no limit.
+    #[must_use]
+    pub fn timeout(&self) -> Option<Duration> {
+        Some(self.timeout).filter(|timeout| !timeout.is_zero())
+    }
+
+    /// The read with which an attempt starts, unless it starts with [`Self::take`].
+    #[must_use]
+    pub fn probe(&self) -> Option<Command<'_>> {
+        let (op, group) = match &self.wanted {
+            Wanted::List => (const { Op::named("llen") }, None),
+            Wanted::SortedSet => (const { Op::named("zcard") }, None),
+            Wanted::Group(name) if self.has_waited => {
+                (Op::named("stream.has-undelivered"), Some(&**name))
+            }
+            Wanted::Entries if self.args[self.keys.end..].iter().any(|id| id == "$") => {
+                (Op::named("stream.last-id"), None)
+            }
+            Wanted::Group(_) | Wanted::Entries => return None,
+        };
+        let keys = self.keys().iter();
+        let reads = keys.map(|key| Call::new(op, [&**key].into_iter().chain(group), 0));
+        Some(Command::Transaction(Box::new(Transaction {
+            then: reads.map(Command::Call).collect(),
+            ..Transaction::default()
+        })))
+    }
+
+    /// Turns the reply to [`Self::probe`] into the number of elements that each key has.
+    ///
+    /// # Errors
+    ///
+    /// The reply with which the command ends.
+    pub fn probed(&mut self, reply: Reply) -> Result<Vec<u64>, Reply> {
+        let Reply::Transaction(done) = reply else {
+            return Err(reply);
+        };
+        let is_group = matches!(self.wanted, Wanted::Group(_));
+        let mut available = Vec::new();
+        for (nth, reply) in done.replies.into_iter().enumerate() {
+            // Redis checks the types only up to the first key that has an element.
+            let is_reached = !self.has_waited && available.iter().all(|count| *count == 0);
+            available.push(match (&reply, self.args.get_mut(self.keys.end + nth)) {
+                (Reply::Integer(count), _) => count.unsigned_abs(),
+                (Reply::Output(output), Some(id))
+                    if let Some(Token::Bulk(last)) = tokens(output).next() =>
+                {
+                    if id == "$" {
+                        *id = Bytes::copy_from_slice(last);
+                    }
+                    1
+                }
+                (Reply::Error(ReplyError::WrongType), _) if !is_group && !is_reached => 0,
+                _ => return Err(reply),
+            });
+        }
+        Ok(available)
+    }
+
+    /// The command that takes from the key with this index; for `None`, from any.
+    #[must_use]
+    pub fn take(&self, nth: Option<usize>) -> Command<'_> {
+        let Some(nth) = nth.filter(|_| self.wanted != Wanted::Entries) else {
+            return self.whole();
+        };
+        let mut args: Vec<&[u8]> = self.args[..self.keys.start]
+            .iter()
+            .map(|it| &**it)
+            .collect();
+        if matches!(self.op.name, "blmpop" | "bzmpop") {
+            args[2] = b"1";
+        }
+        args.push(&self.keys()[nth]);
+        let rest = &self.args[self.keys.end..];
+        match self.wanted {
+            Wanted::Group(_) => args.push(&rest[nth]),
+            _ => args.extend(rest.iter().map(|it| &**it)),
+        }
+        Command::Call(Call::new(self.op, args.into_iter().skip(1), 0))
+    }
+
+    /// Whether the reply to [`Self::take`] ends the command.
+    #[must_use]
+    pub fn is_served(&self, reply: &Reply) -> bool {
+        let is_other_type = *reply == Reply::Error(ReplyError::WrongType);
+        !(is_null(reply) || is_other_type && self.has_waited && self.wanted == Wanted::Entries)
+    }
+
+    /// Records that an attempt has found nothing.
+    pub const fn found_nothing(&mut self) {
+        self.has_waited = true;
+    }
+
+    fn whole(&self) -> Command<'_> {
+        Command::Call(Call::new(self.op, self.args[1..].iter().map(|it| &**it), 0))
+    }
+}
+
+/// Reads the options before `STREAMS`.
+fn stream_options(options: &[&[u8]]) -> Option<(Wanted, Duration)> {
+    let (mut wanted, mut timeout) = (Wanted::Entries, None);
+    let mut words = options.iter();
+    while let Some(word) = words.next() {
+        if is(word, "BLOCK") {
+            let millis = u64::try_from(parse_i64(words.next()?)?).ok()?;
+            timeout = Some(Duration::from_millis(millis));
+        } else if is(word, "GROUP") {
+            wanted = Wanted::Group(Bytes::copy_from_slice(words.next()?));
+            words.next()?;
+        } else if is(word, "COUNT") {
+            words.next()?;
+        }
+    }
+    Some((wanted, timeout?))
+}
+
+fn is_null(reply: &Reply) -> bool {
+    let Reply::Output(output) = reply else {
+        return false;
+    };
+    matches!(tokens(output).next(), Some(Token::Nil | Token::NilArray))
+}
