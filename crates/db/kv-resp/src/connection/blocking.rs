@@ -225,6 +225,7 @@ impl Wait {
             settled(listing::read(database, &take, None).await?)?
         } else {
             let named = self.session.name(&plain, take.first_key());
+            drop(take);
             self.pop(named, false).await?
         };
         if reply != Reply::Error(ReplyError::AcrossGroups) {
