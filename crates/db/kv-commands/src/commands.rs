@@ -2,6 +2,7 @@
 
 mod acl;
 mod bitmaps;
+mod blocking;
 mod cluster;
 mod connection;
 mod expiry;
@@ -13,6 +14,7 @@ mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod pubsub;
 mod scripts;
 mod server;
 mod sets;
@@ -42,9 +44,11 @@ pub(crate) const ALL: &[&[Spec]] = &[
     streams::SPECS,
     bitmaps::SPECS,
     geo::SPECS,
+    blocking::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,
+    pubsub::SPECS,
     connection::SPECS,
     acl::SPECS,
     connection::CLIENT_SPECS,

@@ -25,6 +25,7 @@ mod tree;
 mod algebra;
 mod arguments;
 mod bitmaps;
+mod blocking;
 mod budget;
 mod cursor;
 mod dictionary;
@@ -43,6 +44,7 @@ mod sorted_set;
 mod sorted_sets;
 mod streams;
 
+pub use self::blocking::parse_timeout;
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
 pub use self::failure::{Done, Failure, integer, is};
@@ -73,6 +75,7 @@ const MODULES: &[&[Op]] = &[
     hashes::OPS,
     hash_expiry::OPS,
     lists::OPS,
+    blocking::OPS,
     sets::OPS,
     algebra::SET_OPS,
     sorted_sets::OPS,

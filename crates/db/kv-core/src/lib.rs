@@ -47,6 +47,7 @@ pub mod collections;
 pub mod command;
 pub mod database;
 pub mod effects;
+mod events;
 mod execution;
 mod extended;
 pub mod glob;
@@ -88,6 +89,7 @@ pub use command::{
     AppendReturning, Changes, Command, Condition, Deadline, ExpireCondition, Expiry, Put, Returning,
 };
 pub use effects::{Effect, Effects};
+pub use events::{Event, EventFilter};
 pub use extended::Extended;
 pub use glob::glob_match;
 pub use history::{History, HistoryGone, Piece, Revision};

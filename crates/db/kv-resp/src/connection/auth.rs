@@ -148,10 +148,17 @@ pub(crate) fn allows(
     // The patterns of `SORT BY` and `SORT GET` can name any key.
     let args = || request.iter().collect::<Vec<_>>();
     let reads_any_key = spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()));
-    match reads_any_key && !known.user.covers(index, b"", Access::READ) {
-        true => Err(Denied::Key(1)),
-        false => Ok(()),
+    if reads_any_key && !known.user.covers(index, b"", Access::READ) {
+        return Err(Denied::Key(1));
     }
+    let positions = spec.channel_positions(request);
+    if positions.is_empty() {
+        return Ok(());
+    }
+    // These commands have no keys, so a denied position is that of a channel.
+    let channels: Vec<_> = positions.clone().map(|at| &request[at]).collect();
+    let checked = (known.user).check_channels(index, &channels, spec.name == "psubscribe");
+    checked.map_err(|nth| Denied::Key(positions.start + nth))
 }
 
 /// In Redis's words, which don't tell the key.
@@ -170,6 +177,11 @@ pub(crate) fn explain(
             ),
             Reason::Command,
             command.spec.name.as_bytes().to_vec(),
+        ),
+        Denied::Key(at) if command.spec.flags.has(Flags::PUBSUB) => (
+            "No permissions to access a channel".to_owned(),
+            Reason::Channel,
+            request.get(at).unwrap_or_default().to_vec(),
         ),
         Denied::Key(at) => (
             "No permissions to access a key".to_owned(),
@@ -341,6 +353,7 @@ impl Connection {
             protocol: &mut self.protocol,
         };
         hello(&mut session, &hello_words, &mut encoder);
+        self.update_mode();
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
 use super::database::check_queued;
+use super::notices::track;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
 use crate::error::CommandError;
@@ -134,6 +135,11 @@ impl Connection {
         let mut is_denied = false;
         queue.for_each(|request| {
             let admitted = admit(&self.frontend, &self.auth, request);
+            if self.mode.is_tracking
+                && let Ok(command) = &admitted
+            {
+                track(&self.frontend, &self.client, command.spec, request);
+            }
             is_denied |= matches!(admitted, Err(Rejected::Denied(_)));
         });
         let result = if is_denied {
