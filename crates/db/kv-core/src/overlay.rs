@@ -23,6 +23,7 @@ use stdx::Prng;
 pub use self::commit::Commit;
 use self::table::{OverlayTable, is_user_key};
 use crate::command::Command;
+use crate::events::EventFilter;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::machine::StateMachine;
 use crate::options::{Deadline, Expiry};
@@ -71,6 +72,9 @@ pub struct Overlay {
     units: usize,
     /// Pairs of units that share a key.
     links: Vec<(usize, usize)>,
+    filter: EventFilter,
+    /// Keyspace events: the position of the key, the class and the name.
+    events: Vec<(usize, u8, Box<str>)>,
     size: Size,
     held_bytes: usize,
     savepoint: Savepoint,
@@ -103,6 +107,7 @@ struct Savepoint {
     /// The earlier state of the entries that have changed since.
     entries: BTreeMap<usize, Entry>,
     links: usize,
+    events: usize,
     size: Size,
 }
 
@@ -118,10 +123,17 @@ impl Overlay {
             prng: Prng::from_seed(seed),
             units: 0,
             links: Vec::new(),
+            filter: EventFilter::default(),
+            events: Vec::new(),
             size: Size::default(),
             held_bytes: 0,
             savepoint: Savepoint::default(),
         }
+    }
+
+    /// Selects the keyspace events that the commits emit. At first there are none.
+    pub const fn select_events(&mut self, filter: EventFilter) {
+        self.filter = filter;
     }
 
     /// Begins a unit, with a savepoint. Units are numbered from 0.
@@ -136,6 +148,7 @@ impl Overlay {
         self.savepoint = Savepoint {
             entries: BTreeMap::new(),
             links: self.links.len(),
+            events: self.events.len(),
             size: self.size,
         };
     }
@@ -150,6 +163,7 @@ impl Overlay {
             self.entries[at] = entry;
         }
         self.links.truncate(self.savepoint.links);
+        self.events.truncate(self.savepoint.events);
         self.size = self.savepoint.size;
     }
 

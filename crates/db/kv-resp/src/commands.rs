@@ -22,6 +22,7 @@ use crate::session::{Handlers, LocalHandler};
 pub(super) use client::describe as describe_client;
 pub(super) use connection::{hello, hello_words};
 pub(super) use info::version;
+pub(super) use pubsub::check_name as check_channel;
 
 const ALL: &[Handlers] = &[
     acl::HANDLERS,

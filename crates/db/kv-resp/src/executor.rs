@@ -21,6 +21,7 @@ use kv_core::{Batch, Command, Reply, ReplyError};
 use kv_node::accounts::Known;
 use kv_node::api::Database;
 use kv_node::node::Feature;
+use kv_node::push::Message;
 use kv_script::KillSwitch;
 use parking_lot::Mutex;
 use resp::Protocol;
@@ -68,6 +69,8 @@ pub(crate) struct Outcome {
     pub(crate) is_discarded: bool,
     /// The replies to [`Work::Commands`].
     pub(crate) replies: Vec<Reply>,
+    /// The messages that scripts have published.
+    messages: Vec<Message>,
 }
 
 struct Job {
@@ -133,7 +136,12 @@ impl Frontend {
         };
         let sender = self.executor.sender()?;
         sender.send(job).await.map_err(|_| STOPPED)?;
-        outcome.await.map_err(|_| CommandError::UNKNOWN)?
+        let mut outcome = outcome.await.map_err(|_| CommandError::UNKNOWN)??;
+        if !outcome.messages.is_empty() {
+            let messages = core::mem::take(&mut outcome.messages);
+            self.handle.database().publish(messages).await;
+        }
+        Ok(outcome)
     }
 
     /// Runs a batch of one command, whichever groups its keys are in.

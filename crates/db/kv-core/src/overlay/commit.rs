@@ -72,6 +72,13 @@ impl Overlay {
                 transaction.then.push(self.store(key, entry));
             }
         }
+        for (at, class, name) in &self.events {
+            let (Entry { key, unit, .. }, class) = (&self.entries[*at], *class);
+            if let Some((.., transaction)) = unit.and_then(|it| parts.get_mut(&roots[it])) {
+                let notify = OptimisticCommand::Notify { key, class, name };
+                transaction.then.push(Command::Optimistic(notify));
+            }
+        }
         let commits = parts.into_values().map(|(units, keys, transaction)| {
             let mut batch = Batch::new();
             if !keys.is_empty() {

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::collections::is_reserved;
 use crate::command::Command;
+use crate::effects::Effect;
 use crate::listing::{ListPage, ListQuery};
 use crate::reply::{Reply, Seen};
 use crate::slot::hash_slot;
@@ -231,6 +232,18 @@ impl Table for OverlayTable<'_> {
             self.write(self.overlay.positions[key], None);
         }
         Ok(version)
+    }
+
+    fn emit(&mut self, effect: Effect<'_>) {
+        let overlay = &mut *self.overlay;
+        if let Effect::Keyspace { class, name, key } = effect
+            && overlay.filter.passes(class)
+            && let Some(&at) = overlay.positions.get(key)
+        {
+            overlay.events.push((at, class, name.into()));
+            overlay.size.bytes += key.len() + FRAMING_BYTES;
+            overlay.size.steps += 1;
+        }
     }
 
     fn id_salt(&self) -> u64 {

@@ -55,6 +55,15 @@ pub enum OptimisticCommand<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// Emits the keyspace event of a command that ran outside the log. Reply: `Ok`.
+    Notify {
+        /// The key.
+        key: &'a [u8],
+        /// The event's letter in `notify-keyspace-events`.
+        class: u8,
+        /// The event's name.
+        name: &'a str,
+    },
 }
 
 /// The record that a `Store` writes. Its version is assigned when it is applied.
@@ -103,6 +112,14 @@ opcodes! {
         83 => [Command::Optimistic(OptimisticCommand::Release { key })] (key: KEY),
             Description::frees("RELEASE", "release").key(key),
             Ok(Reply::Ok);
+
+        84 => [Command::Optimistic(OptimisticCommand::Notify { key, class, name })]
+            (key: KEY, class: ClassField, name: NameField),
+            Description::frees("NOTIFY", "notify").key(key),
+            {
+                execution.notify(*class, name, execution.table.key(key));
+                Ok(Reply::Ok)
+            };
     }
 }
 
@@ -212,5 +229,34 @@ impl<'a> Field<'a> for RecordField {
             counted_from_ms: take_number(input, "a time")?,
             value: RECORD.take(input)?,
         })))
+    }
+}
+
+struct ClassField;
+
+impl Field<'_> for ClassField {
+    type Value = u8;
+
+    fn put(&self, buf: &mut BytesMut, class: &u8) {
+        buf.put_u8(*class);
+    }
+
+    fn take(&self, input: &mut &[u8]) -> Result<u8, DecodeError> {
+        take_u8(input, "a class of events")
+    }
+}
+
+struct NameField;
+
+impl<'a> Field<'a> for NameField {
+    type Value = &'a str;
+
+    fn put(&self, buf: &mut BytesMut, name: &&'a str) {
+        put_string(buf, name.as_bytes());
+    }
+
+    fn take(&self, input: &mut &'a [u8]) -> Result<&'a str, DecodeError> {
+        let name = Text("the name of an event", 64).take(input)?;
+        str::from_utf8(name).map_err(|error| unknown("byte", name[error.valid_up_to()]))
     }
 }

@@ -19,7 +19,7 @@ const SUBSCRIBED: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
 const UNSUBSCRIBED: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
 
 /// Bounds the time of matching a pattern, which is proportional to both lengths.
-const fn check_name(name: &[u8]) -> Result<(), CommandError> {
+pub(crate) const fn check_name(name: &[u8]) -> Result<(), CommandError> {
     if name.len() > KEY_BYTES_MAX {
         return Err(CommandError::fixed(
             "ERR channel or pattern is longer than 65472 bytes",

@@ -13,11 +13,13 @@ use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::view::key_only;
 use kv_core::{Batch, Reply, SlotSet, glob_match};
+use kv_node::push::{Kind, Message};
 use kv_script::Abort;
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
 use super::Caller;
+use crate::commands::check_channel;
 use crate::connection::{allows, explain, read};
 use crate::error::CommandError;
 use crate::session::{Frontend, Session};
@@ -28,6 +30,9 @@ const LOCAL_COMMANDS: [&str; 6] = ["ping", "echo", "time", "info", "wait", "clus
 
 const NOT_ALLOWED: CommandError =
     CommandError::fixed("ERR This Redis command is not allowed from script");
+
+/// The messages of one round.
+const PUBLISHED_BYTES_MAX: usize = 32 << 20;
 
 const IN_A_ROUND: &str = "requests run only during a round";
 
@@ -120,6 +125,9 @@ pub(super) struct Host {
     caller: Option<Caller>,
     /// The selected database. A script's `SELECT` does not change its caller's.
     database: u8,
+    /// Messages that wait for the commit, and the bytes of all messages of the round.
+    pub(super) messages: Vec<Message>,
+    pub(super) published_bytes: usize,
     /// The running script may not write.
     pub(super) is_read_only: bool,
     /// Why the running script was aborted with [`Abort::Host`].
@@ -133,6 +141,8 @@ impl Host {
             overlay: Overlay::new(0, 0),
             caller: None,
             database: 0,
+            messages: Vec::new(),
+            published_bytes: 0,
             is_read_only: false,
             stop: None,
         }
@@ -205,6 +215,10 @@ impl Host {
                 self.database = database;
                 out.ok();
             }),
+            Handler::Local if spec.name == "publish" => {
+                self.publish(Kind::Channel, request, out)?
+            }
+            Handler::Local if spec.name == "spublish" => self.publish(Kind::Shard, request, out)?,
             Handler::Local if LOCAL_COMMANDS.contains(&spec.name) => {
                 let mut session = Session {
                     frontend: &self.node().frontend,
@@ -215,6 +229,23 @@ impl Host {
             }
             Handler::Local | Handler::Control(_) | Handler::Container(_) => Err(NOT_ALLOWED),
         })
+    }
+
+    /// Queues a message, and replies with the number of its receivers on this node.
+    fn publish(&mut self, kind: Kind, request: &Request<'_>, out: &mut Encoder<'_>) -> Ran {
+        if let Err(error) = check_channel(&request[1]) {
+            return Ok(Err(error));
+        }
+        self.published_bytes += request.consumed() + size_of::<Message>();
+        if self.published_bytes > PUBLISHED_BYTES_MAX {
+            let text = "ERR a script may publish 32 MiB; nothing was written";
+            return Err(CommandError::fixed(text).into());
+        }
+        let message = Message::new(kind, &request[1], &request[2]);
+        let broker = self.node().frontend.handle.database().broker();
+        out.integer(broker.receivers(&message).cast_signed());
+        self.messages.push(message);
+        Ok(Ok(()))
     }
 
     /// Lists the committed keys, with the overlay's changes. The commit does not validate this.
@@ -288,7 +319,8 @@ impl Host {
                 "ACL failure in script: {text}"
             )));
         }
-        if self.is_read_only && command.spec.flags.has(Flags::WRITE) {
+        let writes = command.spec.flags.has(Flags::WRITE) || command.spec.name.ends_with("publish");
+        if self.is_read_only && writes {
             let text = "ERR Write commands are not allowed from read-only scripts.";
             return Err(CommandError::fixed(text));
         }

@@ -99,6 +99,7 @@ impl Rounds {
         let time = database.view().time();
         let date_ms = time.date_of(database.now_ms().max(time.now_ms()));
         let mut overlay = Overlay::new(date_ms, random::number());
+        overlay.select_events(database.event_filter());
         if database.is_sharded() {
             self.preload(frontend, &mut overlay);
         }
@@ -150,8 +151,9 @@ impl Rounds {
     }
 
     fn is_full(&self) -> bool {
+        let host = self.host.borrow();
         self.began.elapsed() > ROUND_TIME_AIM
-            || self.host.borrow().overlay.commit_bytes() > ROUND_BYTES_AIM
+            || host.overlay.commit_bytes() + host.published_bytes > ROUND_BYTES_AIM
     }
 
     /// Answers jobs, or puts them at the front of the queue again.
@@ -240,6 +242,7 @@ impl Rounds {
         if let Err(stop) = result {
             job.contended.extend(host.overlay.recent_keys());
             host.overlay.roll_back();
+            host.messages.clear();
             // The connection submits the rest of a pipeline again, but only after a conflict.
             match stop {
                 _ if !matches!(job.work, Work::Pipeline(..)) => return Err(stop),
@@ -252,6 +255,7 @@ impl Rounds {
                 }
             }
         }
+        outcome.messages.append(&mut host.messages);
         Ok(outcome)
     }
 
@@ -268,6 +272,9 @@ impl Rounds {
             result = self.request(caller, command, request).map(|reply| {
                 bytes += reply.len();
                 outcome.encoded.push(Some(reply));
+                outcome
+                    .messages
+                    .append(&mut self.host.borrow_mut().messages);
             });
             result.is_ok() && bytes < limits::OUTPUT_BYTES_MAX && !self.is_full()
         });

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use super::deployment::{Connection, Deployment, Shape, Transport};
 use super::table::Request;
-use crate::doors::show;
+use crate::doors::{Client, show};
 
 const SHARDED: Shape = Shape::ThreeGroups(kv::shards::Order::PerKey);
 
@@ -283,4 +283,26 @@ async fn errors_limits_watches_and_permissions() {
         let reply = ask(client, requests).await;
         assert!(reply.contains(expected), "{requests:?}: {reply}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_and_keyspace_events_follow_the_commit() {
+    let deployment = Deployment::start(Shape::OneNode, Transport::Plain).await;
+    let address = deployment.frontends[0].resp.local_addr();
+    tokio::task::block_in_place(|| {
+        let (mut writer, mut listener) = (Client::connect(address), Client::connect(address));
+        assert_eq!(writer.line("CONFIG SET notify-keyspace-events KA"), "+OK");
+        for channel in ["news", "__keyspace@0__:k"] {
+            listener.call(&["SUBSCRIBE", channel]);
+        }
+        let aborted = "redis.call('publish', 'news', 'lost') redis.call('flushall')";
+        assert!(show(&writer.call(&["EVAL", aborted, "0"])).contains("nothing was written"));
+        let script = "redis.call('incr', 'k') return redis.call('publish', 'news', 'kept')";
+        assert_eq!(writer.call(&["EVAL", script, "0"]), Value::Integer(1));
+        let heard = [(); 2].map(|()| show(&listener.receive())).join(" ");
+        assert!(
+            heard.contains("kept") && heard.contains("incrby"),
+            "{heard}"
+        );
+    });
 }
