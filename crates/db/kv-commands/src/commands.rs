@@ -1,6 +1,7 @@
 //! The commands, by group. Each file ends with its rows of the table.
 
 mod acl;
+mod blocking;
 mod cluster;
 mod connection;
 mod expiry;
@@ -11,6 +12,7 @@ mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod pubsub;
 mod scripts;
 mod server;
 mod sets;
@@ -36,9 +38,11 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sets::SPECS,
     sorted_sets::SPECS,
     sort::SPECS,
+    blocking::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,
+    pubsub::SPECS,
     connection::SPECS,
     acl::SPECS,
     connection::CLIENT_SPECS,
