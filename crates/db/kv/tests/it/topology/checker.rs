@@ -306,7 +306,7 @@ async fn connect(deployment: &Deployment) -> Vec<Client> {
             let user = ["default", "ann"][(at + version) % 2];
             // Another node learns of a new user only after a moment.
             if version == 2 {
-                succeed(&mut connection, "ACL SETUSER ann on nopass ~* +@all").await;
+                succeed(&mut connection, "ACL SETUSER ann on nopass ~* &* +@all").await;
             }
             let script = format!("READONLY|RESET|AUTH {user} any|HELLO {version}");
             succeed(&mut connection, &script).await;
