@@ -2,6 +2,7 @@
 
 mod acl;
 mod bitmaps;
+mod blocking;
 mod cluster;
 mod connection;
 mod expiry;
@@ -13,6 +14,7 @@ mod lists;
 mod lock;
 mod numbers;
 mod object;
+mod pubsub;
 mod scripts;
 mod server;
 mod sets;
@@ -39,12 +41,14 @@ pub(crate) const ALL: &[&[Spec]] = &[
     sets::SPECS,
     sorted_sets::SPECS,
     sort::SPECS,
+    blocking::SPECS,
     streams::SPECS,
     bitmaps::SPECS,
     geo::SPECS,
     transaction::SPECS,
     scripts::SPECS,
     lock::SPECS,
+    pubsub::SPECS,
     connection::SPECS,
     acl::SPECS,
     connection::CLIENT_SPECS,

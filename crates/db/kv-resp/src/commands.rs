@@ -7,11 +7,14 @@ pub(super) mod cluster;
 mod command;
 mod config;
 mod connection;
+mod diagnostics;
 mod help;
 mod info;
 pub(super) mod migrations;
+mod pubsub;
 mod scripts;
 mod server;
+mod tracking;
 
 use kv_commands::CommandTable;
 
@@ -27,10 +30,13 @@ const ALL: &[Handlers] = &[
     command::HANDLERS,
     config::HANDLERS,
     connection::HANDLERS,
+    diagnostics::HANDLERS,
     help::HANDLERS,
     info::HANDLERS,
+    pubsub::HANDLERS,
     scripts::HANDLERS,
     server::HANDLERS,
+    tracking::HANDLERS,
 ];
 
 /// The function of each local command, at its index in the table.
