@@ -248,6 +248,7 @@ impl Spec {
     #[must_use]
     pub fn needs_collections(&self) -> bool {
         self.is_level_4
+            || self.flags.has(Flags::PUBSUB)
             || (self.op).is_some_and(|op| !matches!(op.name, "object|encoding" | "memory|usage"))
     }
 
@@ -296,6 +297,16 @@ impl Spec {
         let request = *request;
         let positions = self.key_positions(&request);
         positions.filter_map(move |at| request.get(at))
+    }
+
+    /// The positions of the channels or patterns that a request needs permission for.
+    #[must_use]
+    pub fn channel_positions(&self, request: &Request<'_>) -> core::ops::Range<usize> {
+        match self.name {
+            "publish" | "spublish" => 1..2,
+            "subscribe" | "psubscribe" | "ssubscribe" => 1..request.len(),
+            _ => 0..0,
+        }
     }
 
     /// The subcommands of a container.
