@@ -7,11 +7,14 @@ pub(super) mod cluster;
 mod command;
 mod config;
 mod connection;
+mod diagnostics;
 mod help;
 mod info;
 pub(super) mod migrations;
+mod pubsub;
 mod scripts;
 mod server;
+mod tracking;
 
 use kv_commands::CommandTable;
 
@@ -19,6 +22,7 @@ use crate::session::{Handlers, LocalHandler};
 pub(super) use client::describe as describe_client;
 pub(super) use connection::{hello, hello_words};
 pub(super) use info::version;
+pub(super) use pubsub::check_name as check_channel;
 
 const ALL: &[Handlers] = &[
     acl::HANDLERS,
@@ -27,10 +31,13 @@ const ALL: &[Handlers] = &[
     command::HANDLERS,
     config::HANDLERS,
     connection::HANDLERS,
+    diagnostics::HANDLERS,
     help::HANDLERS,
     info::HANDLERS,
+    pubsub::HANDLERS,
     scripts::HANDLERS,
     server::HANDLERS,
+    tracking::HANDLERS,
 ];
 
 /// The function of each local command, at its index in the table.

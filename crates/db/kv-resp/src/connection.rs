@@ -10,10 +10,13 @@
 
 mod auth;
 mod batch;
+mod blocking;
 mod database;
 mod exec;
 mod listing;
 mod lock;
+mod notices;
+mod observe;
 mod once;
 mod optimistic;
 mod push;
@@ -35,6 +38,7 @@ use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read
 use kv_core::Batch;
 use kv_node::node::Feature;
 use listen::{Held, Stream};
+use push_core::BlockingCommand;
 use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
@@ -75,6 +79,8 @@ enum Next {
     Scripts(Command),
     /// The versions of some keys must be noted.
     Watch,
+    /// A command may have to wait for an element.
+    Block(Command, Box<BlockingCommand>),
     /// A lock is wanted.
     Lock,
     /// This node must find out whether it knows the users.
@@ -85,6 +91,8 @@ enum Next {
     Users(Command, Control),
     /// Slots are migrated.
     Slots(Control),
+    /// Commands wait for other nodes.
+    Deferred,
     /// The client asked for a pause.
     Sleep(Duration),
     /// The output is the last.
@@ -125,6 +133,9 @@ pub(super) struct Connection {
     /// On which terms the open transaction runs.
     terms: once::KeptTerms,
     watched: watched::Watched,
+    pop_session: blocking::PopSession,
+    mode: notices::Mode,
+    marks: observe::Marks,
 }
 
 impl Connection {
@@ -160,6 +171,9 @@ impl Connection {
             transaction: None,
             terms: once::KeptTerms::default(),
             watched: watched::Watched::default(),
+            pop_session: blocking::PopSession::default(),
+            mode: notices::Mode::default(),
+            marks: observe::Marks::default(),
         }
     }
 
@@ -175,7 +189,7 @@ impl Connection {
             match self.process() {
                 Next::Read => {
                     self.flush().await?;
-                    if self.fill().await? == 0 {
+                    if self.receive().await? == 0 {
                         return Ok(());
                     }
                 }
@@ -188,10 +202,19 @@ impl Connection {
                     self.execute_transaction().await;
                     let exec = self.client.last_command.load(Ordering::Relaxed);
                     let stats = self.frontend.stats.thread(self.thread);
-                    stats.spend(exec, began.elapsed());
+                    let spent = began.elapsed();
+                    stats.spend(exec, spent);
+                    self.took(spent);
+                    self.update_mode();
                 }
+                Next::Deferred => self.complete_deferred().await,
                 Next::Scripts(command) => Box::pin(self.run_scripts(command)).await,
                 Next::Watch => self.watch().await,
+                Next::Block(command, blocking) => {
+                    if !Box::pin(self.block(command, *blocking)).await? {
+                        return Ok(());
+                    }
+                }
                 Next::Lock => {
                     if !self.take_lock().await? {
                         return Ok(());
@@ -204,6 +227,7 @@ impl Connection {
                 Next::Sleep(pause) => {
                     self.flush().await?;
                     tokio::time::sleep(pause).await;
+                    self.took(pause);
                 }
                 Next::Close => return self.flush().await,
             }
@@ -216,6 +240,7 @@ impl Connection {
             return next;
         }
         loop {
+            self.mark();
             if self.output.len() >= limits::OUTPUT_BYTES_MAX {
                 return Next::Flush;
             }
@@ -248,9 +273,11 @@ impl Connection {
         if self.client.database() != 0 && self.done >= self.qualified {
             return self.qualify_input();
         }
-        let command = match redirect::admit_here(&self.frontend, &self.client, &self.auth, &request)
-        {
-            Ok(command) => command,
+        let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);
+        let parties = (&*self.frontend, &*self.client);
+        let command = match admitted.and_then(|it| self.mode.admit(parties, it, &request)) {
+            Ok(None) => return Some(Next::Deferred),
+            Ok(Some(command)) => command,
             Err(Rejected::Denied(denial)) => {
                 self.done += request.consumed();
                 self.deny(*denial);
@@ -268,11 +295,8 @@ impl Connection {
             self.queue();
             return None;
         }
-        if !self
-            .budget
-            .admits(&self.frontend, command, &request, waiting)
-        {
-            return Some(Next::Execute);
+        if let Some(next) = outside_batch(parties.0, &mut self.budget, command, &request, waiting) {
+            return Some(next);
         }
         match command.spec.handler {
             Handler::Write(write) => {
@@ -323,6 +347,10 @@ impl Connection {
 
     /// Runs the command that the input begins with.
     fn run_local(&mut self, command: Command) -> Option<Next> {
+        if self.mode.deferred == 0 {
+            // A message precedes the reply to a later `PING` or `UNSUBSCRIBE`.
+            self.write_notices();
+        }
         let Ok(Some(request)) = self.decoder.decode(&self.input[self.done..]) else {
             return Some(Next::Read);
         };
@@ -337,7 +365,10 @@ impl Connection {
         self.done += request.consumed();
         self.count(command);
         let stats = self.frontend.stats.thread(self.thread);
-        stats.spend(command.index, began.elapsed());
+        let spent = began.elapsed();
+        stats.spend(command.index, spent);
+        self.took(spent);
+        self.update_mode();
         match result {
             Ok(Flow::Continue) => None,
             Ok(Flow::Reset) => {
@@ -345,6 +376,7 @@ impl Connection {
                 self.watched = watched::Watched::default();
                 self.client.select(0);
                 self.forget_caller();
+                self.end_pushes();
                 None
             }
             Ok(Flow::Close) => Some(Next::Close),
@@ -380,6 +412,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        self.end_pushes();
         self.frontend.clients.leave(self.client.id);
     }
 }
@@ -432,6 +465,22 @@ pub(crate) fn not_upgraded(name: &str) -> CommandError {
     CommandError::new(format!(
         "ERR '{name}' is not available until every node of the cluster is upgraded"
     ))
+}
+
+/// The way to run a command that cannot join a batch.
+#[inline]
+fn outside_batch(
+    frontend: &Frontend,
+    budget: &mut Budget,
+    command: Command,
+    request: &Request<'_>,
+    is_waiting: bool,
+) -> Option<Next> {
+    match blocking::parse(command, request) {
+        Some(_) if is_waiting => Some(Next::Execute),
+        Some(blocking) => Some(Next::Block(command, blocking)),
+        None => (!budget.admits(frontend, command, request, is_waiting)).then_some(Next::Execute),
+    }
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.
