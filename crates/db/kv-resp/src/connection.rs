@@ -295,15 +295,8 @@ impl Connection {
             self.queue();
             return None;
         }
-        if let Some(blocking) = blocking::parse(command, &request) {
-            let block = Next::Block(command, blocking);
-            return Some(if waiting { Next::Execute } else { block });
-        }
-        if !self
-            .budget
-            .admits(&self.frontend, command, &request, waiting)
-        {
-            return Some(Next::Execute);
+        if let Some(next) = outside_batch(parties.0, &mut self.budget, command, &request, waiting) {
+            return Some(next);
         }
         match command.spec.handler {
             Handler::Write(write) => {
@@ -472,6 +465,22 @@ pub(crate) fn not_upgraded(name: &str) -> CommandError {
     CommandError::new(format!(
         "ERR '{name}' is not available until every node of the cluster is upgraded"
     ))
+}
+
+/// The way to run a command that cannot join a batch.
+#[inline]
+fn outside_batch(
+    frontend: &Frontend,
+    budget: &mut Budget,
+    command: Command,
+    request: &Request<'_>,
+    is_waiting: bool,
+) -> Option<Next> {
+    match blocking::parse(command, request) {
+        Some(_) if is_waiting => Some(Next::Execute),
+        Some(blocking) => Some(Next::Block(command, blocking)),
+        None => (!budget.admits(frontend, command, request, is_waiting)).then_some(Next::Execute),
+    }
 }
 
 /// Returns true if the batch must run before it takes a write of this many bytes.
