@@ -51,6 +51,7 @@ mod events;
 mod execution;
 mod extended;
 pub mod glob;
+mod hidden;
 mod history;
 pub mod layout;
 pub mod limits;

@@ -1,5 +1,7 @@
 //! The metadata that the table stores with each value.
 
+pub use crate::hidden::may_be_hidden;
+
 /// The type of a value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
@@ -85,11 +87,4 @@ impl Kind {
             Self::Answer | Self::Page => "none",
         }
     }
-}
-
-/// Returns true if a key could be that of a hidden record. Only the record's type tells for certain.
-#[inline]
-#[must_use]
-pub fn may_be_hidden(key: &[u8]) -> bool {
-    crate::once::may_be_answer(key) || crate::collections::is_reserved(key)
 }

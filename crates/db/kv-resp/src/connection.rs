@@ -13,7 +13,7 @@ mod batch;
 mod blocking;
 mod database;
 mod exec;
-mod listing;
+pub(super) mod listing;
 mod lock;
 mod notices;
 mod observe;
@@ -44,12 +44,11 @@ use resp::{Decoder, Encoder, Protocol, Request};
 use self::auth::{Auth, Denial, admit};
 use self::batch::Budget;
 use super::clients::Client;
-use super::error::CommandError;
+use super::error::{CommandError, not_upgraded};
 use super::limits;
 use super::session::{Flow, Frontend, Session};
 
 pub(super) use self::auth::{allows, explain};
-pub(super) use self::listing::read;
 
 /// The reply that a command of the current batch will get.
 enum Pending {
@@ -99,6 +98,14 @@ enum Next {
     Close,
 }
 
+/// The idempotency session of a connection's pops. Each reply replaces the saved one before it.
+#[derive(Debug, Default)]
+struct PopSession {
+    name: String,
+    sequence: u64,
+    slot: Option<u16>,
+}
+
 /// A client's connection.
 pub(super) struct Connection {
     frontend: Arc<Frontend>,
@@ -133,7 +140,7 @@ pub(super) struct Connection {
     /// On which terms the open transaction runs.
     terms: once::KeptTerms,
     watched: watched::Watched,
-    pop_session: blocking::PopSession,
+    pop_session: PopSession,
     mode: notices::Mode,
     marks: observe::Marks,
 }
@@ -171,7 +178,7 @@ impl Connection {
             transaction: None,
             terms: once::KeptTerms::default(),
             watched: watched::Watched::default(),
-            pop_session: blocking::PopSession::default(),
+            pop_session: PopSession::default(),
             mode: notices::Mode::default(),
             marks: observe::Marks::default(),
         }
@@ -460,11 +467,12 @@ fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejecte
     fallback.ok_or_else(|| Rejected::Error(not_upgraded(command.spec.name)))
 }
 
-/// The error of a command that needs a newer feature level.
-pub(crate) fn not_upgraded(name: &str) -> CommandError {
-    CommandError::new(format!(
-        "ERR '{name}' is not available until every node of the cluster is upgraded"
-    ))
+/// The command of a request, if it may have to wait.
+#[inline]
+fn blocking_command(command: Command, request: &Request<'_>) -> Option<Box<BlockingCommand>> {
+    let spec = command.spec;
+    let op = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))?;
+    BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).map(Box::new)
 }
 
 /// The way to run a command that cannot join a batch.
@@ -476,7 +484,7 @@ fn outside_batch(
     request: &Request<'_>,
     is_waiting: bool,
 ) -> Option<Next> {
-    match blocking::parse(command, request) {
+    match blocking_command(command, request) {
         Some(_) if is_waiting => Some(Next::Execute),
         Some(blocking) => Some(Next::Block(command, blocking)),
         None => (!budget.admits(frontend, command, request, is_waiting)).then_some(Next::Execute),

@@ -55,3 +55,10 @@ impl FromNode for CommandError {
         }
     }
 }
+
+/// The error of a command that needs a newer feature level.
+pub(crate) fn not_upgraded(name: &str) -> CommandError {
+    CommandError::new(format!(
+        "ERR '{name}' is not available until every node of the cluster is upgraded"
+    ))
+}

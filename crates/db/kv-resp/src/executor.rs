@@ -9,25 +9,21 @@
 
 mod functions;
 mod host;
+mod job;
 mod registry;
 mod round;
 mod scripts;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use kv_core::{Batch, Command, Reply, ReplyError};
-use kv_node::accounts::Known;
+use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
 use kv_node::node::Feature;
-use kv_node::push::Message;
-use kv_script::KillSwitch;
-use parking_lot::Mutex;
-use resp::Protocol;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::clients::Client;
+use self::job::Job;
+pub(crate) use self::job::{Caller, Executor, Outcome, Work};
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 
@@ -35,66 +31,6 @@ use crate::session::Frontend;
 const JOBS_MAX: usize = 1_024;
 
 const STOPPED: CommandError = CommandError::fixed("TRYAGAIN the script thread is not running");
-
-/// The handle to the thread, which starts with the first job and ends with the frontend.
-#[derive(Default)]
-pub(crate) struct Executor {
-    jobs: Mutex<Option<mpsc::Sender<Job>>>,
-    pub(crate) switch: KillSwitch,
-}
-
-/// The client on whose behalf requests run.
-#[derive(Clone)]
-pub(crate) struct Caller {
-    pub(crate) client: Arc<Client>,
-    pub(crate) user: Option<Arc<Known>>,
-    pub(crate) protocol: Protocol,
-}
-
-pub(crate) enum Work {
-    /// Encoded requests of the scripting commands. At least the first is answered.
-    Pipeline(Caller, Bytes),
-    /// The encoded requests of a `MULTI`, and the watched keys with their versions.
-    Transaction(Caller, Bytes, Vec<(Vec<u8>, u64)>),
-    /// One command of the state machine.
-    Commands(Batch),
-}
-
-/// The result of committed work.
-#[derive(Default)]
-pub(crate) struct Outcome {
-    /// The encoded reply of each request; `None` where the connection must run it itself.
-    pub(crate) encoded: Vec<Option<BytesMut>>,
-    /// A watched key had changed, and nothing ran.
-    pub(crate) is_discarded: bool,
-    /// The replies to [`Work::Commands`].
-    pub(crate) replies: Vec<Reply>,
-    /// The messages that scripts have published.
-    messages: Vec<Message>,
-}
-
-struct Job {
-    frontend: Arc<Frontend>,
-    work: Work,
-    done: oneshot::Sender<Result<Outcome, CommandError>>,
-    /// The keys of the attempts that lost a conflict.
-    contended: Vec<Bytes>,
-    /// The time of its first conflict.
-    retried_since: Option<Instant>,
-    /// The duration of its last attempt.
-    took: Duration,
-}
-
-impl Job {
-    /// Its command, if that has an idempotency key or a fencing token.
-    fn with_tokens(&self) -> Option<Command<'_>> {
-        let Work::Commands(batch) = &self.work else {
-            return None;
-        };
-        let (command, _) = batch.each().next()?;
-        matches!(command, Command::Once(_) | Command::Fenced(_)).then_some(command)
-    }
-}
 
 /// Returns true if the router refused a command that the executor can run.
 pub(crate) fn needs_executor(database: &Database, reply: &Reply) -> bool {

@@ -1,7 +1,10 @@
 //! The opcode of all collection commands: its encoding, and how it runs.
 
+mod data;
+
 use bytes::{BufMut, BytesMut};
 
+pub use self::data::Call;
 use super::failure::Failure;
 use super::keyspace::{Keyspace, Writes};
 use super::op::{Args, Op};
@@ -14,19 +17,6 @@ use crate::reply::Reply;
 use crate::table::Table;
 use crate::time::ClusterTime;
 use crate::wire::{DecodeError, put_number, put_string, take_count, take_number, take_string};
-
-/// A collection command with its arguments.
-///
-/// Reply: `Ok`, `Integer`, `Output` or `Error`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Call<'a> {
-    op: &'static Op,
-    seed: u64,
-    /// The first is the name of `op`.
-    args: Vec<&'a [u8]>,
-    /// Those of `args` that are keys and short enough to exist.
-    keys: Vec<&'a [u8]>,
-}
 
 impl<'a> Call<'a> {
     /// A call with the arguments that follow the command's name. `seed` matters only to a command

@@ -1,6 +1,5 @@
 //! One row of the table of collection commands.
 
-use super::MODULES;
 use super::failure::Done;
 use super::keyspace::Keyspace;
 use super::output::Output;
@@ -109,43 +108,6 @@ impl Op {
             spans_databases: true,
             ..self
         }
-    }
-
-    /// All commands.
-    pub fn all() -> impl Iterator<Item = &'static Self> {
-        MODULES.iter().copied().flatten()
-    }
-
-    /// The command with this name. Meant for constants: it searches all rows.
-    ///
-    /// # Panics
-    ///
-    /// When there is none.
-    #[must_use]
-    pub const fn named(name: &str) -> &'static Self {
-        let mut module = 0;
-        while module < MODULES.len() {
-            let mut row = 0;
-            while row < MODULES[module].len() {
-                let op = &MODULES[module][row];
-                if op.name.eq_ignore_ascii_case(name) {
-                    return op;
-                }
-                row += 1;
-            }
-            module += 1;
-        }
-        panic!("no collection command has this name");
-    }
-
-    /// The command with this number. The rows of one module share their hundreds.
-    pub(super) fn numbered(number: u64) -> Option<&'static Self> {
-        let is_near = |op: &Self| u64::from(op.number / 100) == number / 100;
-        let modules = MODULES
-            .iter()
-            .filter(|ops| ops.first().is_some_and(is_near));
-        let mut near = modules.copied().flatten();
-        near.find(|op| u64::from(op.number) == number)
     }
 
     /// Returns true if the arity allows this many arguments, the name included.

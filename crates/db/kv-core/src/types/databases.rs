@@ -1,9 +1,12 @@
 //! Commands on whole databases: their opcodes, and what each one does.
 
+mod command;
+
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use self::command::DatabaseCommand;
 use crate::collections::{refusal, transact};
 use crate::command::Command;
 use crate::database::{Counts, DATABASES, prefix, qualify, split};
@@ -15,19 +18,6 @@ use crate::reply::Reply;
 use crate::slot_set::SlotSet;
 use crate::table::Table;
 use crate::wire::{DecodeError, Field, take_u8, unknown};
-
-/// A command on one or two [databases](crate::database). Nodes below feature level 4 cannot decode
-/// it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub enum DatabaseCommand {
-    /// Counts its keys. Reply: `Integer`.
-    Count(u8),
-    /// Removes its keys, in linear time unless no other database has any. Reply: `Ok`.
-    Flush(u8),
-    /// Exchanges their keys, in linear time. Reply: `Ok`.
-    Swap(u8, u8),
-}
 
 opcodes! {
     on execution {

@@ -3,8 +3,11 @@
 //! `Fetch` and `Store` address a record by a user's `key` and a `page`. An empty `page` means the
 //! key's own record; otherwise it is a hidden record in the same slot, and `key` only routes it.
 
+mod command;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use self::command::{OptimisticCommand, Stored};
 use crate::command::Command;
 use crate::execution::Execution;
 use crate::opcode::{Description, Records, opcodes};
@@ -15,70 +18,6 @@ use crate::wire::{
     DecodeError, Field, KEY, List, Number, Text, put_number, put_string, take_number, take_u8,
     unknown,
 };
-
-/// A step of optimistic execution.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum OptimisticCommand<'a> {
-    /// Reads a record as it is stored. Reply: `Seen`.
-    Fetch {
-        /// The user's key.
-        key: &'a [u8],
-        /// The hidden record, or nothing.
-        page: &'a [u8],
-    },
-    /// Writes or removes a record as it is given; no other record changes. Reply: `Ok`.
-    Store {
-        /// The user's key.
-        key: &'a [u8],
-        /// The hidden record, or nothing.
-        page: &'a [u8],
-        /// `None` removes the record.
-        record: Option<Box<Stored<'a>>>,
-    },
-    /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
-    /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
-    /// saved under an idempotency key. It never reaches a log.
-    Foreseen {
-        /// An encoded reply.
-        reply: &'a [u8],
-    },
-    /// Asks the group's leader to delay other writes to some keys, until a `Release` or for a
-    /// while. It changes no state, and is sent to the group as a batch of its own. Reply: `Ok`.
-    Reserve {
-        /// The keys.
-        keys: Vec<&'a [u8]>,
-        /// The longest delay, in milliseconds.
-        for_ms: u64,
-    },
-    /// Ends the reservation of a key. The batch that contains it is not delayed. Reply: `Ok`.
-    Release {
-        /// The key.
-        key: &'a [u8],
-    },
-    /// Emits the keyspace event of a command that ran outside the log. Reply: `Ok`.
-    Notify {
-        /// The key.
-        key: &'a [u8],
-        /// The event's letter in `notify-keyspace-events`.
-        class: u8,
-        /// The event's name.
-        name: &'a str,
-    },
-}
-
-/// The record that a `Store` writes. Its version is assigned when it is applied.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Stored<'a> {
-    /// Its type.
-    pub kind: Kind,
-    /// Its deadline; 0 means never.
-    pub expires_ms: u64,
-    /// If the deadline was given as a duration, the time from which that was counted; otherwise 0.
-    /// The deadline is postponed by the time until the commit, so that it is never early.
-    pub counted_from_ms: u64,
-    /// Its value.
-    pub value: &'a [u8],
-}
 
 const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);

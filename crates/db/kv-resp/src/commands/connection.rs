@@ -66,7 +66,7 @@ fn select(session: &mut Session<'_>, request: &Request<'_>, out: &mut Encoder<'_
             .database()
             .supports(Feature::Collections)
     {
-        return Err(crate::connection::not_upgraded("select"));
+        return Err(crate::error::not_upgraded("select"));
     }
     session.client.select(database);
     out.ok();

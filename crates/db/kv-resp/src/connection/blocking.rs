@@ -10,18 +10,18 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_commands::{Command, Flags, Shape, write_reply};
+use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError, RequestName, hash_slot};
 use kv_node::accounts::Caller;
 use kv_node::node::ExecuteError;
 use kv_node::push::Waiting;
 use push_core::{BlockingCommand, Wanted};
-use resp::{Decoder, Encoder, Request};
+use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::auth::{allows, explain};
-use super::{Connection, listing};
+use super::{Connection, PopSession, listing};
 use crate::clients::Client;
 use crate::error::{CommandError, FromNode as _};
 use crate::pushes::Unblock;
@@ -34,14 +34,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The time for which the reply of a pop is saved. It must exceed [`limits::BLOCKED_OUTAGE_MAX`]
 /// and the last attempt.
 const REPLY_KEPT_MS: u64 = 120_000;
-
-/// The idempotency session of a connection's pops. Each reply replaces the saved one before it.
-#[derive(Debug, Default)]
-pub(super) struct PopSession {
-    name: String,
-    sequence: u64,
-    slot: Option<u16>,
-}
 
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
@@ -61,14 +53,6 @@ struct Wait {
 /// The result of one attempt: the command's reply, `None` if it found nothing, or a failure that
 /// may pass.
 type Attempt = Result<Option<Reply>, CommandError>;
-
-/// The command of a request, if it may have to wait.
-#[inline]
-pub(super) fn parse(command: Command, request: &Request<'_>) -> Option<Box<BlockingCommand>> {
-    let spec = command.spec;
-    let op = spec.op.filter(|_| spec.flags.has(Flags::BLOCKING))?;
-    BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).map(Box::new)
-}
 
 impl Connection {
     /// Runs the blocking command that the input begins with. False if the client has gone.

@@ -4,12 +4,11 @@
 use bytes::BytesMut;
 use kv_commands::Listing;
 use kv_commands::arguments::is;
-use kv_commands::databases::{number, qualify};
+use kv_commands::databases::qualify;
 use kv_node::node::Feature;
-use resp::{Decoder, Request, encode_request};
+use resp::{Decoder, encode_request};
 
 use super::{Connection, Next};
-use crate::error::CommandError;
 use crate::limits;
 use crate::session::Frontend;
 
@@ -39,16 +38,6 @@ impl Connection {
         self.decoder.restart();
         None
     }
-}
-
-/// Refuses to queue a change of the database: the commands behind it are qualified before it runs.
-pub(super) fn check_queued(request: &Request<'_>, database: u8) -> Result<(), CommandError> {
-    if is(&request[0], "SELECT") && number(&request[1]).is_ok_and(|it| it != database) {
-        return Err(CommandError::fixed(
-            "ERR SELECT of another database is not allowed inside a transaction",
-        ));
-    }
-    Ok(())
 }
 
 /// Restricts a listing to a client's database.

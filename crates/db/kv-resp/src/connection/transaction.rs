@@ -1,11 +1,12 @@
 //! `MULTI` and the commands that go with it: the queue of a transaction. [`super::exec`] runs it.
 
 use bytes::BytesMut;
+use kv_commands::arguments::is;
+use kv_commands::databases::number;
 use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
 
-use super::database::check_queued;
 use super::notices::track;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
@@ -158,4 +159,14 @@ impl Connection {
             self.refuse(error);
         }
     }
+}
+
+/// Refuses to queue a change of the database: the commands behind it are qualified before it runs.
+fn check_queued(request: &Request<'_>, database: u8) -> Result<(), CommandError> {
+    if is(&request[0], "SELECT") && number(&request[1]).is_ok_and(|it| it != database) {
+        return Err(CommandError::fixed(
+            "ERR SELECT of another database is not allowed inside a transaction",
+        ));
+    }
+    Ok(())
 }

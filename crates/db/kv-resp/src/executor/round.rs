@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use super::host::{Host, Node, Stop};
 use super::scripts::Scripts;
 use super::{Caller, JOBS_MAX, Job, Outcome, Work};
-use crate::connection::read;
+use crate::connection::listing::read;
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 use crate::{limits, random};

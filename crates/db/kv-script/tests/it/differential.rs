@@ -70,7 +70,7 @@ fn scripts_reply_as_in_redis() {
         };
         let lines = include_str!("scripts.txt").lines();
         for source in lines.filter(|it| !it.is_empty() && !it.starts_with("--")) {
-            pair.compare(&source.replace('¶', "\n"), &[b"a", b"7"]);
+            pair.compare(&source.replace('\u{b6}', "\n"), &[b"a", b"7"]);
         }
         pair.finish();
     }

@@ -346,7 +346,7 @@ fn estimate(histogram: &[usize; 64]) -> i64 {
     (alpha * registers * registers / (sum + registers * sigma(share(0)))).round() as i64
 }
 
-/// The correction for empty registers: `x + Σ x^(2^k) 2^(k-1)`.
+/// The correction for empty registers: `x + sum of x^(2^k) 2^(k-1)`.
 fn sigma(share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
@@ -358,7 +358,7 @@ fn sigma(share: f64) -> f64 {
     sum
 }
 
-/// The correction for saturated registers: `(1 - x - Σ (1 - x^(2^-k))² 2^-k) / 3`.
+/// The correction for saturated registers: `(1 - x - sum of (1 - x^(2^-k))^2 2^-k) / 3`.
 fn tau(share: f64) -> f64 {
     if share == 0.0 {
         return 0.0;

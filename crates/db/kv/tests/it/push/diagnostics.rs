@@ -8,7 +8,8 @@ async fn a_monitor_sees_each_command_once_and_no_password() {
     let site = Site::of(1).await;
     let (mut monitor, mut client) = (site.connect(n(1)).await, site.connect(n(1)).await);
     assert_eq!(monitor.call("MONITOR").await, "OK");
-    let script = "SET k \"é\\ \n GET k \n AUTH user secret \n AUTH \n CONFIG GET save \n NOSUCH
+    let script =
+        "SET k \"\u{e9}\\ \n GET k \n AUTH user secret \n AUTH \n CONFIG GET save \n NOSUCH
         KEYS * \n MULTI \n DEL k \n EXEC \n PUBLISH c m";
     client.send(script).await;
     let peer = client.stream.local_addr().unwrap();

@@ -1,0 +1,14 @@
+//! The commands on whole databases.
+
+/// A command on one or two [databases](crate::database). Nodes below feature level 4 cannot decode
+/// it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum DatabaseCommand {
+    /// Counts its keys. Reply: `Integer`.
+    Count(u8),
+    /// Removes its keys, in linear time unless no other database has any. Reply: `Ok`.
+    Flush(u8),
+    /// Exchanges their keys, in linear time. Reply: `Ok`.
+    Swap(u8, u8),
+}

@@ -1,0 +1,67 @@
+//! The commands of optimistic execution.
+
+use crate::value::Kind;
+
+/// A step of optimistic execution.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum OptimisticCommand<'a> {
+    /// Reads a record as it is stored. Reply: `Seen`.
+    Fetch {
+        /// The user's key.
+        key: &'a [u8],
+        /// The hidden record, or nothing.
+        page: &'a [u8],
+    },
+    /// Writes or removes a record as it is given; no other record changes. Reply: `Ok`.
+    Store {
+        /// The user's key.
+        key: &'a [u8],
+        /// The hidden record, or nothing.
+        page: &'a [u8],
+        /// `None` removes the record.
+        record: Option<Box<Stored<'a>>>,
+    },
+    /// As the only command of a transaction's `otherwise`, makes the router run it by two-phase
+    /// commit, and reply with `reply` if it commits. A conflict is `VersionMismatch`, and is not
+    /// saved under an idempotency key. It never reaches a log.
+    Foreseen {
+        /// An encoded reply.
+        reply: &'a [u8],
+    },
+    /// Asks the group's leader to delay other writes to some keys, until a `Release` or for a
+    /// while. It changes no state, and is sent to the group as a batch of its own. Reply: `Ok`.
+    Reserve {
+        /// The keys.
+        keys: Vec<&'a [u8]>,
+        /// The longest delay, in milliseconds.
+        for_ms: u64,
+    },
+    /// Ends the reservation of a key. The batch that contains it is not delayed. Reply: `Ok`.
+    Release {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// Emits the keyspace event of a command that ran outside the log. Reply: `Ok`.
+    Notify {
+        /// The key.
+        key: &'a [u8],
+        /// The event's letter in `notify-keyspace-events`.
+        class: u8,
+        /// The event's name.
+        name: &'a str,
+    },
+}
+
+/// The record that a `Store` writes. Its version is assigned when it is applied.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Stored<'a> {
+    /// Its type.
+    pub kind: Kind,
+    /// Its deadline; 0 means never.
+    pub expires_ms: u64,
+    /// If the deadline was given as a duration, the time from which that was counted; otherwise 0.
+    /// The deadline is postponed by the time until the commit, so that it is never early.
+    pub counted_from_ms: u64,
+    /// Its value.
+    pub value: &'a [u8],
+}

@@ -1,0 +1,77 @@
+//! The executor's queue, and what goes in and comes out.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use kv_core::{Batch, Command, Reply};
+use kv_node::accounts::Known;
+use kv_node::push::Message;
+use kv_script::KillSwitch;
+use parking_lot::Mutex;
+use resp::Protocol;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::clients::Client;
+use crate::error::CommandError;
+use crate::session::Frontend;
+
+/// The handle to the thread, which starts with the first job and ends with the frontend.
+#[derive(Default)]
+pub(crate) struct Executor {
+    pub(super) jobs: Mutex<Option<mpsc::Sender<Job>>>,
+    pub(crate) switch: KillSwitch,
+}
+
+/// The client on whose behalf requests run.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) client: Arc<Client>,
+    pub(crate) user: Option<Arc<Known>>,
+    pub(crate) protocol: Protocol,
+}
+
+pub(crate) enum Work {
+    /// Encoded requests of the scripting commands. At least the first is answered.
+    Pipeline(Caller, Bytes),
+    /// The encoded requests of a `MULTI`, and the watched keys with their versions.
+    Transaction(Caller, Bytes, Vec<(Vec<u8>, u64)>),
+    /// One command of the state machine.
+    Commands(Batch),
+}
+
+/// The result of committed work.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// The encoded reply of each request; `None` where the connection must run it itself.
+    pub(crate) encoded: Vec<Option<BytesMut>>,
+    /// A watched key had changed, and nothing ran.
+    pub(crate) is_discarded: bool,
+    /// The replies to [`Work::Commands`].
+    pub(crate) replies: Vec<Reply>,
+    /// The messages that scripts have published.
+    pub(super) messages: Vec<Message>,
+}
+
+pub(super) struct Job {
+    pub(super) frontend: Arc<Frontend>,
+    pub(super) work: Work,
+    pub(super) done: oneshot::Sender<Result<Outcome, CommandError>>,
+    /// The keys of the attempts that lost a conflict.
+    pub(super) contended: Vec<Bytes>,
+    /// The time of its first conflict.
+    pub(super) retried_since: Option<Instant>,
+    /// The duration of its last attempt.
+    pub(super) took: Duration,
+}
+
+impl Job {
+    /// Its command, if that has an idempotency key or a fencing token.
+    pub(super) fn with_tokens(&self) -> Option<Command<'_>> {
+        let Work::Commands(batch) = &self.work else {
+            return None;
+        };
+        let (command, _) = batch.each().next()?;
+        matches!(command, Command::Once(_) | Command::Fenced(_)).then_some(command)
+    }
+}
