@@ -70,6 +70,8 @@ impl FjallEngine {
         if has_failed || resumes {
             disk.resume_at_free_bytes = has_failed.then(AtomicU64::default);
         }
+        // Measured first, because the space of deleted tables returns only gradually.
+        let free = self.free_bytes().unwrap_or(0) + disk.unused_table_bytes();
         disk.reopen(&self.options).map_err(|error| match error {
             // Fatal: there is nothing left to read from.
             EngineError::DiskFull { path, .. } => EngineError::File {
@@ -81,8 +83,6 @@ impl FjallEngine {
         })?;
         state.has_leftovers = false;
         if has_failed {
-            // With the partial tables gone, this is the space that was not enough.
-            let free = self.free_bytes().unwrap_or(0);
             let needed = free + free / 4 + RETRY_FREE_BYTES_MIN;
             // On a disk with room for a copy of everything, the cause was something else.
             let needed = needed.min(disk.bytes() * 2);

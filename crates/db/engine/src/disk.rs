@@ -32,7 +32,7 @@ use stdx::{LogIndex, Term};
 
 use crate::error::{EngineError, says_disk_full};
 use crate::options::Options;
-use crate::paced_sync::PacedSync;
+use crate::paced_sync::{PacedSync, lengths};
 
 /// The version of everything in the directory.
 const FORMAT_VERSION: u32 = 1;
@@ -280,6 +280,14 @@ impl Disk {
     /// Bytes on disk.
     pub(crate) fn bytes(&self) -> u64 {
         self.keyspace().map_or(0, Keyspace::disk_space)
+    }
+
+    /// Bytes of partial and obsolete tables, which [`Self::reopen`] removes.
+    pub(crate) fn unused_table_bytes(&self) -> u64 {
+        let tables = self.keyspace().map(|it| it.path().join("tables"));
+        let lengths = tables.ok().and_then(|tables| lengths(&tables).ok());
+        let all: u64 = lengths.unwrap_or_default().values().sum();
+        all.saturating_sub(self.bytes())
     }
 
     /// The stored value of a key.

@@ -136,7 +136,7 @@ fn open(table: &Path) -> Option<File> {
 }
 
 /// How long each table is.
-fn lengths(tables: &Path) -> io::Result<HashMap<PathBuf, u64>> {
+pub(crate) fn lengths(tables: &Path) -> io::Result<HashMap<PathBuf, u64>> {
     let tables = fs::read_dir(tables)?;
     let lengths = tables.filter_map(|table| {
         let table = table.ok()?;
