@@ -4,6 +4,7 @@ mod configuration;
 mod grpc;
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -51,6 +52,7 @@ pub(crate) fn help_texts(binary: &Path) -> Result<Vec<(String, String)>> {
         words.push("--help");
         // The help shows the values of environment variables.
         let output = Command::new(binary)
+            .arg0("kontiki")
             .args(&words)
             .env_clear()
             .env("COLUMNS", "100")

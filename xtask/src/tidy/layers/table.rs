@@ -27,6 +27,11 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "expect-test sim",
     },
     Layer {
+        name: "resp",
+        uses: "bytes thiserror",
+        tests_use: "expect-test stdx",
+    },
+    Layer {
         name: "kv-core",
         uses: "bytes libm resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
@@ -57,11 +62,6 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "shard-sim",
         uses: "bytes futures-util kv-core shard-core sim stdx",
         tests_use: "",
-    },
-    Layer {
-        name: "resp",
-        uses: "bytes thiserror",
-        tests_use: "expect-test stdx",
     },
     Layer {
         name: "kv-commands",
