@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use crate::bench::BenchArgs;
 use crate::bench::measure::{RedisLoad, Sample, Tools};
-use crate::bench::report::{Row, Table, median, number};
+use crate::bench::process::signal;
+use crate::bench::report::{Row, Table, number};
 use crate::bench::systems::{Programs, Running, System};
 
 const PAGE_MS_MAX: f64 = 5.0;
@@ -13,6 +14,9 @@ const WRITE_MS_MAX: f64 = 50.0;
 
 /// The least rate of `SET` with the index, as a share of the rate without.
 const SET_RATIO_MIN: f64 = 0.95;
+
+/// Turns of each node per round and `SET` load.
+const TURNS: usize = 12;
 
 /// What a record of the loader counts against the memory budget.
 const RECORD_BYTES: u64 = 127;
@@ -70,8 +74,9 @@ fn method(keys: u64) -> String {
          a random position. The first one builds the key index. Meanwhile four clients\n\
          create keys, each pausing 2 ms between its writes. These rows are from one run.\n\
          \n\
-         *SET*: `redis-benchmark` with 50 connections and pipeline 16, on a node with a\n\
-         tenth of the keys that has or has not listed them."
+         *SET*: `redis-benchmark` with 50 connections and pipeline 16, on two nodes with a\n\
+         tenth of the keys, of which one has listed them. They take {TURNS} short turns per\n\
+         round, each while the other is suspended; the figures cover all turns."
     )
 }
 
@@ -115,51 +120,65 @@ fn rows(name: &str, report: &Value) -> Vec<Row> {
     times.into_iter().chain(writes).collect()
 }
 
-/// `SET` with and without the index, in alternating order.
+/// `SET` on two nodes, one without and one with the index.
+///
+/// The machine's speed drifts by more than the index may cost, so the nodes take short turns. The
+/// waiting node is suspended, which keeps its background work out of the other's turn.
 fn set_rows(programs: &Programs, keys: u64, rounds: usize) -> Result<Vec<Row>> {
     let tools = Tools::new(programs.loader.clone());
     let loads = [("existing keys", keys), ("new keys", 2_000_000_000)];
     // By load, then without and with the index.
     let mut samples: [[Vec<Sample>; 2]; 2] = Default::default();
-    for round in 0..rounds {
-        for has_index in [round % 2 == 0, round % 2 == 1] {
-            let running = programs.start(System::Kontiki1)?;
-            fill(programs, &running, keys)?;
-            if has_index {
-                list(programs, &running, keys, &["--only-first"])?;
-            }
-            let port = running.resp_port.context("no RESP listener")?;
-            for ((what, range), samples) in loads.iter().zip(&mut samples) {
-                let load = RedisLoad {
-                    command: "set",
-                    clients: 50,
-                    pipeline: 16,
-                    requests: 2 * keys,
-                    keys: *range,
-                    value_bytes: 64,
-                };
-                let sample = tools.redis_benchmark(&running.pids(), port, &load, None)?;
-                eprintln!(
-                    "  SET of {what}, index {has_index}: {:.0}/s",
-                    sample.per_second
-                );
-                samples[usize::from(has_index)].push(sample);
+    for _ in 0..rounds {
+        let nodes = [
+            suspended_node(programs, keys, false)?,
+            suspended_node(programs, keys, true)?,
+        ];
+        for ((_, range), samples) in loads.iter().zip(&mut samples) {
+            let load = RedisLoad {
+                command: "set",
+                clients: 50,
+                pipeline: 16,
+                requests: keys / 5,
+                keys: *range,
+                value_bytes: 64,
+            };
+            for which in [0, 1, 1, 0].repeat(TURNS / 2) {
+                let (pids, port) = (nodes[which].pids(), nodes[which].resp_port);
+                let port = port.context("no RESP listener")?;
+                signal(&pids, "CONT")?;
+                samples[which].push(tools.redis_benchmark(&pids, port, &load, None)?);
+                signal(&pids, "STOP")?;
             }
         }
     }
     let mut rows = Vec::new();
     for ((what, _), [without, with]) in loads.iter().zip(&samples) {
-        let pair = |of: fn(&Sample) -> f64| {
-            let middle = |samples: &[Sample]| median(samples.iter().map(of).collect());
-            (middle(with), middle(without))
+        let means = |of: fn(&Sample) -> f64| {
+            [with, without].map(|all| all.iter().map(of).sum::<f64>() / all.len() as f64)
         };
+        let rates = means(|it| it.per_second.recip()).map(|seconds| Some(seconds.recip()));
         let what = format!("SET of {what} with the index");
         rows.push(Row {
             aim: format!(">= {SET_RATIO_MIN} x"),
-            ..Row::at_least(&what, pair(|it| it.per_second), "without", SET_RATIO_MIN)
+            ..Row::at_least(&what, rates.into(), "without", SET_RATIO_MIN)
         });
-        let (what, cpu) = (format!("CPU time: {what}"), pair(|it| it.cpu_us));
-        rows.push(Row::at_most(&what, cpu, "without", "us/op").reported());
+        let (what, cpu) = (format!("CPU time: {what}"), means(|it| it.cpu_us).map(Some));
+        rows.push(Row::at_most(&what, cpu.into(), "without", "us/op").reported());
     }
     Ok(rows)
+}
+
+fn suspended_node(programs: &Programs, keys: u64, has_index: bool) -> Result<Running> {
+    let programs = Programs {
+        directory: programs.directory.join(format!("index-{has_index}")),
+        ..programs.clone()
+    };
+    let running = programs.start(System::Kontiki1)?;
+    fill(&programs, &running, keys)?;
+    if has_index {
+        list(&programs, &running, keys, &["--only-first"])?;
+    }
+    signal(&running.pids(), "STOP")?;
+    Ok(running)
 }

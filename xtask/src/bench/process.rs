@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
 /// Ticks in a second of CPU time: fixed by Linux for what /proc shows.
 const TICKS_PER_SECOND: u64 = 100;
@@ -108,6 +108,14 @@ fn children(pid: u32) -> Vec<u32> {
     text.split_whitespace()
         .filter_map(|word| word.parse().ok())
         .collect()
+}
+
+/// Sends a signal, such as `STOP`, to these processes.
+pub(crate) fn signal(pids: &[u32], name: &str) -> Result<()> {
+    let pids = pids.iter().map(u32::to_string);
+    let status = Command::new("kill").args(["-s", name]).args(pids).status()?;
+    ensure!(status.success(), "kill -s {name}: {status}");
+    Ok(())
 }
 
 /// CPU time that these processes have used so far.
