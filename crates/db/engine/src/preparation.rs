@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kv_core::layout::split_value;
 use kv_core::limits::{ANSWER_BYTES_MAX, LIST_BYTES_AIM};
 use kv_core::{Command, ListQuery};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::error::EngineError;
 use crate::key_index::{IndexOptions, SharedIndex};
@@ -17,6 +17,7 @@ use crate::prefetch::{Prefetched, Records};
 use crate::slots::Located;
 use crate::state::State;
 use crate::store::Store;
+use crate::yielder::Yielder;
 
 /// Builds that may be lost to a `FLUSHALL`, a snapshot or a backlog overflow before the read falls
 /// back on a scan.
@@ -24,6 +25,10 @@ const BUILDS_MAX: usize = 3;
 
 /// Merges before a listing accepts the backlog that arrived during the last one.
 const MERGES_MAX: usize = 4;
+
+/// Held during a step of any engine's build. A listing starts a build in every group at once, and
+/// with more builds than cores, writers wait for builds that were preempted under a read lock.
+static BUILD_TURN: Mutex<()> = Mutex::new(());
 
 /// Work that lets some reads hold their view only briefly. See [`crate::ReadView::prepare`].
 ///
@@ -38,6 +43,7 @@ pub struct Preparation {
     building: Weak<SharedIndex>,
     builds: usize,
     merges: usize,
+    yielder: Yielder,
     prefetched: Vec<Arc<Prefetched>>,
     prefetched_bytes: usize,
 }
@@ -67,6 +73,7 @@ impl Preparation {
             building: Weak::new(),
             builds: 0,
             merges: 0,
+            yielder: Yielder::default(),
             prefetched: Vec::new(),
             prefetched_bytes: 0,
         }
@@ -107,6 +114,7 @@ impl Preparation {
                 (self.building, self.builds) = (Arc::downgrade(&index), self.builds + 1);
             }
             build_step(&state, &index)?;
+            self.yielder.yield_if_due();
             return Ok(self.builds > BUILDS_MAX);
         }
         // Only a page searches the backlog under the lock.
@@ -163,6 +171,7 @@ impl Preparation {
 }
 
 fn build_step(state: &RwLock<State>, index: &SharedIndex) -> Result<(), EngineError> {
+    let _turn = BUILD_TURN.lock();
     let mut build = index.build.lock();
     if index.is_built() {
         return Ok(());
