@@ -13,7 +13,9 @@
 /// Slots over which a kind is spread.
 const PLACES: u32 = 64;
 
-/// Where a record stands in the database.
+const DIGITS: &str = "0123456789";
+
+/// A record's key in the database.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Key(Box<str>);
 
@@ -22,10 +24,12 @@ impl Key {
     /// first part is the same can be listed.
     #[must_use]
     pub fn of(kind: &str, parts: &[&str]) -> Self {
-        match parts.first() {
-            Some(first) => Self::tagged(&format!("{kind}.{:02}", place(first)), parts),
-            None => Self(format!("market/{kind}").into()),
-        }
+        let Some(first) = parts.first() else {
+            return Self(["market/", kind].concat().into());
+        };
+        let place = usize::try_from(place(first)).expect("below PLACES");
+        let [tens, ones] = [place / 10, place % 10].map(|digit| &DIGITS[digit..=digit]);
+        Self::joined(&[kind, ".", tens, ones], parts)
     }
 
     /// The key of a record of a kind that has few, which can all be listed.
@@ -35,15 +39,22 @@ impl Key {
     }
 
     pub(crate) fn tagged(tag: &str, parts: &[&str]) -> Self {
-        let mut key = format!("market/{{{tag}}}");
+        Self::joined(&[tag], parts)
+    }
+
+    /// A purchase makes a dozen keys, so this allocates once unless a part needs escaping.
+    fn joined(tag: &[&str], parts: &[&str]) -> Self {
+        let bytes: usize = tag.iter().chain(parts).map(|it| it.len()).sum();
+        let mut key = String::with_capacity("market/{}".len() + bytes + parts.len());
+        key.push_str("market/{");
+        key.extend(tag.iter().copied());
+        key.push('}');
         for part in parts {
             key.push('/');
-            for c in part.chars() {
-                match c {
-                    '/' => key.push_str("%2F"),
-                    '%' => key.push_str("%25"),
-                    c => key.push(c),
-                }
+            if part.bytes().any(|byte| matches!(byte, b'/' | b'%')) {
+                key.push_str(&part.replace('%', "%25").replace('/', "%2F"));
+            } else {
+                key.push_str(part);
             }
         }
         Self(key.into())
@@ -121,6 +132,16 @@ mod tests {
             assert_eq!(found, ["u:a/b%2F{x}", "", "\u{e9}."]);
         }
         assert_eq!(parts("market/catalogue"), ("catalogue", Vec::new()));
+    }
+
+    #[test]
+    fn keys_keep_their_stored_form() {
+        let key = Key::of("order", &["u:a/b%2F", "7"]);
+        let place = place("u:a/b%2F");
+        let expected = format!("market/{{order.{place:02}}}/u:a%2Fb%252F/7");
+        assert_eq!(key.as_str(), expected);
+        assert_eq!(Key::of("catalogue", &[]).as_str(), "market/catalogue");
+        assert_eq!(Key::among("refund", &["x"]).as_str(), "market/{refund}/x");
     }
 
     #[test]
