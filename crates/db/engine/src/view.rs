@@ -386,7 +386,12 @@ impl ReadView<'_> {
     /// When storage cannot be read.
     pub fn answer_batch(&self, batch: &Batch) -> Result<DeferredReplies, EngineError> {
         let mut replies = DeferredReplies::with_capacity(batch.len());
-        for (command, _) in batch.each() {
+        let commands: Vec<_> = batch.each().map(|(command, _)| command).collect();
+        if commands.len() > 1 {
+            let keys: Vec<_> = commands.iter().filter_map(Command::first_key).collect();
+            self.warm(&keys);
+        }
+        for command in commands {
             let mut has_pattern = false;
             view::for_each_listing(&command, &mut |read| {
                 has_pattern |= matches!(read, Command::Keys { .. });
