@@ -113,7 +113,10 @@ fn children(pid: u32) -> Vec<u32> {
 /// Sends a signal, such as `STOP`, to these processes.
 pub(crate) fn signal(pids: &[u32], name: &str) -> Result<()> {
     let pids = pids.iter().map(u32::to_string);
-    let status = Command::new("kill").args(["-s", name]).args(pids).status()?;
+    let status = Command::new("kill")
+        .args(["-s", name])
+        .args(pids)
+        .status()?;
     ensure!(status.success(), "kill -s {name}: {status}");
     Ok(())
 }

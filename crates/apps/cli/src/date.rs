@@ -19,18 +19,7 @@ impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0 / 1_000;
         let (days, time) = (seconds / 86_400, seconds % 86_400);
-        // Years begin in March here, so that the odd day is their last one; 400 of them repeat.
-        let days = days + 719_468;
-        let (era, day) = (days / 146_097, days % 146_097);
-        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let (year, month) = match month {
-            0..10 => (year, month + 3),
-            _ => (year + 1, month - 9),
-        };
-        let year = 400 * era + year;
+        let (year, month, day) = stdx::calendar::date_of_day(days.cast_signed());
         let (hours, minutes, seconds) = (time / 3_600, time / 60 % 60, time % 60);
         write!(
             f,

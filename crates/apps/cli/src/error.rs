@@ -30,12 +30,9 @@ impl std::error::Error for Hint {}
 
 /// An error of the compute engine, whose own hint becomes ours.
 pub(crate) fn of_mapreduce(error: mapreduce::Error) -> anyhow::Error {
-    let hint = std::iter::successors(
-        Some(&error as &(dyn std::error::Error + 'static)),
-        |error| error.source(),
-    )
-    .find_map(|error| error.downcast_ref::<mapreduce::Error>()?.advice())
-    .map(str::to_owned);
+    let hint = stdx::error::chain(&error)
+        .find_map(|error| error.downcast_ref::<mapreduce::Error>()?.advice())
+        .map(str::to_owned);
     match hint {
         Some(hint) => {
             let message = error.to_string();

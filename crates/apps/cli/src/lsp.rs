@@ -147,7 +147,7 @@ impl ListenArgs {
         let server = Server::bind(address, config).await?;
         eprintln!("listening on {}", server.local_addr());
         if speaks_v2 {
-            let key = hex(server.public_key().as_bytes());
+            let key = hex::encode(server.public_key().as_bytes());
             eprintln!("to authenticate this server, clients pass --server-key {key}");
         }
         Ok(server)
@@ -184,20 +184,10 @@ impl ServerArgs {
 }
 
 fn public_key(text: &str) -> Result<PublicKey, String> {
-    let wrong = || format!("a key is {} hexadecimal digits", 2 * KEY_BYTES);
-    if text.len() != 2 * KEY_BYTES || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(wrong());
-    }
     let mut bytes = [0; KEY_BYTES];
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        let digits = &text[2 * at..2 * at + 2];
-        *byte = u8::from_str_radix(digits, 16).map_err(|_| wrong())?;
-    }
+    hex::decode_to_slice(text, &mut bytes)
+        .map_err(|_| format!("a key is {} hexadecimal digits", 2 * KEY_BYTES))?;
     Ok(PublicKey::new(bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// So many messages, in words.
@@ -220,7 +210,7 @@ mod tests {
     #[test]
     fn keys_are_written_as_they_are_read() {
         let key = PublicKey::new(core::array::from_fn(|at| u8::try_from(at * 7).unwrap()));
-        assert_eq!(public_key(&hex(key.as_bytes())), Ok(key));
+        assert_eq!(public_key(&hex::encode(key.as_bytes())), Ok(key));
         assert!(public_key("ab").is_err());
         assert!(public_key(&"\u{e9}".repeat(32)).is_err());
         assert!(public_key(&"+1".repeat(32)).is_err());

@@ -27,7 +27,7 @@ impl Key {
         let Some(first) = parts.first() else {
             return Self(["market/", kind].concat().into());
         };
-        let place = usize::try_from(place(first)).expect("below PLACES");
+        let place = place(first) as usize;
         let [tens, ones] = [place / 10, place % 10].map(|digit| &DIGITS[digit..=digit]);
         Self::joined(&[kind, ".", tens, ones], parts)
     }

@@ -39,7 +39,7 @@ impl Moment {
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, millis) = (self.0 / DAY_MS, self.0 % DAY_MS);
-        let (year, month, day) = civil(days);
+        let (year, month, day) = stdx::calendar::date_of_day(days.cast_signed());
         let seconds = millis / 1_000;
         let (hours, minutes) = (seconds / 3_600, seconds / 60 % 60);
         write!(
@@ -49,25 +49,6 @@ impl fmt::Display for Moment {
             millis % 1_000
         )
     }
-}
-
-/// The date of a day since 1970 (Hinnant, `civil_from_days`).
-const fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = year_of_era + era * 400 + if month <= 2 { 1 } else { 0 };
-    (year, month, day)
 }
 
 #[cfg(test)]

@@ -32,9 +32,7 @@ impl Seller {
 }
 
 fn digest(uuid: &str) -> Box<str> {
-    let hash = Sha256::digest(uuid);
-    let digits = hash.iter().map(|byte| format!("{byte:02x}"));
-    digits.collect::<String>().into()
+    hex::encode(Sha256::digest(uuid)).into()
 }
 
 /// Registers a seller.

@@ -10,21 +10,21 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use kv::store::Txn;
-use listen::{Reach, Tls};
+use listen::{Reach, Tls, grpc};
 use market_core::notice::{Heard, Inbox, whose};
 use market_core::{Entity, Key, Party, Refusal, decode};
 use market_proto::classic::v1 as pb;
 use market_proto::classic::v1::client_client::ClientClient;
+use stdx::Backoff;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tonic::Status;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tracing::{debug, info, warn};
 
 use crate::catalogue::Catalogue;
 use crate::classic::as_item;
-use crate::connections::Encrypted;
 use crate::notifier::Notifier;
 use crate::records::{Records, unreadable};
 
@@ -227,7 +227,7 @@ impl CallbackSender {
 
     /// Calls a party until all its notices are delivered.
     async fn deliver(&self, party: &Party, channel: &mut Option<Channel>, calls: &Calls) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_LOST);
         let mut turn = &calls.prompt;
         let mut silent_since = Instant::now();
         loop {
@@ -238,18 +238,18 @@ impl CallbackSender {
             }
             if before.elapsed() > PAUSE_MAX {
                 // It heard something, and is there again soon.
-                pause = PAUSE_MIN;
+                backoff.reset();
                 silent_since = Instant::now();
             }
             *channel = None;
             turn = &calls.silent;
-            sleep(pause).await;
+            let is_lost = silent_since.elapsed() > LOST_AFTER;
+            let longest = if is_lost { PAUSE_LOST } else { PAUSE_MAX };
+            sleep(backoff.advance().min(longest)).await;
             // Who can't be called but listens to a stream is told there. If it breaks, it is tried again.
             while self.notifier.has_subscriber(party) {
                 sleep(PAUSE_MAX).await;
             }
-            let is_lost = silent_since.elapsed() > LOST_AFTER;
-            pause = (pause * 2).min(if is_lost { PAUSE_LOST } else { PAUSE_MAX });
         }
     }
 
@@ -329,22 +329,19 @@ impl CallbackSender {
         let found = self.find(address, calls).await?;
         let target = found.into_iter().find(|found| may_call(*found, self.reach));
         let target = target.ok_or(Undelivered::Nowhere)?;
-        let endpoint = Endpoint::from_shared(format!("http://{target}"))?;
-        let endpoint = endpoint.connect_timeout(CONNECT).timeout(ANSWER);
-        let connect = async {
-            match &self.tls {
-                Some(tls) if !target.ip().to_canonical().is_loopback() => {
-                    let connector = Encrypted {
-                        tls: tls.clone(),
-                        place: target,
-                        name: address.into(),
-                    };
-                    endpoint.connect_with_connector(connector).await
-                }
-                _ => endpoint.connect().await,
-            }
-        };
-        let connected = timeout(CONNECT, connect).await;
+        let endpoint = grpc::endpoint(target)?
+            .connect_timeout(CONNECT)
+            .timeout(ANSWER);
+        let tls = self
+            .tls
+            .clone()
+            .filter(|_| !target.ip().to_canonical().is_loopback());
+        let connector = tls.map(|tls| grpc::Connector {
+            tls,
+            place: target,
+            name: address.into(),
+        });
+        let connected = timeout(CONNECT, grpc::connect(&endpoint, connector)).await;
         Ok(connected.map_err(|_| Undelivered::Silent)??)
     }
 }

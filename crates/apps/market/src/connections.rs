@@ -1,8 +1,7 @@
 //! Incoming and outgoing connections, with or without TLS.
 
-pub(crate) use listen::grpc::Connector as Encrypted;
-use listen::{Arrivals, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Tls};
-use tonic::transport::{Channel, Endpoint};
+use listen::{Arrivals, Entrance, HTTP_REFUSAL, Listener, Reach, Speech, Tls, grpc};
+use tonic::transport::Channel;
 
 /// The admitted connections of a listener.
 pub(crate) fn arrivals(
@@ -27,9 +26,5 @@ pub(crate) fn arrivals(
 ///
 /// When the address can't be one.
 pub fn channel(address: &str, tls: Option<&Tls>) -> Result<Channel, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-    Ok(match tls {
-        Some(tls) => endpoint.connect_with_connector_lazy(Encrypted::new(tls.clone(), address)),
-        None => endpoint.connect_lazy(),
-    })
+    Ok(grpc::connect_lazy(&grpc::endpoint(address)?, address, tls))
 }

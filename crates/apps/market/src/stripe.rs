@@ -92,9 +92,7 @@ pub(crate) enum ApiError {
 
 impl ApiError {
     fn transport(error: &(dyn core::error::Error + 'static)) -> Self {
-        let causes = core::iter::successors(Some(error), |error| error.source());
-        let causes: Vec<String> = causes.map(ToString::to_string).collect();
-        Self::Transport(causes.join(": "))
+        Self::Transport(stdx::error::describe(error))
     }
 
     /// Returns the refusal to show a buyer. Stripe's other messages are meant for the operator.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use geo::actors::Refusal;
 use kv::accounts::PeopleError;
 use kv::store::StoreError;
+use stdx::error::describe;
 use thiserror::Error;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
@@ -171,7 +172,7 @@ impl Supervisor {
             match self.begin().await {
                 Ok((run, signals, _)) => return (run, signals),
                 Err(error) => {
-                    let why = chain(&error);
+                    let why = describe(&error);
                     tracing::error!("cannot start the game; retrying: {why}");
                 }
             }
@@ -189,7 +190,7 @@ impl Supervisor {
         loop {
             tokio::select! {
                 error = run.end() => {
-                    tracing::error!("the game failed; restarting: {}", chain(&error));
+                    tracing::error!("the game failed; restarting: {}", describe(&error));
                 }
                 Some(by) = signals.restart.recv() => {
                     if let Err(why) = self.may_restart() {
@@ -254,11 +255,4 @@ fn run_here(options: Options, link: std::os::unix::net::UnixStream) -> Result<()
     let played = runtime.block_on(run(options, link));
     runtime.shutdown_timeout(PAUSE);
     played
-}
-
-/// An error with its causes.
-fn chain(error: &dyn core::error::Error) -> String {
-    let causes = core::iter::successors(Some(error), |error| error.source());
-    let texts: Vec<String> = causes.map(ToString::to_string).collect();
-    texts.join(": ")
 }

@@ -65,11 +65,7 @@ impl Tokens {
         let outer = Sha256::new()
             .chain_update(self.secret)
             .chain_update(inner.finalize());
-        outer
-            .finalize()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        hex::encode(outer.finalize())
     }
 
     /// Compares in constant time.

@@ -1,6 +1,6 @@
 //! The stored form of a service's accounts, and their tokens.
 
-use core::fmt::{self, Write as _};
+use core::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -149,10 +149,7 @@ impl Token {
     /// The session as it stands in keys.
     #[must_use]
     pub fn session_name(&self) -> String {
-        self.session.iter().fold(String::new(), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("writing to a string can't fail");
-            text
-        })
+        hex::encode(self.session)
     }
 }
 

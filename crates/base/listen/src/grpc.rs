@@ -2,6 +2,7 @@
 
 use core::convert::Infallible;
 use core::error::Error;
+use core::fmt::Display;
 use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
@@ -14,6 +15,7 @@ use tokio::net::{TcpStream, ToSocketAddrs};
 use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::server::Connected;
+use tonic::transport::{self, Channel, Endpoint};
 
 use crate::{Arrivals, Identity, Stream, Tls};
 
@@ -91,17 +93,43 @@ impl<P: ToSocketAddrs + Clone + Send + Sync + 'static> Service<Uri> for Connecto
     }
 }
 
-/// Why client and server don't come to an encrypted connection, if that is the cause of an error.
+/// The endpoint at `host:port`. TLS is added by a [`Connector`].
+///
+/// # Errors
+///
+/// When the address is malformed.
+pub fn endpoint(address: impl Display) -> Result<Endpoint, transport::Error> {
+    Endpoint::from_shared(format!("http://{address}"))
+}
+
+/// Connects to an endpoint: with TLS if there is a connector.
+///
+/// # Errors
+///
+/// When the connection or its handshake fails; see [`distrust`].
+pub async fn connect<P: ToSocketAddrs + Clone + Send + Sync + 'static>(
+    endpoint: &Endpoint,
+    connector: Option<Connector<P>>,
+) -> Result<Channel, transport::Error> {
+    match connector {
+        Some(connector) => endpoint.connect_with_connector(connector).await,
+        None => endpoint.connect().await,
+    }
+}
+
+/// A channel to the endpoint at `address` that connects on first use, with TLS if it is given.
+#[must_use]
+pub fn connect_lazy(endpoint: &Endpoint, address: &str, tls: Option<&Tls>) -> Channel {
+    match tls {
+        Some(tls) => endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), address)),
+        None => endpoint.connect_lazy(),
+    }
+}
+
+/// Why the TLS handshake failed, if that is the cause of an error.
 #[must_use]
 pub fn distrust(error: &(dyn Error + 'static)) -> Option<String> {
-    let mut next = Some(error);
-    while let Some(error) = next {
-        if let Some(error) = error.downcast_ref::<io::Error>()
-            && error.kind() == io::ErrorKind::InvalidData
-        {
-            return Some(error.to_string());
-        }
-        next = error.source();
-    }
-    None
+    let causes = stdx::error::chain(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
+    let mut invalid = causes.filter(|cause| cause.kind() == io::ErrorKind::InvalidData);
+    invalid.next().map(ToString::to_string)
 }

@@ -1,4 +1,4 @@
-//! Foundation types for all Kontiki crates: ids, instants, seeded randomness and byte sizes.
+//! Foundation types for all Kontiki crates: ids, time, seeded randomness, sizes and backoff.
 //!
 //! Nothing here does I/O, reads a clock or starts a thread. The protocol crates (`raft`, `kv-core`,
 //! ...) can therefore be pure state machines that both a simulator and a real node drive: the
@@ -20,13 +20,17 @@
 //! assert_eq!(one.next_u64(), two.next_u64());
 //! ```
 
+mod backoff;
 mod bytesize;
+pub mod calendar;
 pub mod duration;
+pub mod error;
 mod fingerprint;
 mod id;
 mod instant;
 mod prng;
 
+pub use backoff::Backoff;
 pub use bytesize::{ByteSize, ParseByteSizeError};
 pub use fingerprint::Fingerprint;
 pub use id::{GroupId, LogIndex, NodeId, Term};

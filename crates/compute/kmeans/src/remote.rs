@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kv_client::client::{Signature, Signed};
 use listen::Tls;
-use listen::grpc::{Connector, distrust};
+use listen::grpc::{self, Connector, distrust};
 use tonic::service::interceptor::InterceptedService;
 
 mod codec;
@@ -47,7 +47,7 @@ type Client = proto::worker_client::WorkerClient<Signed>;
 
 /// Connects to a worker, encrypted if there are certificates.
 async fn connect(address: &str, tls: Option<&Tls>) -> Result<Client, tonic::Status> {
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
+    let endpoint = grpc::endpoint(address);
     let endpoint = endpoint.map_err(|error| tonic::Status::invalid_argument(error.to_string()))?;
     let endpoint = endpoint
         .connect_timeout(CONNECT_TIMEOUT)
@@ -57,16 +57,11 @@ async fn connect(address: &str, tls: Option<&Tls>) -> Result<Client, tonic::Stat
     let signature = Signature::for_service(address, tls.is_some());
     let signature =
         signature.map_err(|error| tonic::Status::invalid_argument(error.to_string()))?;
-    let connected = match tls {
-        None => endpoint.connect().await,
-        Some(tls) => {
-            let connector = Connector {
-                name: launch::server_name(tls, address).into(),
-                ..Connector::new(tls.clone(), address)
-            };
-            endpoint.connect_with_connector(connector).await
-        }
-    };
+    let connector = tls.map(|tls| Connector {
+        name: launch::server_name(tls, address).into(),
+        ..Connector::new(tls.clone(), address)
+    });
+    let connected = grpc::connect(&endpoint, connector).await;
     let channel = connected.map_err(|error| {
         let trouble = distrust(&error).unwrap_or_else(|| error.to_string());
         tonic::Status::unavailable(trouble)

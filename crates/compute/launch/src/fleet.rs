@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use listen::Tls;
+use stdx::Backoff;
 
 use crate::args::Scheduler;
 use crate::credentials::Credentials;
@@ -162,10 +163,9 @@ impl Fleet {
             "submitted {} workers as {}",
             workers.count, self.name
         ));
-        let (mut known, mut pause) = (None, POLL_INTERVAL.0);
+        let (mut known, mut backoff) = (None, Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1));
         loop {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(POLL_INTERVAL.1);
+            tokio::time::sleep(backoff.advance()).await;
             let census = match &mut self.backend {
                 Backend::Slurm(slurm) => slurm.reconcile(&submission).await?,
                 Backend::Kubernetes(kubernetes) => kubernetes.check().await?,
@@ -181,7 +181,8 @@ impl Fleet {
                     "workers: {running} running, {waiting} waiting{}",
                     reason.unwrap_or_default()
                 ));
-                (known, pause) = (Some(census), POLL_INTERVAL.0);
+                known = Some(census);
+                backoff.reset();
             }
         }
     }

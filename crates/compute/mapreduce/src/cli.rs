@@ -176,14 +176,8 @@ pub fn main(registry: Registry) -> ExitCode {
 
 /// The first hint in a chain.
 fn advice(error: &Error) -> Option<String> {
-    let mut next: Option<&(dyn std::error::Error + 'static)> = Some(error);
-    while let Some(error) = next {
-        if let Some(hint) = error.downcast_ref::<Error>().and_then(Error::advice) {
-            return Some(hint.to_owned());
-        }
-        next = error.source();
-    }
-    None
+    let hint = stdx::error::chain(error).find_map(|cause| cause.downcast_ref::<Error>()?.advice());
+    hint.map(str::to_owned)
 }
 
 fn start(args: MrArgs, program: Program) -> Result<ExitCode, Error> {

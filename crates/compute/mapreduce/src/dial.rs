@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use kv::client::{Signature, Signed};
-use listen::grpc::{Connector, distrust};
+use listen::grpc::{self, Connector, distrust};
 use listen::{Door, Tls, probe};
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Endpoint;
 
 use crate::error::{Context as _, Error};
 use crate::limits;
@@ -46,7 +45,7 @@ impl Dialer {
 
     /// To a server that is set up as this process is.
     pub(crate) async fn to(&self, address: &str) -> Result<Signed, Unreachable> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        let endpoint = grpc::endpoint(address)
             .context(format!("{address} is not an address (host:port)"))
             .map_err(Unreachable::Ever)?
             .connect_timeout(Duration::from_secs(5))
@@ -61,16 +60,11 @@ impl Dialer {
         let signature = signature
             .context("cannot load credentials")
             .map_err(Unreachable::Ever)?;
-        let connected = match &self.0 {
-            None => endpoint.connect().await,
-            Some(tls) => {
-                let connector = Connector {
-                    name: launch::server_name(tls, address).into(),
-                    ..Connector::new(tls.clone(), address)
-                };
-                endpoint.connect_with_connector(connector).await
-            }
-        };
+        let connector = self.0.as_ref().map(|tls| Connector {
+            name: launch::server_name(tls, address).into(),
+            ..Connector::new(tls.clone(), address)
+        });
+        let connected = grpc::connect(&endpoint, connector).await;
         let signed = |channel| InterceptedService::new(channel, signature);
         connected.map(signed).map_err(|error| {
             let what = format!("cannot connect to {address}");

@@ -48,7 +48,7 @@ impl Error {
     /// The message and its causes in one line.
     #[must_use]
     pub fn line(&self) -> String {
-        chain(self)
+        stdx::error::describe(self)
     }
 }
 
@@ -91,21 +91,6 @@ impl From<ServiceError> for Error {
                 .hint(advice),
         }
     }
-}
-
-/// An error and its causes in one line.
-pub(crate) fn chain(error: &(dyn StdError + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.ends_with(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        cause = error.source();
-    }
-    text
 }
 
 impl fmt::Display for Error {

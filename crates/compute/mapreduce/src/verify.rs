@@ -8,9 +8,10 @@ use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
     Contents, Digest, InputError, Split, StreamDigest, input_digest, len_now, read_contents_like,
 };
+use stdx::error::describe;
 
 use crate::coordinator::publish::{self, Input, Inputs, Manifest, OutputFile};
-use crate::error::{Context as _, Error, chain};
+use crate::error::{Context as _, Error};
 use crate::limits;
 
 /// What was checked.
@@ -62,7 +63,7 @@ impl InputsNow {
             Ok(Found::Same) => self.same += 1,
             Ok(Found::Changed(how)) => self.changed.push(how),
             Ok(Found::Gone(location)) => self.unread.push(format!("{location} is gone")),
-            Err(error) => self.unread.push(chain(&error)),
+            Err(error) => self.unread.push(describe(&error)),
         }
     }
 

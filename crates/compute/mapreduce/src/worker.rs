@@ -23,6 +23,7 @@ use kv::service::ServiceDoor;
 use launch::RequireCertificate;
 use mapreduce_core::WorkerId;
 use mapreduce_data::Registry;
+use stdx::Backoff;
 use tokio::time::{Instant, sleep};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -142,7 +143,7 @@ async fn connect(
     config: &WorkerConfig,
     search: &mut Search,
 ) -> Result<CoordinatorClient<Signed>, Error> {
-    let (mut pause, longest) = limits::CONNECT_BACKOFF;
+    let mut backoff = Backoff::new(limits::CONNECT_BACKOFF.0, limits::CONNECT_BACKOFF.1);
     let count = config.coordinators.len();
     let dialer = Dialer(config.door.tls.clone());
     let mut told = String::new();
@@ -184,7 +185,6 @@ async fn connect(
                 None => error,
             });
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(longest);
+        sleep(backoff.advance()).await;
     }
 }

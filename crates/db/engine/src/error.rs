@@ -131,8 +131,7 @@ fn is_damage(error: &io::Error) -> bool {
 
 /// The operating system's error among the causes.
 fn io_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a io::Error> {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.filter_map(|error| error.downcast_ref()).next()
+    stdx::error::chain(error).find_map(|cause| cause.downcast_ref())
 }
 
 /// Whether an error or one of its causes says that the disk is full.

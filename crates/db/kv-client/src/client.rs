@@ -18,7 +18,7 @@ mod shards;
 mod users;
 mod watch;
 
-use core::error::Error as _;
+use core::error::Error;
 use core::future::Future;
 use core::time::Duration;
 
@@ -27,6 +27,8 @@ use kv_proto::admin::v1 as admin_pb;
 use kv_proto::admin::v1::admin_client::AdminClient;
 use kv_proto::kv::v1 as pb;
 use kv_proto::kv::v1::kv_client::KvClient;
+use stdx::Backoff;
+use stdx::error::chain;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
@@ -52,8 +54,7 @@ pub use users::{User, UserScope};
 pub use watch::Watch;
 
 /// Pauses between attempts: the first, and the longest.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// Bytes of one message: the 32 MiB that a transaction may read, with room for its framing.
 const MESSAGE_BYTES_MAX: usize = 34 << 20;
@@ -524,7 +525,7 @@ impl Client {
         call: impl Fn(Channel, Request<Q>) -> F,
     ) -> Sent<R> {
         let deadline = Instant::now() + self.timeout;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         // An earlier attempt may have been executed, or may be still.
         let mut open = false;
         let mut may_arrive_again = false;
@@ -561,7 +562,7 @@ impl Client {
             let addresses = self.channels.count();
             let end = search.end(addresses);
             // An attempt that is cut short would leave the outcome unknown.
-            if end.is_some() || !may_repeat || Instant::now() + pause * 2 > deadline {
+            if end.is_some() || !may_repeat || Instant::now() + backoff.delay() * 2 > deadline {
                 let failed = diagnosis.or_else(|| end.cloned());
                 let failed = failed.unwrap_or_else(|| Failed::at(&target.address, &status));
                 let outcome = if open && !search.has_found_no_node(addresses) {
@@ -575,7 +576,7 @@ impl Client {
                     may_arrive_again,
                 };
             }
-            self.move_on(&target, &status, &mut pause).await;
+            self.move_on(&target, &status, &mut backoff).await;
         }
     }
 
@@ -586,7 +587,7 @@ impl Client {
         call: impl Fn(KvClient<Channel>, Request<Q>) -> F,
     ) -> Result<R, Failed> {
         let deadline = Instant::now() + self.timeout;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         let mut search = self.channels.search();
         loop {
             let target = self.channels.preferred();
@@ -611,14 +612,14 @@ impl Client {
                     | Code::Unauthenticated
                     | Code::PermissionDenied
             );
-            let is_late = Instant::now() + pause > deadline;
+            let is_late = Instant::now() + backoff.delay() > deadline;
             if let Some(failed) = self
                 .give_up(&mut search, &target, &status, hopeless, is_late)
                 .await
             {
                 return Err(failed);
             }
-            self.move_on(&target, &status, &mut pause).await;
+            self.move_on(&target, &status, &mut backoff).await;
         }
     }
 
@@ -659,12 +660,11 @@ impl Client {
     }
 
     /// After a failed attempt: chooses another node, waits a little longer each time.
-    async fn move_on(&self, target: &Target, status: &Status, pause: &mut Duration) {
+    async fn move_on(&self, target: &Target, status: &Status, backoff: &mut Backoff) {
         if !self.channels.learn(status.metadata()) {
             self.channels.avoid(target);
         }
-        sleep(*pause).await;
-        *pause = (*pause * 2).min(PAUSE_MAX);
+        sleep(backoff.advance()).await;
     }
 }
 
@@ -688,13 +688,5 @@ async fn in_time<R>(span: Duration, answer: impl Future<Output = Answer<R>>) -> 
 
 /// Whether a call was cancelled because its connection broke.
 fn is_of_connection(status: &Status) -> bool {
-    let mut source = status.source();
-    let is_broken = source.is_some();
-    while let Some(error) = source {
-        if error.is::<TimeoutExpired>() {
-            return false;
-        }
-        source = error.source();
-    }
-    is_broken
+    status.source().is_some() && !chain(status).any(<dyn Error>::is::<TimeoutExpired>)
 }

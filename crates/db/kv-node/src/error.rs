@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub use group_core::{AdminError, ExecuteError, ReadError};
+pub(crate) use stdx::error::describe;
 use thiserror::Error;
 
 /// Why a node could not start. Each message says what to do.
@@ -126,16 +127,4 @@ pub enum StartError {
         #[source]
         source: io::Error,
     },
-}
-
-/// An error with its causes on one line.
-pub(crate) fn describe(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
 }

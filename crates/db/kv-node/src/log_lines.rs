@@ -1,7 +1,5 @@
 //! The log as lines that a person reads and a node reads back: `SET name1 Jaggu 1`.
 
-use std::fmt::Write as _;
-
 use bytes::{Bytes, BytesMut};
 use kv_core::batch::{PayloadHeader, Rules, take_payload_header};
 use kv_core::opcode::{Description, Keys, Shown};
@@ -48,7 +46,7 @@ impl PayloadText for LogLines {
             _ => KIND_DATA,
         };
         let payload = match note.strip_prefix('x') {
-            Some(digits) => unhex(digits)?,
+            Some(digits) => hex::decode(digits).ok()?.into(),
             None => sets(text, parse_header(note)?)?,
         };
         Some((kind, payload))
@@ -226,18 +224,7 @@ fn value(bytes: &[u8]) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(1 + 2 * bytes.len());
-    text.push('x');
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
-}
-
-fn unhex(text: &str) -> Option<Bytes> {
-    let digits = text.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
-    digits.map(byte).collect()
+    format!("x{}", hex::encode(bytes))
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Compiles, caches and runs scripts and functions.
 
-use core::fmt::Write as _;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,11 +31,7 @@ const LOAD_TIME: Duration = Duration::from_millis(500);
 /// The SHA-1 digest of some bytes, in lower-case hexadecimal.
 #[must_use]
 pub fn sha1_hex(bytes: &[u8]) -> String {
-    let mut hex = String::with_capacity(40);
-    for byte in digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref() {
-        write!(hex, "{byte:02x}").unwrap_or_default();
-    }
-    hex
+    hex::encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes))
 }
 
 /// The source of a script or library, with its digest. Clones share it.

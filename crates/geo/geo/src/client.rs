@@ -8,13 +8,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use listen::Tls;
-use listen::grpc::Connector;
+use listen::{Tls, grpc};
 use parking_lot::Mutex;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Request, Status};
 
 use crate::proto as pb;
@@ -175,17 +174,11 @@ impl Client {
         if let Some(channel) = connections.get(&address) {
             return Ok(channel.clone());
         }
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = endpoint
+        let endpoint = grpc::endpoint(&address)
             .map_err(|error| Status::invalid_argument(format!("{address}: {error}")))?
             .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true);
-        let channel = match &self.tls {
-            Some(tls) => {
-                endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), &address))
-            }
-            None => endpoint.connect_lazy(),
-        };
+        let channel = grpc::connect_lazy(&endpoint, &address, self.tls.as_ref());
         connections.insert(address, channel.clone());
         Ok(channel)
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{io, iter};
 
 use actors::remote::Connect;
 use listen::grpc::{Connector, Peer};
@@ -82,8 +82,8 @@ impl Interceptor for RegionsOnly {
 
 /// Logs a failed TLS handshake. A peer that is merely down is reported by the region's status.
 fn warn_of_handshake(address: &str, error: &(dyn Error + 'static)) {
-    let causes = iter::successors(Some(error), |&error| error.source());
-    let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    let mut causes =
+        stdx::error::chain(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
     if let Some(cause) = causes.find(|it| it.kind() == io::ErrorKind::InvalidData) {
         warn_once(format!("TLS with the region at {address} failed: {cause}"));
     }

@@ -228,7 +228,7 @@ impl Session {
 
     fn subscribe(&mut self) -> Value {
         self.is_subscribed = true;
-        let id = hex(&self.extranonce);
+        let id = hex::encode(self.extranonce);
         json!([
             [["mining.set_difficulty", id], ["mining.notify", id]],
             id,
@@ -360,12 +360,12 @@ impl Session {
         let mut previous = work.previous;
         // Stratum sends this hash with the bytes of each 32-bit word reversed.
         previous.chunks_exact_mut(4).for_each(<[u8]>::reverse);
-        let branch: Vec<String> = work.branch.iter().map(|node| hex(node)).collect();
-        let [first, second] = work.coinbase.each_ref().map(|part| hex(part));
+        let branch: Vec<String> = work.branch.iter().map(hex::encode).collect();
+        let [first, second] = work.coinbase.each_ref().map(hex::encode);
         let [version, bits, shown] = [work.version, work.bits, time].map(|it| format!("{it:08x}"));
         let params = json!([
             format!("{id:x}"),
-            hex(&previous),
+            hex::encode(previous),
             first,
             second,
             branch,
@@ -430,8 +430,4 @@ fn word(value: &Value) -> Option<u32> {
     let is_word =
         |text: &&str| text.len() == 8 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     u32::from_str_radix(value.as_str().filter(is_word)?, 16).ok()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

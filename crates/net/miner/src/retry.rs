@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use stdx::Backoff;
+
 /// The first pause, and the longest; each is twice the one before.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -15,7 +17,7 @@ pub(crate) struct Retry {
     /// How long to try from the loss on.
     patience: Duration,
     lost: Option<Instant>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
@@ -23,7 +25,7 @@ impl Retry {
         Self {
             patience,
             lost: None,
-            pause: PAUSE_MIN,
+            backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
     }
 
@@ -32,7 +34,7 @@ impl Retry {
     pub(crate) fn on_lost(&mut self, lasted: Duration) {
         if lasted >= GOOD {
             self.lost = None;
-            self.pause = PAUSE_MIN;
+            self.backoff.reset();
         }
     }
 
@@ -42,9 +44,7 @@ impl Retry {
         if lost.elapsed() >= self.patience {
             return None;
         }
-        let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE_MAX);
-        Some(pause)
+        Some(self.backoff.advance())
     }
 }
 

@@ -386,25 +386,13 @@ fn hash(text: &str) -> Option<[u8; 32]> {
 /// Bytes as hexadecimal digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// The bytes that hexadecimal digits stand for; `None` if they don't.
 #[must_use]
 pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .map(|digit| {
-            digit
-                .to_digit(16)
-                .and_then(|value| u8::try_from(value).ok())
-        })
-        .collect();
-    let digits = digits?;
-    let pairs = digits.chunks(2);
-    pairs
-        .map(|pair| Some((pair[0] << 4) | pair.get(1)?))
-        .collect()
+    hex::decode(text).ok()
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "accounts",
         // Hashing a password is arithmetic; `kv-core` has the patterns of keys.
-        uses: "argon2 base64 kv-core thiserror unicode-normalization",
+        uses: "argon2 base64 hex kv-core thiserror unicode-normalization",
         tests_use: "stdx",
     },
     Layer {
@@ -124,7 +124,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "miner-core",
-        uses: "miner-kernels serde serde_json stdx thiserror",
+        uses: "hex miner-kernels serde serde_json stdx thiserror",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test miner-core sim",
     },
@@ -132,14 +132,14 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "market-core",
         // Records are JSON, to be read by people too. Hashes make an order's number of its request.
         // Accents make no difference to a search.
-        uses: "html-escape serde serde_json sha2 thiserror unicode-normalization",
-        tests_use: "expect-test sim stdx",
+        uses: "hex html-escape serde serde_json sha2 stdx thiserror unicode-normalization",
+        tests_use: "expect-test sim",
     },
     // Shells: files, sockets, threads.
     Layer {
         name: "listen",
         // Whose certificate it is, which rustls doesn't tell.
-        uses: "futures-core hyper-util parking_lot rustls rustls-webpki socket2 thiserror \
+        uses: "futures-core hyper-util parking_lot rustls rustls-webpki socket2 stdx thiserror \
             tokio tokio-rustls tonic tracing",
         tests_use: "rcgen rustix tempfile",
     },
@@ -172,7 +172,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-script",
         // `ring` has SHA-1, which names scripts.
-        uses: "bytes mlua resp ring stdx tracing",
+        uses: "bytes hex mlua resp ring stdx tracing",
         tests_use: "",
     },
     Layer {
@@ -184,12 +184,12 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-client",
         uses: "accounts base64 bytes clap http-body kv-core kv-proto listen parking_lot \
-            prost ring thiserror tokio tonic tower-layer",
+            prost ring stdx thiserror tokio tonic tower-layer",
         tests_use: "",
     },
     Layer {
         name: "kv-node",
-        uses: "accounts base64 bytes crc32c engine files group-core kv-commands kv-core \
+        uses: "accounts base64 bytes crc32c engine files group-core hex kv-commands kv-core \
             libc listen metrics parking_lot passwords push-core raft ring rustix shard-core \
             socket2 stdx thiserror tokio tonic tracing wal",
         tests_use: "tempfile",
@@ -243,7 +243,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "mud",
-        uses: "accounts axum bytes files flate2 futures-util geo kv listen mud-core \
+        uses: "accounts axum bytes files flate2 futures-util geo hex kv listen mud-core \
             parking_lot prost protox rustix serde serde_json sha2 socket2 stdx thiserror \
             tokio tokio-stream tonic tonic-prost tonic-prost-build tracing \
             unicode-segmentation unicode-width",
@@ -259,10 +259,10 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "mapreduce-data",
         // Text as people save it: in code pages (encoding_rs, chardetng) and packed (bzip2, ..).
         uses: "bytes bzip2 chardetng crc32c encoding_rs flate2 foldhash glob hashbrown \
-            lz4_flex memchr object_store parquet regex regex-syntax reqwest rustix \
-            rustls serde serde_json thiserror tokio tokio-stream unicode-normalization \
+            hex lz4_flex memchr object_store parquet regex regex-syntax reqwest rustix \
+            rustls serde serde_json stdx thiserror tokio tokio-stream unicode-normalization \
             url xxhash-rust zstd",
-        tests_use: "expect-test stdx tempfile",
+        tests_use: "expect-test tempfile",
     },
     Layer {
         name: "lsp",
@@ -301,9 +301,9 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "market",
         // Pages are written in `maud`, which escapes what users typed.
-        uses: "axum bytes engine hmac hyper-util image kv kv-proto lettre listen \
+        uses: "axum bytes engine hex hmac hyper-util image kv kv-proto lettre listen \
             market-core market-proto maud multer parking_lot reqwest ring rustls serde \
-            serde_json sha2 thiserror tokio tokio-stream tonic tonic-health \
+            serde_json sha2 stdx thiserror tokio tokio-stream tonic tonic-health \
             tonic-reflection tracing url",
         tests_use: "rcgen tar tempfile zstd",
     },
@@ -317,7 +317,7 @@ pub(super) const LAYERS: &[Layer] = &[
     // The binary, and the tools beside it.
     Layer {
         name: "miner",
-        uses: "bytes kv listen lsp miner-core miner-kernels serde serde_json stdx thiserror \
+        uses: "bytes hex kv listen lsp miner-core miner-kernels serde serde_json stdx thiserror \
             tokio tracing",
         tests_use: "tempfile",
     },
@@ -329,7 +329,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "cli",
         uses: "allocator anyhow backup base64 bytes clap clap_complete engine files \
-            futures-util geo hdrhistogram indicatif kmeans kv kv-core kv-proto launch \
+            futures-util geo hdrhistogram hex indicatif kmeans kv kv-core kv-proto launch \
             listen lsp lsp-core mapreduce mapreduce-data market market-core market-proto \
             miner miner-core miner-kernels mud mud-core ratatui rcgen rustix serde \
             serde_json stdx tokio tokio-stream tokio-tungstenite toml tonic tracing \

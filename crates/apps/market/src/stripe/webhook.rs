@@ -80,7 +80,7 @@ fn verify(secret: &str, header: &str, body: &[u8], now: Moment) -> Result<(), Re
     let mac = mac.expect("a secret may have any length");
     let mac = mac.chain_update(time).chain_update(".").chain_update(body);
     let signatures = entries.filter(|(name, _)| *name == "v1");
-    let mut signatures = signatures.filter_map(|(_, hex)| from_hex(hex));
+    let mut signatures = signatures.filter_map(|(_, digits)| hex::decode(digits).ok());
     if !signatures.any(|signature| mac.clone().verify_slice(&signature).is_ok()) {
         let why = "Stripe-Signature does not match: check `webhook_secret`";
         return Err(Refusal::Forbidden(why.into()));
@@ -93,11 +93,6 @@ fn verify(secret: &str, header: &str, body: &[u8], now: Moment) -> Result<(), Re
         return Err(Refusal::Forbidden(why.into()));
     }
     Ok(())
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 fn unreadable(error: &serde_json::Error) -> Refusal {

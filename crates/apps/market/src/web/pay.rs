@@ -65,8 +65,7 @@ impl Provider {
 
     /// The signature of a text, in hexadecimal digits.
     fn sign(&self, text: &[u8]) -> String {
-        let tag = self.mac(text).finalize().into_bytes();
-        tag.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.mac(text).finalize().into_bytes())
     }
 
     fn has_signed(&self, text: &[u8], signature: &str) -> bool {

@@ -175,7 +175,7 @@ impl State {
             let mut part = match slot.take() {
                 Some(part) => part,
                 None => Part::read(&described.segments, &described.transform, threads, isa)
-                    .map_err(|error| Status::invalid_argument(chain(&error)))?,
+                    .map_err(|error| Status::invalid_argument(stdx::error::describe(&error)))?,
             };
             part.first_row = described.first_row;
             let result = work(&mut part);
@@ -356,17 +356,6 @@ impl Worker for Service {
     ) -> Result<Response<proto::PingReply>, Status> {
         Ok(Response::new(proto::PingReply {}))
     }
-}
-
-/// An error with its causes.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(&format!(": {cause}"));
-        source = cause.source();
-    }
-    text
 }
 
 /// The original's files of a mapper: every point with its key, one file for each reducer.

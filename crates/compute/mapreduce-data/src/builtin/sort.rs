@@ -3,7 +3,6 @@
 //! Each partition takes a range of keys. The ranges come from a sample of the inputs that is drawn
 //! once, before the first task, and kept in the arguments.
 
-use core::fmt::Write as _;
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
@@ -81,7 +80,7 @@ impl Job for Sort {
             let Some(key) = sample.get(usize::try_from(at).unwrap_or(usize::MAX)) else {
                 break;
             };
-            boundaries.push(to_hex(&key[..key.len().min(BOUNDARY_BYTES_MAX)]));
+            boundaries.push(hex::encode(&key[..key.len().min(BOUNDARY_BYTES_MAX)]));
         }
         Ok(Args::from([(
             "boundaries".to_owned(),
@@ -154,21 +153,8 @@ fn take_lines(part: &Split, most: u64, sample: &mut Vec<Vec<u8>>) -> Result<(), 
     Ok(())
 }
 
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a string cannot fail");
-        text
-    })
-}
-
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.is_ascii() || !text.len().is_multiple_of(2) {
-        return None;
-    }
-    let digits = (0..text.len()).step_by(2).map(|at| &text[at..at + 2]);
-    digits
-        .map(|digits| u8::from_str_radix(digits, 16).ok())
-        .collect()
+    hex::decode(text).ok()
 }
 
 struct Ranges {
@@ -249,7 +235,7 @@ mod tests {
     #[test]
     fn boundaries_survive_as_text() {
         let bytes = [0, 1, 0xab, 0xff];
-        assert_eq!(from_hex(&to_hex(&bytes)), Some(bytes.to_vec()));
+        assert_eq!(from_hex(&hex::encode(bytes)), Some(bytes.to_vec()));
         assert_eq!(from_hex("0"), None);
         assert_eq!(from_hex("0g"), None);
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal, kill_process_group};
+use stdx::Backoff;
 
 use crate::error::{Stopped, UserError};
 use crate::function::TaskContext;
@@ -175,7 +176,7 @@ impl Program {
     /// The outputs have ended, so the program is about to; one that lingers is looked at now and
     /// then, so that the task can be cancelled.
     fn wait(&mut self) -> Result<ExitStatus, UserError> {
-        let mut pause = Duration::from_micros(50);
+        let mut backoff = Backoff::new(Duration::from_micros(50), Duration::from_millis(20));
         loop {
             match self.child.try_wait() {
                 Ok(Some(status)) => return Ok(status),
@@ -185,8 +186,7 @@ impl Program {
             if self.cancel.is_cancelled() {
                 return Err(Stopped.into());
             }
-            std::thread::sleep(pause);
-            pause = (pause * 2).min(Duration::from_millis(20));
+            std::thread::sleep(backoff.advance());
         }
     }
 

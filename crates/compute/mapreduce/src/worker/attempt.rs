@@ -11,9 +11,10 @@ use mapreduce_data::{
     Cancel, Durability, FunctionSpec, Job, MapOutput, MapTask, Progress, ReduceOutput, ReduceTask,
     SourceError, TaskError, UserError, find_record, run_map_of, run_reduce, settings,
 };
+use stdx::error::describe;
 
 use crate::coordinator::publish;
-use crate::error::{Context as _, Error, chain};
+use crate::error::{Context as _, Error};
 use crate::side_files;
 use crate::spec::{Details, MapInput};
 use crate::worker::fetch::Extents;
@@ -104,18 +105,18 @@ fn failure(error: &TaskError, work: &Work) -> Failure {
     };
     match error {
         TaskError::User { record, source } => user_failure(*record, source, work),
-        TaskError::Input(input) if input.is_lasting() => certain(chain(error)),
+        TaskError::Input(input) if input.is_lasting() => certain(describe(error)),
         TaskError::Source {
             map_task,
             source: SourceError::Corrupt(_) | SourceError::Differs { .. },
         } => Failure::Conservation { map: *map_task },
         TaskError::Limit { .. } | TaskError::Spec(_) => Failure::User {
             record: None,
-            message: chain(error),
+            message: describe(error),
             certain: is_builtin(work),
         },
         _ => Failure::Worker {
-            message: chain(error),
+            message: describe(error),
         },
     }
 }
@@ -141,7 +142,7 @@ fn user_failure(record: Option<u64>, source: &UserError, work: &Work) -> Failure
         let split = splits.get(work.progress.split())?;
         Some(split.location.clone())
     });
-    let said = chain(source);
+    let said = describe(source);
     let is_input = matches!(source, UserError::Input(_));
     let message = match (place, is_builtin(work) && !is_input) {
         (Some(place), false) => format!("{place}: {said}"),

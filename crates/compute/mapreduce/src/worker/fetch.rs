@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use kv::client::Signed;
 use mapreduce_core::{AttemptId, Source, WorkerId};
 use mapreduce_data::{Body, Cancel, Extent, Fetched, ShuffleSource, SourceError};
+use stdx::Backoff;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::timeout;
 
@@ -174,7 +175,7 @@ impl Fetcher {
     /// Fetches one extent, from the worker that has it, until it is here or the attempt is
     /// cancelled.
     async fn fetch_one(&self, map: u32) -> Option<Delivery> {
-        let (mut pause, longest) = limits::FETCH_BACKOFF;
+        let mut backoff = Backoff::new(limits::FETCH_BACKOFF.0, limits::FETCH_BACKOFF.1);
         while !self.cancel.is_cancelled() {
             let changed = self.sources.changed.notified();
             if let Some((source, address)) = self.sources.get(map) {
@@ -203,8 +204,7 @@ impl Fetcher {
                 }
             }
             // Another source may be named meanwhile.
-            let _elapsed = timeout(pause, changed).await;
-            pause = (pause * 2).min(longest);
+            let _elapsed = timeout(backoff.advance(), changed).await;
         }
         None
     }

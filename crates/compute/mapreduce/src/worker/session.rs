@@ -12,12 +12,13 @@ use mapreduce_core::{
     Stage, Tally, TaskId, ToWorker, WorkerId,
 };
 use mapreduce_data::{Cancel, Job, Progress, storage};
+use stdx::error::describe;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::dial::Dialer;
-use crate::error::{Context as _, Error, chain};
+use crate::error::{Context as _, Error};
 use crate::limits;
 use crate::spec::Details;
 use crate::wire::v1::coordinator_client::CoordinatorClient;
@@ -353,7 +354,7 @@ impl Worker {
             let resolved = details.function.resolve(&self.config.registry);
             let job = resolved.map_err(|error| Failure::User {
                 record: None,
-                message: chain(&error),
+                message: describe(&error),
                 certain: false,
             })?;
             self.jobs.insert(job_id.to_owned(), Arc::clone(&job));

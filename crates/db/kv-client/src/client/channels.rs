@@ -5,12 +5,11 @@ use core::time::Duration;
 use std::sync::Arc;
 
 use kv_proto::reason::LEADER_KEY;
-use listen::Tls;
-use listen::grpc::Connector;
+use listen::{Tls, grpc};
 use parking_lot::Mutex;
 use thiserror::Error;
 use tonic::metadata::MetadataMap;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 use super::diagnosis::Search;
 
@@ -175,7 +174,7 @@ fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node,
     if !is_address {
         return Err(malformed());
     }
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+    let endpoint = grpc::endpoint(address)
         .map_err(|_| malformed())?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
@@ -185,10 +184,7 @@ fn connect(address: &str, connections: usize, tls: Option<&Tls>) -> Result<Node,
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES);
     let channels = (0..connections.max(1))
-        .map(|_| match tls {
-            None => endpoint.connect_lazy(),
-            Some(tls) => endpoint.connect_with_connector_lazy(Connector::new(tls.clone(), address)),
-        })
+        .map(|_| grpc::connect_lazy(&endpoint, address, tls))
         .collect();
     Ok(Node {
         address: address.to_owned(),

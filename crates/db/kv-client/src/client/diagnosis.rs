@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use listen::grpc::distrust;
 use listen::{Door, probe};
+use stdx::error::chain;
 use tonic::{Code, Status};
 
 use super::channels::Target;
@@ -102,12 +103,6 @@ fn is_of_http(status: &Status) -> bool {
     if status.message().contains("HTTP status code 404") {
         return true;
     }
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.to_string().contains("frame with invalid size") {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    let mut causes = chain(status).skip(1);
+    causes.any(|cause| cause.to_string().contains("frame with invalid size"))
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use super::{Answer, Client, Failed, PAUSE_MIN, in_time};
+use super::{Answer, BACKOFF, Client, Failed, in_time};
 use crate::lock::{Call, Lock, LockOptions, LockService};
 
 impl Client {
@@ -177,7 +177,7 @@ impl Client {
         call: impl Fn(LockClient<Channel>, Request<Q>) -> F,
     ) -> Result<R, Failed> {
         let deadline = Instant::now() + patience;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         let mut search = self.channels.search();
         loop {
             let target = self.channels.preferred();
@@ -200,14 +200,14 @@ impl Client {
                     | Code::Unauthenticated
                     | Code::Unimplemented
             );
-            let is_late = Instant::now() + pause > deadline;
+            let is_late = Instant::now() + backoff.delay() > deadline;
             if let Some(failed) = self
                 .give_up(&mut search, &target, &status, hopeless, is_late)
                 .await
             {
                 return Err(failed);
             }
-            self.move_on(&target, &status, &mut pause).await;
+            self.move_on(&target, &status, &mut backoff).await;
         }
     }
 }

@@ -5,6 +5,7 @@ use core::fmt;
 use std::io;
 
 use kv_proto::reason::{self, OUTCOME_KEY, OUTCOME_REJECTED};
+use stdx::error::chain;
 use tonic::{Code, ConnectError, Status};
 
 /// The reason of a [`Failed`] that no node gave: client and node don't believe each other.
@@ -64,13 +65,11 @@ impl Failed {
     pub(super) fn new(status: &Status) -> Self {
         // What the connection says is more useful than "transport error".
         let mut message = status.message().to_owned();
-        let mut source = status.source();
-        while let Some(error) = source {
-            let text = error.to_string();
+        for cause in chain(status).skip(1) {
+            let text = cause.to_string();
             if !message.contains(&text) {
                 message = format!("{message}: {text}");
             }
-            source = error.source();
         }
         Self {
             code: status.code(),
@@ -82,15 +81,13 @@ impl Failed {
     /// As [`new`](Self::new), of a call to this address: who can't be reached is named.
     pub(super) fn at(address: &str, status: &Status) -> Self {
         let failed = Self::new(status);
-        let mut source = status.source().filter(|_| was_not_sent(status));
-        while let Some(error) = source {
-            if let Some(error) = error.downcast_ref::<io::Error>() {
-                let message = format!("{address} can't be reached: {error}").into();
-                return Self { message, ..failed };
-            }
-            source = error.source();
+        match chain(status).find_map(|cause| cause.downcast_ref::<io::Error>()) {
+            Some(error) if was_not_sent(status) => Self {
+                message: format!("{address} can't be reached: {error}").into(),
+                ..failed
+            },
+            _ => failed,
         }
-        failed
     }
 
     /// Whether a lock was lost: a write with its token was refused, or it can't be renewed.
@@ -129,14 +126,7 @@ pub(super) fn was_not_executed(status: &Status) -> bool {
 
 /// Whether the connection could not even be made.
 pub(super) fn was_not_sent(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    chain(status).any(<dyn Error>::is::<ConnectError>)
 }
 
 /// Whether the same write may be executed if it is sent again.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::channels::Target;
-use super::{Client, Failed, PAUSE_MIN, kv_client};
+use super::{BACKOFF, Client, Failed, kv_client};
 
 /// Nodes say something every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
@@ -88,7 +88,7 @@ impl Watch {
     /// for as long as [`super::Options::timeout`] says.
     pub async fn next(&mut self) -> Result<WatchResponse, Failed> {
         let deadline = Instant::now() + self.client.timeout;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF;
         let mut search = self.client.channels.search();
         loop {
             let (target, status) = match self.call.as_mut() {
@@ -127,7 +127,7 @@ impl Watch {
                 | Code::PermissionDenied => true,
                 _ => false,
             };
-            let is_late = Instant::now() + pause > deadline;
+            let is_late = Instant::now() + backoff.delay() > deadline;
             let client = &self.client;
             if let Some(failed) = client
                 .give_up(&mut search, &target, &status, hopeless, is_late)
@@ -135,7 +135,7 @@ impl Watch {
             {
                 return Err(failed);
             }
-            self.client.move_on(&target, &status, &mut pause).await;
+            self.client.move_on(&target, &status, &mut backoff).await;
         }
     }
 

@@ -9,27 +9,26 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
-/// A pause that grows, up to an end.
+/// Delays between retries, until a deadline.
 pub(super) struct Backoff {
-    pause: Duration,
+    delays: stdx::Backoff,
     until: Instant,
 }
 
 impl Backoff {
-    pub(super) fn new(span: Duration) -> Self {
+    pub(super) fn new(timeout: Duration) -> Self {
         Self {
-            pause: PAUSE_MIN,
-            until: Instant::now() + span,
+            delays: stdx::Backoff::new(PAUSE_MIN, PAUSE_MAX),
+            until: Instant::now() + timeout,
         }
     }
 
-    /// Waits a little; false if the time is over.
+    /// Waits before a retry; false once the deadline has passed.
     pub(super) async fn wait(&mut self) -> bool {
         if Instant::now() >= self.until {
             return false;
         }
-        sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        sleep(self.delays.advance()).await;
         true
     }
 }

@@ -12,7 +12,7 @@ use group_core::Outcome;
 use kv_core::Batch;
 use listen::{ReadHalf, WriteHalf};
 use parking_lot::Mutex;
-use stdx::{GroupId, NodeId, Prng};
+use stdx::{Backoff, GroupId, NodeId, Prng};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -157,7 +157,7 @@ struct Dialler {
     transport: Transport,
     link: Arc<Link>,
     prng: Prng,
-    backoff: Duration,
+    backoff: Backoff,
     /// Since when it is away, if it is.
     away: Option<Instant>,
     /// The trouble that was told since there was a connection.
@@ -173,7 +173,7 @@ impl Dialler {
             transport,
             link,
             prng,
-            backoff: BACKOFF_MIN,
+            backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
             away: None,
             told: None,
             attempt: Attempt::First,
@@ -182,8 +182,7 @@ impl Dialler {
 
     /// The next pause: doubled each time, with jitter so that nodes don't dial in step.
     fn pause(&mut self) -> Duration {
-        let backoff = self.backoff;
-        self.backoff = (backoff * 2).min(BACKOFF_MAX);
+        let backoff = self.backoff.advance();
         self.prng.duration(backoff / 2..backoff)
     }
 
@@ -204,7 +203,7 @@ impl Dialler {
         self.attempt = Attempt::First;
         tracing::info!("connected to {} at {address}", link.peer);
         (self.away, self.told) = (None, None);
-        self.backoff = BACKOFF_MIN;
+        self.backoff.reset();
         link.outbox.open(socket);
         let error = tokio::select! {
             error = read_outcomes(reader, &link, &self.transport) => error,

@@ -9,7 +9,7 @@ use engine::{EngineError, ReadView};
 use kv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use kv_core::{Batch, Command, Condition, Fence, ListQuery, Put, Reply, ReplyError, Returning};
 use parking_lot::Mutex;
-use stdx::ByteSize;
+use stdx::{Backoff, ByteSize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -253,7 +253,7 @@ impl Embedded {
     /// Runs a batch of one command.
     async fn run(&self, batch: Batch) -> Result<Reply, StoreError> {
         let handle = self.handle()?;
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut waited = Duration::ZERO;
         loop {
             let error = match handle.database().execute(batch.clone()).await {
@@ -273,9 +273,8 @@ impl Embedded {
             if error != ExecuteError::Overloaded || waited >= READY_TIMEOUT {
                 return Err(self.refusal(error));
             }
-            sleep(pause).await;
-            waited += pause;
-            pause = (pause * 2).min(PAUSE_MAX);
+            waited += backoff.delay();
+            sleep(backoff.advance()).await;
         }
     }
 

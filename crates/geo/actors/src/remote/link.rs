@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use stdx::Backoff;
+use stdx::error::describe;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
@@ -167,7 +169,7 @@ impl Link {
 
 /// Keeps a connection open while there are messages to send.
 pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
-    let mut pause = PAUSE_MIN;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut complained = false;
     loop {
         link.letters_after(|_| 0).await;
@@ -177,14 +179,14 @@ pub(crate) async fn run(link: Arc<Link>, connect: Connect) {
             Err(error) => error,
         };
         if link.queue.lock().first > before {
-            (pause, complained) = (PAUSE_MIN, false);
+            backoff.reset();
+            complained = false;
         }
         if !complained {
             tracing::info!("no connection to {}: {failure}; trying again", link.address);
             complained = true;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(backoff.advance()).await;
     }
 }
 
@@ -200,11 +202,11 @@ async fn converse(link: &Link, connect: &Connect) -> Result<(), String> {
         .tcp_nodelay(true);
     let channel = connect(endpoint, &link.address)
         .await
-        .map_err(|error| chain(&error))?;
+        .map_err(|error| describe(&error))?;
     link.queue.lock().sent = 0;
     let (frames, stream) = mpsc::channel(FRAMES_AHEAD);
     tokio::select! {
-        ended = take_receipts(link, channel, stream) => ended.map_err(|status| chain(&status)),
+        ended = take_receipts(link, channel, stream) => ended.map_err(|status| describe(&status)),
         () = send_frames(link, frames) => Ok(()),
     }
 }
@@ -233,15 +235,4 @@ async fn take_receipts(
         link.on_receipt(receipt.through);
     }
     Ok(())
-}
-
-/// An error with its causes.
-fn chain(error: &dyn core::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
 }

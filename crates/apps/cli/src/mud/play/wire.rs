@@ -9,6 +9,7 @@ use listen::{Stream, Tls};
 use mud_core::{Scene, Vitals};
 use serde::Deserialize;
 use serde_json::json;
+use stdx::Backoff;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -107,13 +108,12 @@ pub(super) async fn converse(
         if talk(&mut socket, &mut pass, &mut typed, &news).await {
             return;
         }
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         socket = loop {
             if news.send(News::Connected(false)).await.is_err() {
                 return;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            sleep(backoff.advance()).await;
             if let Ok(socket) = target.connect().await {
                 break socket;
             }

@@ -167,8 +167,7 @@ pub(crate) fn read_text(
 /// The text that a table job sees, except that plain binary values are hexadecimal.
 fn text(field: &Field, node: &Type) -> io::Result<Vec<u8>> {
     if let (Field::Bytes(bytes), None) = (field, node.get_basic_info().logical_type_ref()) {
-        let digits = bytes.data().iter().map(|byte| format!("{byte:02x}"));
-        return Ok(digits.collect::<String>().into_bytes());
+        return Ok(hex::encode(bytes.data()).into_bytes());
     }
     let mut text = Vec::new();
     json::write_value(field, Some(node), &mut text)?;

@@ -28,20 +28,7 @@ pub(super) fn date(day: i64) -> String {
 
 /// Appends [`date`].
 pub(super) fn write_date(day: i64, out: &mut Vec<u8>) {
-    /// The calendar repeats itself after so many days: 400 years.
-    const CYCLE_DAYS: i64 = 146_097;
-    // Years that begin in March have their leap day at the end.
-    let day = day + 719_468;
-    let cycle = day.div_euclid(CYCLE_DAYS);
-    // Unsigned 32-bit divisions are the quickest.
-    let day = u32::try_from(day.rem_euclid(CYCLE_DAYS)).expect("it is within a cycle");
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let next = u32::from(month >= 10);
-    let month = month + 3 - 12 * next;
-    let year = 400 * cycle + i64::from(year + next);
+    let (year, month, day) = stdx::calendar::date_of_day(day);
     let two = |number: u32| [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8];
     match u32::try_from(year) {
         Ok(year @ ..=9_999) => {

@@ -1,9 +1,8 @@
 //! Classifies the object store library's multi-line errors into short ones by cause.
 
-use std::error::Error as _;
-
 use object_store::Error;
 use object_store::client::HttpError;
+use stdx::error::chain;
 
 use crate::storage::StorageError;
 
@@ -51,24 +50,11 @@ fn short(answer: &str) -> String {
 }
 
 fn innermost(error: &Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(error) = next {
-        text = error.to_string();
-        next = error.source();
-    }
-    text
+    chain(error).last().unwrap_or(error).to_string()
 }
 
 fn is_network(error: &Error) -> bool {
-    let mut next = error.source();
-    while let Some(error) = next {
-        if error.is::<HttpError>() {
-            return true;
-        }
-        next = error.source();
-    }
-    false
+    chain(error).any(<dyn std::error::Error>::is::<HttpError>)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use object_store::path::Path as Key;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt as _, WriteMultipart};
+use stdx::Backoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -77,7 +78,7 @@ impl Copy {
     /// Waits until the store has ended the copy, and says whether all of it is there.
     async fn is_whole(&self) -> object_store::Result<bool> {
         let since = Instant::now();
-        let (mut pause, pause_max) = limits::COPY_PAUSE;
+        let mut backoff = Backoff::new(limits::COPY_PAUSE.0, limits::COPY_PAUSE.1);
         loop {
             let options = GetOptions::new().with_head(true);
             let found = match self.store.get_opts(&self.to, options).await {
@@ -92,8 +93,7 @@ impl Copy {
                 }
                 CopyStatus::Pending => {}
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(pause_max);
+            sleep(backoff.advance()).await;
         }
     }
 
