@@ -172,6 +172,10 @@ impl Catalogue {
         Arc::clone(&self.known.read().settings)
     }
 
+    pub(crate) fn item_count(&self) -> usize {
+        self.known.read().items.len()
+    }
+
     /// Searches for a page of products, in one category or in all.
     pub(crate) async fn search(
         &self,

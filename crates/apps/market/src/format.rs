@@ -12,7 +12,7 @@ use tracing::info;
 use crate::server::ServeError;
 
 /// Where the version stands, and what it is.
-const FORMAT: &[u8] = b"market/format";
+pub(crate) const FORMAT: &[u8] = b"market/format";
 const VERSION: &[u8] = b"3";
 const SECOND: &[u8] = b"2";
 const FIRST: &[u8] = b"1";

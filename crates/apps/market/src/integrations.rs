@@ -15,8 +15,8 @@ use url::{Host, Url};
 use crate::mail::{MailConfig, Mailer};
 use crate::pictures::{PictureStore, Pictures};
 use crate::stripe::{Stripe, StripeConfig};
-use crate::web::{Payments, Site};
-use crate::{Config, mail, pictures, stripe};
+use crate::web::{Payments, Provider, Site};
+use crate::{Config, Web, mail, pictures, stripe};
 
 /// The optional services of a market. Start from `default()`, which has none. All servers of one
 /// market need the same ones.
@@ -34,6 +34,19 @@ pub struct Integrations {
     pub pictures: Option<Arc<dyn PictureStore>>,
     /// Refuses web shop orders that the buyer would pay directly to the seller.
     pub requires_provider: bool,
+}
+
+impl Integrations {
+    /// Makes the checks of a server's start. Contacts no service.
+    ///
+    /// # Errors
+    ///
+    /// The first mistake.
+    pub fn check(self, web: Option<Web>) -> Result<(), IntegrationError> {
+        let (listen, providers) = web.map(|web| (web.listen, web.providers)).unzip();
+        let own_url = listen.map(|listen| format!("http://{listen}"));
+        Services::with_providers(self, providers.unwrap_or_default(), own_url.as_deref()).map(drop)
+    }
 }
 
 /// A mistake in the [`Integrations`].
@@ -61,14 +74,23 @@ impl Services {
         web: Option<&Listener>,
     ) -> Result<(Self, Payments), IntegrationError> {
         let providers = server.web.as_mut().map(|web| &mut web.providers);
-        let mut providers = providers.map(core::mem::take).unwrap_or_default();
+        let providers = providers.map(core::mem::take).unwrap_or_default();
         let scheme = server.tls.as_ref().map_or("http", |_| "https");
-        let public_url = match (&config.public_url, web) {
-            (Some(url), _) => origin(url, "the public URL")?
+        let own_url = web.map(|web| format!("{scheme}://{}", web.local_addr()));
+        Self::with_providers(config, providers, own_url.as_deref())
+    }
+
+    /// `own_url` is that of the web shop's listener, if there is one.
+    fn with_providers(
+        config: Integrations,
+        mut providers: Vec<Provider>,
+        own_url: Option<&str>,
+    ) -> Result<(Self, Payments), IntegrationError> {
+        let public_url = match &config.public_url {
+            Some(url) => origin(url, "the public URL")?
                 .origin()
                 .ascii_serialization(),
-            (None, Some(web)) => format!("{scheme}://{}", web.local_addr()),
-            (None, None) => String::new(),
+            None => own_url.unwrap_or_default().to_owned(),
         };
         let stripe = config.stripe.map(Stripe::new).transpose()?;
         if let Some(provider) = stripe.as_ref().map(Stripe::provider) {
@@ -78,7 +100,7 @@ impl Services {
             }
             providers.insert(0, provider);
         }
-        if config.requires_provider && providers.is_empty() && web.is_some() {
+        if config.requires_provider && providers.is_empty() && own_url.is_some() {
             let why = "direct payment is switched off, but there is no payment provider";
             return Err(IntegrationError(why.to_owned()));
         }

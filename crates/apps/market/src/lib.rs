@@ -33,6 +33,7 @@ mod format;
 pub mod import;
 mod integrations;
 mod mail;
+mod monitoring;
 mod notifier;
 mod orders;
 mod pictures;

@@ -18,6 +18,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use tonic::service::InterceptorLayer;
 use tonic::transport::Server as Grpc;
 use tracing::{debug, warn};
 
@@ -31,6 +32,7 @@ use crate::counter::{self, Clerk};
 use crate::demo;
 use crate::format;
 use crate::integrations::{IntegrationError, Integrations, Services};
+use crate::monitoring::{CountCalls, Pages};
 use crate::notifier::Notifier;
 use crate::records::Records;
 use crate::settings;
@@ -242,6 +244,7 @@ impl Server {
                 visitors: Visitors::new(&store)?,
                 payments,
                 services,
+                traffic: Arc::default(),
             });
             Ok(Self {
                 listener,
@@ -271,6 +274,12 @@ impl Server {
     #[must_use]
     pub fn web_addr(&self) -> Option<SocketAddr> {
         self.web.as_ref().map(Listener::local_addr)
+    }
+
+    /// Its metrics and readiness, for a [`monitor::Port`].
+    #[must_use]
+    pub fn monitor(&self) -> Arc<dyn monitor::Service> {
+        Arc::new(Pages(Arc::downgrade(&self.site)))
     }
 
     /// Serves until `shutdown`, then finishes the requests in flight and closes the store.
@@ -399,6 +408,7 @@ async fn serve_grpc(
     let (reporter, health) = tonic_health::server::health_reporter();
     reporter.set_serving::<MarketServer<Classic>>().await;
     let served = Grpc::builder()
+        .layer(InterceptorLayer::new(CountCalls(Arc::clone(&site.traffic))))
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE))
         .add_service(OfficeServer::new(Office {

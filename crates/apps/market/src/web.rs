@@ -43,6 +43,7 @@ pub(crate) use self::pay::Payments;
 pub use self::pay::{Provider, demo::provider as demo_provider};
 pub(crate) use self::visitor::{ADMIN, SELLER, Visitors, party_of};
 use crate::integrations::Services;
+use crate::monitoring::{Traffic, count_response};
 use crate::shop::Shop;
 
 /// Bytes of a form: a description of the greatest length, each byte escaped.
@@ -59,6 +60,7 @@ pub(crate) struct Site {
     pub(crate) visitors: Visitors,
     pub(crate) payments: Payments,
     pub(crate) services: Services,
+    pub(crate) traffic: Arc<Traffic>,
 }
 
 /// A page, or why there is none.
@@ -211,6 +213,7 @@ pub(crate) async fn serve(
     site: Arc<Site>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
+    let traffic = Arc::clone(&site.traffic);
     let router = routes()
         .layer(from_fn_with_state(Arc::clone(&site), visitor::admit))
         .layer(from_fn_with_state(Arc::clone(&site), frame::with_settings))
@@ -218,7 +221,8 @@ pub(crate) async fn serve(
         .merge(pictures::files())
         .with_state(site)
         .merge(files())
-        .layer(from_fn(guard));
+        .layer(from_fn(guard))
+        .layer(from_fn_with_state(traffic, count_response));
     let service = router.into_make_service_with_connect_info::<Peer>();
     axum::serve(Incoming(arrivals), service)
         .with_graceful_shutdown(shutdown)

@@ -9,6 +9,7 @@ pub mod ansi;
 mod classic;
 mod event_loop;
 mod link;
+mod monitoring;
 mod relay;
 mod run;
 mod server;

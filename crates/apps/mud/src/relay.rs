@@ -86,6 +86,11 @@ impl RelayHandle {
         SessionId(self.connections.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// The number of connections so far.
+    pub(crate) fn accepted(&self) -> u64 {
+        self.connections.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn playing(&self) -> usize {
         self.playing.load(Ordering::Relaxed)
     }

@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
+use crate::monitoring::Pages;
 use crate::relay::{Relay, RelayHandle};
 use crate::supervisor::{Home, Order, StartError, Supervisor};
 use crate::terminal::ServerInfo;
@@ -105,6 +106,7 @@ pub struct Server {
     telnet_tls: Option<SocketAddr>,
     web: Option<SocketAddr>,
     geo: String,
+    pages: Arc<Pages>,
     stop: watch::Sender<bool>,
     orders: mpsc::Sender<Order>,
     supervisor: JoinHandle<()>,
@@ -237,6 +239,10 @@ impl Server {
                 telnet_tls: bound.telnet_tls.as_ref().map(Socket::local_addr),
                 web: bound.web.as_ref().map(Socket::local_addr),
                 geo,
+                pages: Arc::new(Pages {
+                    relay: relay.clone(),
+                    instances: supervisor.instances.subscribe(),
+                }),
                 stop: watch::Sender::new(false),
                 orders,
                 supervisor: tokio::spawn(supervisor.keep_running(run, signals, wanted)),
@@ -270,6 +276,12 @@ impl Server {
     #[must_use]
     pub fn geo(&self) -> &str {
         &self.geo
+    }
+
+    /// Its metrics and readiness, for a [`monitor::Port`].
+    #[must_use]
+    pub fn monitor(&self) -> Arc<dyn monitor::Service> {
+        Arc::<Pages>::clone(&self.pages)
     }
 
     /// Restarts the game without closing connections.

@@ -11,9 +11,10 @@ use kv::store::StoreError;
 use thiserror::Error;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::monitoring::Instances;
 use crate::relay::{RelayControl, Signals};
 use crate::run;
 use crate::server::Options;
@@ -89,6 +90,7 @@ pub(crate) struct Supervisor {
     options: Options,
     home: Home,
     control: RelayControl,
+    pub(crate) instances: watch::Sender<Instances>,
 }
 
 /// A running instance of the game.
@@ -128,11 +130,12 @@ impl Run {
 }
 
 impl Supervisor {
-    pub(crate) const fn new(options: Options, home: Home, control: RelayControl) -> Self {
+    pub(crate) fn new(options: Options, home: Home, control: RelayControl) -> Self {
         Self {
             options,
             home,
             control,
+            instances: watch::Sender::default(),
         }
     }
 
@@ -160,7 +163,13 @@ impl Supervisor {
         };
         let mut signals = self.control.meet(UnixStream::from_std(ours)?).await;
         match (&mut signals.ready).await {
-            Ok(address) => Ok((run, signals, address)),
+            Ok(address) => {
+                self.instances.send_modify(|it| {
+                    it.started += 1;
+                    it.is_serving = true;
+                });
+                Ok((run, signals, address))
+            }
             Err(_) => Err(run.end().await),
         }
     }
@@ -190,14 +199,14 @@ impl Supervisor {
             tokio::select! {
                 error = run.end() => {
                     tracing::error!("the game failed; restarting: {}", chain(&error));
+                    self.instances.send_modify(|it| it.is_serving = false);
                 }
                 Some(by) = signals.restart.recv() => {
                     if let Err(why) = self.may_restart() {
                         self.control.tell(by, format!("Restart cancelled: {why}.")).await;
                         continue;
                     }
-                    self.control.rest(None).await;
-                    run.finish().await;
+                    self.stop(&mut run, None).await;
                 }
                 order = orders.recv() => match order {
                     Some(Order::Restart) => {
@@ -205,12 +214,10 @@ impl Supervisor {
                             tracing::error!("restart cancelled: {why}");
                             continue;
                         }
-                        self.control.rest(None).await;
-                        run.finish().await;
+                        self.stop(&mut run, None).await;
                     }
                     Some(Order::Stop(text, done)) => {
-                        self.control.rest(Some(text)).await;
-                        run.finish().await;
+                        self.stop(&mut run, Some(text)).await;
                         // The caller may be gone.
                         let _gone = done.send(()).is_err();
                         return;
@@ -224,6 +231,13 @@ impl Supervisor {
             };
             tracing::info!("the game has restarted");
         }
+    }
+
+    /// Stops an instance, with an optional announcement.
+    async fn stop(&self, run: &mut Run, text: Option<String>) {
+        self.instances.send_modify(|it| it.is_serving = false);
+        self.control.rest(text).await;
+        run.finish().await;
     }
 
     /// Checks that a new instance could start.

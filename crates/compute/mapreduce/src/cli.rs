@@ -1,9 +1,5 @@
 //! The command line of the compute engine, for `kontiki mr` and for binaries with jobs in Rust.
-#![expect(
-    clippy::print_stdout,
-    clippy::print_stderr,
-    reason = "the command line owns the terminal"
-)]
+#![expect(clippy::print_stderr, reason = "the command line owns the terminal")]
 
 /// Prints a line. A closed pipe, as `head` leaves it, is not an error: the job goes
 /// on.
@@ -58,6 +54,21 @@ pub struct Program {
 pub struct MrArgs {
     #[command(subcommand)]
     command: Command,
+}
+
+impl MrArgs {
+    /// Checks the settings of a coordinator or a worker, without starting it.
+    ///
+    /// # Errors
+    ///
+    /// When a certificate cannot be used, or an address may not be listened on.
+    pub fn check(&self) -> Result<(), Error> {
+        match &self.command {
+            Command::Coordinator(args) => args.check(),
+            Command::Worker(args) => args.check(),
+            _ => Ok(()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Subcommand)]

@@ -7,6 +7,7 @@
 
 mod driver;
 pub(crate) mod history;
+mod http;
 mod leader;
 mod peer;
 mod plan;
@@ -18,11 +19,13 @@ mod state;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kv::service::ServiceDoor;
 use kv::store::{Location, Store};
 use launch::RequireCertificate;
 use mapreduce_data::Registry;
+use monitor::Port;
 use tokio::sync::{mpsc, watch};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -58,6 +61,16 @@ pub async fn run(
     ready: impl FnOnce(SocketAddr),
     stop: impl Future<Output = ()>,
 ) -> Result<(), Error> {
+    run_with_http(config, None, ready, stop).await
+}
+
+/// As [`run`], with metrics, health checks and the console on a port.
+pub(crate) async fn run_with_http(
+    config: CoordinatorConfig,
+    port: Option<Port>,
+    ready: impl FnOnce(SocketAddr),
+    stop: impl Future<Output = ()>,
+) -> Result<(), Error> {
     let arrivals = config.door.open(&config.listen.to_string())?;
     let local = arrivals.local_addr();
     ready(local);
@@ -67,6 +80,12 @@ pub async fn run(
         Location::Cluster(_) => limits::LEADER_RENEW * 2,
     };
     let scratch = scratch(&config.store);
+    let pages = http::Pages {
+        leading: leading_changes.clone(),
+        access: config.door.clone(),
+        scratch: scratch.clone(),
+    };
+    let _serving = port.map(|port| port.spawn(Arc::new(pages)));
     let service = service::Service::new(leading_changes, leader_timeout, scratch.clone());
     let server = CoordinatorServer::new(service)
         .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)

@@ -18,6 +18,7 @@ mod dial;
 mod error;
 #[doc(hidden)]
 pub mod fuzz;
+mod http;
 pub mod limits;
 mod side_files;
 mod spec;

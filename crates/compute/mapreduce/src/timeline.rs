@@ -9,7 +9,10 @@ use crate::coordinator::history::{self, Entry, What};
 use crate::error::{Context as _, Error};
 
 mod axis;
+mod live;
 mod picture;
+
+pub(crate) use live::to_json;
 
 /// More bars than this would be a picture too large to open.
 const BARS_MAX: usize = 20_000;

@@ -7,6 +7,7 @@
 mod address;
 mod attempt;
 mod fetch;
+mod http;
 mod outputs;
 mod session;
 mod shuffle;
@@ -23,6 +24,7 @@ use kv::service::ServiceDoor;
 use launch::RequireCertificate;
 use mapreduce_core::WorkerId;
 use mapreduce_data::Registry;
+use monitor::Port;
 use tokio::time::{Instant, sleep};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -65,6 +67,15 @@ pub struct WorkerConfig {
 ///
 /// When it can't listen, or finds no coordinator for too long.
 pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Result<(), Error> {
+    run_with_http(config, None, leave).await
+}
+
+/// As [`run`], with metrics and health checks on a port.
+pub(crate) async fn run_with_http(
+    config: WorkerConfig,
+    port: Option<Port>,
+    leave: impl Future<Output = ()>,
+) -> Result<(), Error> {
     let arrivals = config.door.open(&config.listen.to_string())?;
     let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
     let id = WorkerId(random());
@@ -72,6 +83,12 @@ pub async fn run(config: WorkerConfig, leave: impl Future<Output = ()>) -> Resul
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let door = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);
+    let pages = http::Pages {
+        load: worker.load.subscribe(),
+        slots: worker.config.slots,
+        access: door.clone(),
+    };
+    let _serving = port.map(|port| port.spawn(Arc::new(pages)));
     let service = ShuffleServer::new(shuffle::Service::new(Arc::clone(&worker.outputs)));
     let service = InterceptedService::new(service, RequireCertificate::new(door.tls.as_ref()));
     let server = tokio::spawn(
@@ -118,6 +135,7 @@ async fn attend(worker: &mut Worker, leave: impl Future<Output = ()>) -> Result<
                 search.trouble = Some(error);
             }
         }
+        worker.publish_load(false);
         if core::mem::take(&mut worker.was_accepted) {
             search.since = Instant::now();
         } else {

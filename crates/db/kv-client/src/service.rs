@@ -149,6 +149,23 @@ impl ServiceDoor {
         Ok(Arrivals::new(listener, entrance))
     }
 
+    /// Admits one request outside gRPC by the same rules.
+    ///
+    /// # Errors
+    ///
+    /// The reason for refusing the client.
+    pub async fn admit(&self, peer: &Peer, authorization: Option<&[u8]>) -> Result<(), Status> {
+        match &self.users {
+            _ if self.lets_in(peer) => Ok(()),
+            None => Err(refusal(peer)),
+            Some(users) => {
+                let pass = users.admit(self.question(peer, authorization)).await?;
+                let revocation = pass.borrow().clone();
+                revocation.map_or(Ok(()), Err)
+            }
+        }
+    }
+
     /// Whether a client is admitted without asking the cluster.
     fn lets_in(&self, peer: &Peer) -> bool {
         let is_known = match peer.identity.as_deref() {
@@ -167,13 +184,12 @@ impl ServiceDoor {
     }
 
     /// The admission request for a caller.
-    fn question(&self, peer: &Peer, headers: &http::HeaderMap) -> AdmitRequest {
+    fn question(&self, peer: &Peer, authorization: Option<&[u8]>) -> AdmitRequest {
         let certificate = match peer.identity.as_deref() {
             Some(Identity::Client(name)) => name.to_vec(),
             _ => Vec::new(),
         };
-        let authorization = headers.get(http::header::AUTHORIZATION);
-        let authorization = authorization.map_or_else(Vec::new, |it| it.as_bytes().to_vec());
+        let authorization = authorization.unwrap_or_default().to_vec();
         let address = peer.address.map(|it| it.ip().to_string());
         AdmitRequest {
             command: JOBS.to_owned(),
@@ -240,7 +256,9 @@ where
         let Some(users) = self.door.users.clone() else {
             return Box::pin(ready(Ok(refusal(&peer).into_http())));
         };
-        let question = self.door.question(&peer, request.headers());
+        let authorization = request.headers().get(http::header::AUTHORIZATION);
+        let authorization = authorization.map(http::HeaderValue::as_bytes);
+        let question = self.door.question(&peer, authorization);
         // The one that was ready is used up.
         let next = self.inner.clone();
         let inner = core::mem::replace(&mut self.inner, next);

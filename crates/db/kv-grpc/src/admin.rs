@@ -229,7 +229,36 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
             .iter()
             .map(degraded)
             .collect(),
+        traffic: Some(traffic(handle, status.line.requests)),
+        led_groups: led_groups(handle),
     }
+}
+
+fn traffic(handle: &Handle, line_requests: u64) -> pb::Traffic {
+    let traffic = handle.admission().activity().traffic();
+    pb::Traffic {
+        operations: traffic.resp_commands + traffic.grpc_operations + line_requests,
+        read_latency: traffic.read_latency,
+        write_latency: traffic.write_latency,
+    }
+}
+
+fn led_groups(handle: &Handle) -> Vec<pb::LedGroup> {
+    let (led, replicas) = (handle.monitor().led_groups(), handle.monitor().groups());
+    let replicas = replicas.iter().filter(|it| led.contains(&it.group));
+    let lag = |&(node, entries): &(NodeId, u64)| pb::FollowerLag {
+        node_id: node.get(),
+        entries,
+    };
+    let groups = replicas.map(|replica| pb::LedGroup {
+        group: replica.group.get(),
+        term: replica.term.get(),
+        applied: replica.applied.get(),
+        keys: replica.keys,
+        has_lease: replica.has_lease,
+        lags: replica.lags.iter().map(lag).collect(),
+    });
+    groups.collect()
 }
 
 fn doors(doors: &Doors) -> Vec<pb::Door> {

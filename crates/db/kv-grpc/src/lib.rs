@@ -96,6 +96,8 @@ pub async fn serve(
     metrics: GrpcMetrics,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), GrpcError> {
+    let activity = handle.admission().activity();
+    activity.register(Arc::<GrpcStats>::downgrade(&metrics.0));
     listen::serve_until(shutdown, |stopped| {
         serve_all(handle, incoming, metrics, stopped)
     })

@@ -2,6 +2,7 @@
 
 use core::sync::atomic::{AtomicU64, Ordering};
 
+use kv_node::activity::{Reporter, Traffic};
 use kv_node::exposition::Exposition;
 
 /// The calls that are counted.
@@ -55,6 +56,12 @@ pub(crate) struct GrpcStats {
     calls: [AtomicU64; Method::ALL.len()],
     errors: AtomicU64,
     operations: AtomicU64,
+}
+
+impl Reporter for GrpcStats {
+    fn add_traffic(&self, traffic: &mut Traffic) {
+        traffic.grpc_operations += self.operations.load(Ordering::Relaxed);
+    }
 }
 
 impl GrpcStats {

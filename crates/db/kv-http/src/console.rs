@@ -2,68 +2,46 @@
 //!
 //! The console only reads. Its state comes from this node alone, so it works without a quorum.
 
+mod activity;
 mod keys;
 mod problems;
 mod state;
+mod text;
+mod values;
 
-use std::sync::Arc;
+use accounts::commands::ADMINISTRATION;
+use kv_node::node::Handle;
+use monitor::{Console, Refusal, Request};
+use serde_json::Value;
 
-use axum::Router;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use crate::access::Access;
 
-use crate::page::Page;
+pub(crate) const CONSOLE: Console = Console::new(
+    &["Cluster", "Activity", "Keys"],
+    include_str!("../web/main.html"),
+    include_str!("../web/console.js"),
+);
 
-const INDEX: &str = include_str!("../web/index.html");
-const SCRIPT: &str = include_str!("../web/console.js");
-const STYLE: &str = include_str!("../web/console.css");
-
-/// No inline script and no other origin: a key or value can never run as code.
-const POLICY: &str = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'";
-
-pub(crate) fn routes() -> Router<Arc<Page>> {
-    Router::new()
-        .route(
-            "/console/console.js",
-            get(async || respond("text/javascript", SCRIPT)),
-        )
-        .route(
-            "/console/console.css",
-            get(async || respond("text/css", STYLE)),
-        )
-        .route("/console/state", get(state::get))
-        .route("/console/keys", get(keys::list))
-        .route("/console/key", get(keys::show))
-}
-
-/// The page, for a browser's request for `/`.
-pub(crate) fn index() -> Response {
-    respond("text/html", INDEX)
-}
-
-fn json(value: &serde_json::Value) -> Response {
-    respond("application/json", value.to_string())
-}
-
-fn respond(kind: &str, body: impl IntoResponse) -> Response {
-    let headers = [
-        (header::CONTENT_TYPE, format!("{kind}; charset=utf-8")),
-        (header::CONTENT_SECURITY_POLICY, POLICY.to_owned()),
-        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
-        (header::CACHE_CONTROL, "no-store".to_owned()),
-    ];
-    (headers, body).into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_console_is_small_and_self_contained() {
-        let all = [INDEX, SCRIPT, STYLE].concat();
-        assert!(all.len() < 300_000);
-        assert!(!all.contains("innerHTML") && !all.contains("https://"));
+/// Answers `/console/NAME`.
+pub(crate) async fn query(
+    handle: &Handle,
+    name: &str,
+    request: &Request,
+) -> Result<Value, Refusal> {
+    let access = match name {
+        "state" | "log" => Access::for_status(handle, request).await?,
+        _ => Access::confirmed(handle, request).await?,
+    };
+    if name != "state" {
+        access.require_private()?;
+    }
+    match name {
+        "state" => access.allow("info").map(|()| state::get(handle)),
+        "log" => (access.allow(ADMINISTRATION)).map(|()| monitor::log::recent()),
+        "clients" => (access.allow("client|list")).map(|()| activity::clients(handle)),
+        "slow" => (access.allow("slowlog|get")).map(|()| activity::slow_commands(handle)),
+        "keys" => keys::list(handle, &access, request).await,
+        "key" => values::show(handle, &access, request).await,
+        _ => Err(Refusal::not_found("there is no such page")),
     }
 }

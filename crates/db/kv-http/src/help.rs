@@ -1,5 +1,7 @@
 //! The `# HELP` lines of the metrics that are counted through the process's recorder.
 
+use kv_node::exposition::Exposition;
+
 /// One metric per line: its name after `kontiki_`, then its description.
 const DESCRIPTIONS: &str = "\
 applied_index The last applied index of the home group.
@@ -37,14 +39,14 @@ wal_fsyncs_total Syncs of the log.
 wrong_passwords_total Failed authentications.";
 
 /// Appends the recorder's text to `page`, with a description before each metric.
-pub(crate) fn append_described(page: &mut String, recorded: &str) {
+pub(crate) fn append_described(page: &mut Exposition, recorded: &str) {
     for line in recorded.lines() {
         let typed = line.strip_prefix("# TYPE kontiki_");
         if let Some(name) = typed.and_then(|rest| rest.split_inclusive(' ').next())
             && let Some(description) = DESCRIPTIONS.lines().find(|it| it.starts_with(name))
         {
-            page.extend(["# HELP kontiki_", description, "\n"]);
+            page.line(format_args!("# HELP kontiki_{description}"));
         }
-        page.extend([line, "\n"]);
+        page.line(line);
     }
 }

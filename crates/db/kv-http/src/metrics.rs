@@ -10,7 +10,7 @@ use listen::Tls;
 use crate::page::Sources;
 
 /// Everything that isn't in the recorder.
-pub(super) fn render(sources: &Sources) -> String {
+pub(super) fn render(sources: &Sources) -> Exposition {
     let mut text = Exposition::default();
     for frontend in &sources.frontends {
         frontend.collect(&mut text);
@@ -41,7 +41,7 @@ pub(super) fn render(sources: &Sources) -> String {
             ends_at,
         );
     }
-    text.into_text()
+    text
 }
 
 fn health(health: &Health, text: &mut Exposition) {

@@ -1,16 +1,17 @@
-//! What the HTTP handlers share: their sources, and the authentication of a request.
+//! The node as a [`Service`], and the sources of its pages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use accounts::commands::Access;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use kv_node::accounts::{Applicant, Bounds, Denied, Known, Place};
-use kv_node::exposition::Collector;
+use kv_node::exposition::{Collector, Exposition};
 use kv_node::node::Handle;
-use listen::Identity;
+use listen::Demand;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
+use monitor::{Console, Refusal, Reply, Request, Service, reply};
+use serde_json::Value;
+
+use crate::access::Access;
+use crate::{console, help, metrics};
 
 /// The recorder of the process's metrics.
 #[derive(Clone, Debug)]
@@ -47,73 +48,84 @@ pub(crate) struct Page {
     pub(crate) http: SocketAddr,
 }
 
-/// A request's client.
-#[derive(Clone, Debug)]
-pub(crate) struct Peer {
-    pub(crate) address: SocketAddr,
-    /// The address that it connected to.
-    pub(crate) local: Option<SocketAddr>,
-    pub(crate) identity: Option<Arc<Identity>>,
-}
-
-/// The host under which a client knows this node.
-pub(crate) fn host_of(headers: &HeaderMap) -> Option<&str> {
-    let host = headers.get(header::HOST)?.to_str().ok()?;
-    let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    let host = match host.rsplit_once(':') {
-        Some((host, port)) if is_port(port) => host,
-        _ => host,
-    };
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
-    (!host.is_empty() && host.bytes().all(is_plain)).then_some(host)
-}
-
-impl Page {
-    /// The user that sent a request; `None` for a trusted client of a cluster without users.
-    pub(crate) async fn authenticate(
-        &self,
-        peer: &Peer,
-        headers: &HeaderMap,
-    ) -> Result<Option<Arc<Known>>, Response> {
-        let admission = self.sources.handle.admission();
-        let place = Place::of(peer.address, peer.local, admission.reach());
-        if !admission.permissions().are_in_use() && place == Place::Near {
-            return Ok(None);
-        }
-        let credentials = headers.get(header::AUTHORIZATION);
-        let credentials = credentials.map(HeaderValue::as_bytes);
-        let applicant = Applicant {
-            place,
-            address: Some(peer.address),
-            identity: peer.identity.as_deref(),
-        };
-        match admission.authenticate(applicant, credentials).await {
-            Ok(caller) => caller.who().cloned().map(Some).ok_or_else(sign_in_required),
-            Err(denied @ (Denied::Behind | Denied::Starting | Denied::Busy(_))) => {
-                Err((StatusCode::SERVICE_UNAVAILABLE, format!("{denied}\n")).into_response())
-            }
-            Err(_) => Err(sign_in_required()),
-        }
+impl Service for Page {
+    fn check_ready(&self) -> Reply<'_, ()> {
+        let monitor = self.sources.handle.monitor();
+        reply(monitor.check_ready().map_err(Refusal::unavailable))
     }
 
-    /// Checks that the client may run `INFO`. The health checks need no authentication.
-    pub(crate) async fn check_info(
-        &self,
-        peer: &Peer,
-        headers: &HeaderMap,
-    ) -> Result<(), Response> {
-        let Some(known) = &self.authenticate(peer, headers).await? else {
-            return Ok(());
-        };
-        let catalogue = &self.sources.handle.admission().permissions().catalogue;
-        let allowed = Bounds { catalogue, known }.allow("info", &[], Access::NONE);
-        let text = "this user has no permission to run 'info'\n";
-        allowed.map_err(|_| (StatusCode::FORBIDDEN, text).into_response())
+    fn metrics(&self) -> Reply<'_, Exposition> {
+        let mut text = metrics::render(&self.sources);
+        if let Some(Recorder(recorder)) = &self.sources.recorder {
+            help::append_described(&mut text, &recorder.render());
+        }
+        reply(Ok(text))
     }
-}
 
-pub(crate) fn sign_in_required() -> Response {
-    let ask = (header::WWW_AUTHENTICATE, "Basic realm=\"kontiki\"");
-    let text = "authentication required: use `curl -u NAME:PASSWORD`\n";
-    (StatusCode::UNAUTHORIZED, [ask], text).into_response()
+    fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let access = Access::confirmed(&self.sources.handle, request).await?;
+            access.allow("info")
+        })
+    }
+
+    fn authorize_console<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let access = Access::for_status(&self.sources.handle, request).await?;
+            access.allow("info")
+        })
+    }
+
+    fn console(&self) -> Option<Console> {
+        Some(console::CONSOLE)
+    }
+
+    fn query<'a>(&'a self, name: &'a str, request: &'a Request) -> Reply<'a, Value> {
+        Box::pin(console::query(&self.sources.handle, name, request))
+    }
+
+    /// The node's addresses.
+    fn index(&self, request: &Request) -> String {
+        let status = self.sources.handle.monitor().status();
+        let tls = self.sources.handle.admission().tls();
+        let encrypts = tls.is_some_and(|tls| tls.demand() == Demand::Always);
+        let (scheme, redis, line) = if encrypts {
+            let line = "openssl s_client -quiet -CAfile ca.crt ";
+            ("https", "redis-cli --tls --cacert ca.crt", line)
+        } else {
+            ("http", "redis-cli", "nc ")
+        };
+        let host = request.host();
+        let at = |address: SocketAddr| {
+            let host = host.map_or_else(|| address.ip().to_string(), str::to_owned);
+            (host, address.port())
+        };
+        let resp = self
+            .sources
+            .resp_address
+            .map_or_else(String::new, |address| {
+                let (host, port) = at(address);
+                format!("Redis     {redis} -h {host} -p {port}\n")
+            });
+        let line = status.line.address.map_or_else(String::new, |address| {
+            let ((host, port), between) = (at(address), if encrypts { ':' } else { ' ' });
+            format!("lines     {line}{host}{between}{port}\n")
+        });
+        let ((grpc, grpc_port), (http, http_port)) = (at(self.sources.grpc_address), at(self.http));
+        let leader = status
+            .leader
+            .map_or_else(|| "nobody".to_owned(), |leader| leader.to_string());
+        format!(
+            "Kontiki {}: node {} of cluster {}, {}, led by {leader}.\n\n\
+             {resp}\
+             {line}\
+             gRPC      {grpc}:{grpc_port}, services kontiki.kv.v1.Kv and kontiki.admin.v1.Admin, with reflection\n\
+             metrics   {scheme}://{http}:{http_port}/metrics for Prometheus\n\
+             health    {scheme}://{http}:{http_port}/healthz while the process lives, /readyz while it can serve\n",
+            env!("CARGO_PKG_VERSION"),
+            status.node_id,
+            status.cluster_id,
+            status.role.name(),
+        )
+    }
 }

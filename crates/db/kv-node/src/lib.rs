@@ -3,13 +3,13 @@
 //! Start one with [`node::Node`], and use it through [`api`]. The frontends are separate crates.
 
 pub mod accounts;
+pub mod activity;
 pub mod api;
 mod clock;
 mod compat;
 pub mod config;
 mod disk;
 mod error;
-pub mod exposition;
 mod features;
 mod ids;
 mod log_entry;
@@ -24,5 +24,6 @@ mod trace;
 mod transport;
 pub mod visitors;
 
+pub use exposition;
 #[doc(hidden)]
 pub use transport::{fuzz_frames, fuzz_frames_samples};

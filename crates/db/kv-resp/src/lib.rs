@@ -6,6 +6,7 @@
 //!
 //! See [`connection`] for how a pipeline runs and [`kv_commands`] for the commands.
 
+mod activity;
 mod clients;
 mod commands;
 mod connection;

@@ -147,6 +147,8 @@ impl RespServer {
             hints: Mutex::default(),
             executor: Executor::default(),
         });
+        let activity = frontend.handle.admission().activity();
+        activity.register(Arc::<Frontend>::downgrade(&frontend));
         let (stop, stopping) = watch::channel(false);
         let mut server = Self {
             frontend: Arc::clone(&frontend),

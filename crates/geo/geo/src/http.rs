@@ -1,30 +1,21 @@
-//! The monitoring port: `/metrics` in the Prometheus text format, `/healthz` and `/readyz`.
+//! The monitoring port: metrics, health checks and the region's console.
 
-use core::fmt::{self, Write as _};
-use std::io;
-use std::net::SocketAddr;
+mod console;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use actors::ActorRef;
-use axum::Router;
-use axum::extract::connect_info::Connected;
-use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
-use axum::serve::IncomingStream;
 use geo_core::{Access, PeerStatus, Warning};
-use listen::grpc::Peer;
-use listen::{Arrivals, Boxed, Listener, Speech, Stream};
+use listen::{Boxed, Listener, Speech};
+use monitor::{Console, Exposition, Port, Refusal, Reply, Request, Service, label};
+use serde_json::Value;
 
 use crate::actors::{Health, HubMessage};
 use crate::journal::Failures;
 use crate::redis::Statistics;
 use crate::security::Security;
 use crate::users::{Authenticator, Denial};
-
-const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The sources of the monitoring pages.
 #[derive(Clone, Debug)]
@@ -37,72 +28,71 @@ pub(crate) struct Monitor {
     pub(crate) expired: Arc<AtomicU64>,
 }
 
-struct Incoming(Arrivals);
-
-#[derive(Clone)]
-struct Caller(Peer);
-
 impl Monitor {
     pub(crate) async fn serve(self, listener: Listener, shutdown: Boxed<'static, ()>) {
-        let arrivals = Arrivals::new(listener, self.security.entrance(Speech::Http1));
-        let router = Router::new()
-            .route("/metrics", get(metrics))
-            .route("/healthz", get(async || "ok\n"))
-            .route("/readyz", get(readyz))
-            .with_state(self);
-        let service = router.into_make_service_with_connect_info::<Caller>();
-        let served = axum::serve(Incoming(arrivals), service).with_graceful_shutdown(shutdown);
-        if let Err(error) = served.await {
-            tracing::error!("the HTTP listener failed: {error}");
-        }
+        let port = Port::new(listener, self.security.entrance(Speech::Http1));
+        port.run(Arc::new(self), shutdown).await;
+    }
+
+    async fn health(&self) -> Result<Health, Refusal> {
+        let health = self.hub.ask(HubMessage::Health).await;
+        health.map_err(|_| Refusal::unavailable("the region is stopping"))
     }
 }
 
-/// A region that is partitioned from the others is ready: serving then is its purpose.
-async fn readyz(State(monitor): State<Monitor>) -> Response {
-    let health = monitor.hub.ask(HubMessage::Health).await;
-    match health.map(|health| health.access) {
-        Err(_) => unavailable("the region is stopping"),
-        Ok(Access::Loading) => unavailable(Warning::Loading),
-        Ok(Access::NameTaken) => unavailable(Warning::NameTaken),
-        Ok(Access::Full) if monitor.disk.is_recent() => unavailable("writes to the disk fail"),
-        Ok(Access::Full) => "ready\n".into_response(),
-    }
-}
-
-async fn metrics(
-    State(monitor): State<Monitor>,
-    ConnectInfo(Caller(peer)): ConnectInfo<Caller>,
-    headers: HeaderMap,
-) -> Response {
-    let credentials = headers
-        .get(header::AUTHORIZATION)
-        .map(HeaderValue::as_bytes);
-    let caller = monitor.authenticator.identify(peer, credentials).await;
-    if let Err(denial) = caller.and_then(|caller| caller.allow("info", &[])) {
-        let (text, challenge) = (format!("{denial}\n"), "Basic realm=\"kontiki\"");
-        return match denial {
-            Denial::Anonymous | Denial::Credentials => {
-                let challenge = [(header::WWW_AUTHENTICATE, challenge)];
-                (StatusCode::UNAUTHORIZED, challenge, text).into_response()
+impl Service for Monitor {
+    /// A region that is partitioned from the others is ready: serving then is its purpose.
+    fn check_ready(&self) -> Reply<'_, ()> {
+        Box::pin(async move {
+            match self.health().await?.access {
+                Access::Loading => Err(Refusal::unavailable(Warning::Loading)),
+                Access::NameTaken => Err(Refusal::unavailable(Warning::NameTaken)),
+                Access::Full if self.disk.is_recent() => {
+                    Err(Refusal::unavailable("writes to the disk fail"))
+                }
+                Access::Full => Ok(()),
             }
-            Denial::Forbidden(_) => (StatusCode::FORBIDDEN, text).into_response(),
-            Denial::Busy(_) | Denial::Unavailable(_) => unavailable(denial),
-        };
+        })
     }
-    let Ok(health) = monitor.hub.ask(HubMessage::Health).await else {
-        return unavailable("the region is stopping");
-    };
-    let page = Metrics(health, monitor).to_string();
-    ([(header::CONTENT_TYPE, METRICS_TYPE)], page).into_response()
-}
 
-fn unavailable(why: impl fmt::Display) -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response()
+    fn ready_text(&self) -> &'static str {
+        "ready"
+    }
+
+    fn metrics(&self) -> Reply<'_, Exposition> {
+        Box::pin(async move { Ok(Metrics(self.health().await?, self).render()) })
+    }
+
+    fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let (peer, credentials) = (request.peer().clone(), request.credentials());
+            let caller = self.authenticator.identify(peer, credentials).await;
+            let allowed = caller.and_then(|caller| caller.allow("info", &[]));
+            allowed.map_err(|denial| match denial {
+                Denial::Anonymous | Denial::Credentials => Refusal::unauthenticated(denial),
+                Denial::Forbidden(_) => Refusal::forbidden(denial),
+                Denial::Busy(_) | Denial::Unavailable(_) => Refusal::unavailable(denial),
+            })
+        })
+    }
+
+    fn console(&self) -> Option<Console> {
+        Some(console::CONSOLE)
+    }
+
+    fn query<'a>(&'a self, name: &'a str, request: &'a Request) -> Reply<'a, Value> {
+        Box::pin(async move {
+            self.authorize(request).await?;
+            match name {
+                "state" => Ok(console::state(&self.health().await?, self)),
+                _ => Err(Refusal::not_found("there is no such page")),
+            }
+        })
+    }
 }
 
 /// The `/metrics` page.
-struct Metrics(Health, Monitor);
+struct Metrics<'a>(Health, &'a Monitor);
 
 /// A metric with one sample for each other region: name, help and value.
 type PeerMetric = (&'static str, &'static str, fn(&PeerStatus) -> f64);
@@ -133,7 +123,7 @@ const PEER_METRICS: [PeerMetric; 5] = [
     ),
 ];
 
-impl Metrics {
+impl Metrics<'_> {
     /// The metrics without labels: name, help and value.
     #[rustfmt::skip]
     fn samples(&self) -> [(&'static str, &'static str, u64); 14] {
@@ -159,60 +149,19 @@ impl Metrics {
             ("expired_keys_total", "Expired keys reclaimed here", load(&monitor.expired)),
         ]
     }
-}
 
-impl fmt::Display for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let status = &self.0.status;
+    fn render(&self) -> Exposition {
+        let mut text = Exposition::default();
         for (name, help, value) in self.samples() {
-            describe(f, name, help)?;
-            writeln!(f, "kontiki_geo_{name} {value}")?;
+            text.value(&format!("kontiki_geo_{name}"), help, value);
         }
         for (name, help, value) in PEER_METRICS {
-            describe(f, name, help)?;
-            for peer in &status.peers {
-                write!(f, "kontiki_geo_{name}{{peer=\"")?;
-                for character in peer.region.chars() {
-                    match character {
-                        '"' | '\\' => write!(f, "\\{character}")?,
-                        '\n' => f.write_str("\\n")?,
-                        _ => f.write_char(character)?,
-                    }
-                }
-                writeln!(f, "\"}} {}", value(peer))?;
+            let name = format!("kontiki_geo_{name}");
+            text.head(&name, "gauge", help);
+            for peer in &self.0.status.peers {
+                text.sample(&name, &label("peer", &peer.region), value(peer));
             }
         }
-        Ok(())
-    }
-}
-
-fn describe(f: &mut fmt::Formatter<'_>, name: &str, help: &str) -> fmt::Result {
-    let kind = if name.ends_with("_total") {
-        "counter"
-    } else {
-        "gauge"
-    };
-    writeln!(f, "# HELP kontiki_geo_{name} {help}")?;
-    writeln!(f, "# TYPE kontiki_geo_{name} {kind}")
-}
-
-impl axum::serve::Listener for Incoming {
-    type Io = Stream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Stream, SocketAddr) {
-        self.0.next().await
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.0.local_addr())
-    }
-}
-
-impl Connected<IncomingStream<'_, Incoming>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        Self(tonic::transport::server::Connected::connect_info(
-            stream.io(),
-        ))
+        text
     }
 }

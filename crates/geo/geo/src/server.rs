@@ -155,6 +155,7 @@ pub struct Server {
     address: SocketAddr,
     actors: Vec<SocketAddr>,
     resp_address: Option<SocketAddr>,
+    http_address: Option<SocketAddr>,
     queries: Vec<ActorRef<QueryMessage>>,
     system: System,
     hub: ActorRef<HubMessage>,
@@ -209,6 +210,7 @@ impl Server {
                 address,
                 actors: sockets[1..].iter().map(Socket::local_addr).collect(),
                 resp_address: resp.as_ref().map(Listener::local_addr),
+                http_address: http.as_ref().map(Listener::local_addr),
                 queries: actors.clone(),
                 system,
                 hub: hub.clone(),
@@ -368,6 +370,12 @@ impl Server {
     #[must_use]
     pub const fn resp_address(&self) -> Option<SocketAddr> {
         self.resp_address
+    }
+
+    /// The address of the console and the metrics, if [`Options::http_listen`] is set.
+    #[must_use]
+    pub const fn http_address(&self) -> Option<SocketAddr> {
+        self.http_address
     }
 
     /// In-process access to the store.

@@ -24,6 +24,7 @@
 pub mod address;
 pub mod block;
 pub mod client;
+mod monitoring;
 mod retry;
 mod saver;
 mod server;

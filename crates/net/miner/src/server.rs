@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Instant as Clock;
 
 use bytes::Bytes;
@@ -15,9 +16,11 @@ use miner_core::{
 use miner_kernels::{Best, Kernel, Problem};
 use stdx::Instant;
 use thiserror::Error;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::{debug, info, warn};
 
+use crate::monitoring::{Pages, SCRAPES_MAX, Scrape, metrics};
 use crate::saver::Saver;
 use crate::{PAYLOAD_BYTES_MAX, request_bytes};
 
@@ -76,6 +79,7 @@ pub struct Server {
     checks: JoinSet<(CheckId, Option<Best>)>,
     kernel: Kernel,
     start: Clock,
+    scrapes: (mpsc::Sender<Scrape>, mpsc::Receiver<Scrape>),
 }
 
 impl Server {
@@ -99,6 +103,7 @@ impl Server {
                 .kernel
                 .unwrap_or_else(|| Kernel::fastest(Problem::Cmu)),
             start: Clock::now(),
+            scrapes: mpsc::channel(SCRAPES_MAX),
         })
     }
 
@@ -106,6 +111,12 @@ impl Server {
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.lsp.local_addr()
+    }
+
+    /// Its metrics and readiness, for a [`monitor::Port`].
+    #[must_use]
+    pub fn monitor(&self) -> Arc<dyn monitor::Service> {
+        Arc::new(Pages(self.scrapes.0.clone()))
     }
 
     /// Serves until `shutdown` completes, then saves what is not saved yet.
@@ -145,10 +156,15 @@ impl Server {
                     let best = best.expect("a check is not empty");
                     self.pool.on_checked(self.now(), check, best);
                 }
+                Some(scrape) = self.scrapes.1.recv() => {
+                    // The client may be gone.
+                    drop(scrape.send(metrics(&self.pool)));
+                }
                 () = self.saver.step() => {}
                 () = sleep => self.pool.on_timeout(self.now()),
             }
         }
+        drop(self.scrapes);
         info!(counters = ?self.pool.counters(), "stopping");
         // The workers and clients see the connection end; what is in flight is done again.
         match tokio::time::timeout(crate::GOODBYE, self.lsp.close()).await {

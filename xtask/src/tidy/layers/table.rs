@@ -144,6 +144,16 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "rcgen rustix tempfile",
     },
     Layer {
+        name: "exposition",
+        uses: "",
+        tests_use: "",
+    },
+    Layer {
+        name: "monitor",
+        uses: "axum exposition form_urlencoded listen parking_lot serde_json tokio tonic tracing",
+        tests_use: "",
+    },
+    Layer {
         name: "passwords",
         uses: "accounts listen metrics parking_lot ring rustix thiserror tokio tracing",
         tests_use: "tokio",
@@ -189,7 +199,7 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-node",
-        uses: "accounts base64 bytes crc32c engine files group-core kv-commands kv-core \
+        uses: "accounts base64 bytes crc32c engine exposition files group-core kv-commands kv-core \
             libc listen metrics parking_lot passwords push-core raft ring rustix shard-core \
             socket2 stdx thiserror tokio tonic tracing wal",
         tests_use: "tempfile",
@@ -209,8 +219,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-http",
-        uses: "accounts axum form_urlencoded kv-core kv-node listen \
-            metrics-exporter-prometheus serde_json stdx thiserror tokio",
+        uses: "accounts kv-core kv-node listen \
+            metrics-exporter-prometheus monitor serde_json stdx thiserror tokio",
         tests_use: "",
     },
     Layer {
@@ -236,14 +246,14 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "geo",
-        uses: "accounts actors axum base64 bytes files geo-core geo-redis kv-proto listen \
-            parking_lot passwords prost protox resp rustix stdx thiserror tokio \
+        uses: "accounts actors base64 bytes files geo-core geo-redis kv-proto listen \
+            monitor parking_lot passwords prost protox resp rustix serde_json stdx thiserror tokio \
             tokio-stream tonic tonic-prost tonic-prost-build tower-layer tracing wal",
         tests_use: "tempfile",
     },
     Layer {
         name: "mud",
-        uses: "accounts axum bytes files flate2 futures-util geo kv listen mud-core \
+        uses: "accounts axum bytes files flate2 futures-util geo kv listen monitor mud-core \
             parking_lot prost protox rustix serde serde_json sha2 socket2 stdx thiserror \
             tokio tokio-stream tonic tonic-prost tonic-prost-build tracing \
             unicode-segmentation unicode-width",
@@ -289,7 +299,7 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "mapreduce",
         // The command line is in here, because a user's binary with jobs in Rust has it too.
         uses: "bytes clap files indicatif kv launch listen mapreduce-core mapreduce-data \
-            prost protox rustix serde serde_json stdx thiserror tokio tokio-stream tonic \
+            monitor prost protox rustix serde serde_json stdx thiserror tokio tokio-stream tonic \
             tonic-prost tonic-prost-build tracing tracing-subscriber",
         tests_use: "tempfile",
     },
@@ -302,7 +312,7 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "market",
         // Pages are written in `maud`, which escapes what users typed.
         uses: "axum bytes engine hmac hyper-util image kv kv-proto lettre listen \
-            market-core market-proto maud multer parking_lot reqwest ring rustls serde \
+            market-core market-proto maud monitor multer parking_lot reqwest ring rustls serde \
             serde_json sha2 thiserror tokio tokio-stream tonic tonic-health \
             tonic-reflection tracing url",
         tests_use: "rcgen tar tempfile zstd",
@@ -317,7 +327,7 @@ pub(super) const LAYERS: &[Layer] = &[
     // The binary, and the tools beside it.
     Layer {
         name: "miner",
-        uses: "bytes kv listen lsp miner-core miner-kernels serde serde_json stdx thiserror \
+        uses: "bytes kv listen lsp miner-core miner-kernels monitor serde serde_json stdx thiserror \
             tokio tracing",
         tests_use: "tempfile",
     },
@@ -331,7 +341,7 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "allocator anyhow backup base64 bytes clap clap_complete engine files \
             futures-util geo hdrhistogram indicatif kmeans kv kv-core kv-proto launch \
             listen lsp lsp-core mapreduce mapreduce-data market market-core market-proto \
-            miner miner-core miner-kernels mud mud-core ratatui rcgen rustix serde \
+            miner miner-core miner-kernels monitor mud mud-core ratatui rcgen rustix serde \
             serde_json stdx tokio tokio-stream tokio-tungstenite toml tonic tracing \
             tracing-subscriber wal",
         // `sim`: plans of faults, and the checker of histories. `tar` and `zstd`: directories of

@@ -55,6 +55,13 @@ fn command(program: &Program, words: &[String]) -> Result<Command, Error> {
         // Ctrl-C is for the parent, which asks the children one way only.
         .process_group(0)
         .kill_on_drop(true);
+    // These variables configure a standalone coordinator or worker on the same machine.
+    for (name, _) in std::env::vars_os() {
+        let prefixes = ["KONTIKI_MR_COORDINATOR_", "KONTIKI_MR_WORKER_"];
+        if (prefixes.iter()).any(|it| name.as_encoded_bytes().starts_with(it.as_bytes())) {
+            command.env_remove(name);
+        }
+    }
     Ok(command)
 }
 
@@ -63,12 +70,14 @@ pub(crate) async fn coordinator(
     program: &Program,
     store: &Path,
     fleet: Option<&Fleet>,
+    http_listen: Option<&str>,
 ) -> Result<(Supervised, String), Error> {
     let words = |listen: &str| -> Vec<String> {
         let store = store.to_string_lossy();
         let words = ["coordinator", "--listen", listen, "--store", &store].map(str::to_owned);
         let tls = fleet.map(|fleet| format!("--tls-dir={}", fleet.tls().dir().display()));
-        words.into_iter().chain(tls).collect()
+        let http = http_listen.map(|address| format!("--http-listen={address}"));
+        words.into_iter().chain(tls).chain(http).collect()
     };
     let listen = fleet.map_or_else(
         || "127.0.0.1:0".to_owned(),
@@ -90,6 +99,11 @@ pub(crate) async fn coordinator(
         .and_then(|line| line.strip_prefix(READY))
         .map(|rest| rest.trim().to_owned())
         .ok_or_else(|| Error::new("the coordinator did not start: see its message above"))?;
+    if http_listen.is_some() {
+        let line = lines.next_line().await;
+        let line = line.context("the coordinator is silent")?;
+        eprintln!("{}", line.unwrap_or_default());
+    }
     // Where it listened, so that workers find it again.
     let again = words(&address);
     let program = program.clone();

@@ -40,6 +40,9 @@ pub(crate) struct RunArgs {
     /// directory if the output is a URL or with --on]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Serve the console, with the job's live timeline, at this address while the job runs
+    #[arg(long, value_name = "ADDR")]
+    http_listen: Option<String>,
     #[command(flatten)]
     launch: LaunchArgs,
 }
@@ -184,8 +187,9 @@ impl Processes<'_> {
             scratch,
             ..
         } = *self;
+        let http = args.http_listen.as_deref();
         let (coordinator, address) =
-            children::coordinator(program, &scratch.state, fleet.as_ref()).await?;
+            children::coordinator(program, &scratch.state, fleet.as_ref(), http).await?;
         tracing::info!(address, "the coordinator listens");
         let mut local: SocketAddr = address
             .parse()

@@ -7,8 +7,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use kv::service::ServiceArgs;
+use kv::service::{ServiceArgs, ServiceDoor};
 use kv::store::Location;
+use listen::{Demand, Reach, Tls};
+use monitor::Port;
 use tokio::sync::oneshot;
 
 use crate::cli::stop::Signals;
@@ -32,6 +34,9 @@ pub(crate) struct CoordinatorArgs {
     /// coordinator
     #[arg(long, default_value = "./kontiki-mr", value_name = "DIR|ADDR,..")]
     store: String,
+    /// Listen address for the console, metrics and health checks [default: off]
+    #[arg(long, value_name = "ADDR")]
+    http_listen: Option<String>,
     /// Stop when standard input closes
     #[arg(long, hide = true)]
     as_child: bool,
@@ -63,6 +68,9 @@ pub(crate) struct WorkerArgs {
     /// Exit after this long without a coordinator
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = stdx::duration::whole_seconds)]
     patience: u64,
+    /// Listen address for metrics and health checks [default: off]
+    #[arg(long, value_name = "ADDR")]
+    http_listen: Option<String>,
     /// Exit with a code that makes a scheduler start a replacement
     #[arg(long, hide = true)]
     scheduled: bool,
@@ -71,14 +79,45 @@ pub(crate) struct WorkerArgs {
     as_child: bool,
 }
 
+impl CoordinatorArgs {
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        self.store()?;
+        check_listeners(&self.door, self.listen, self.http_listen.as_deref())
+    }
+
+    fn store(&self) -> Result<Location, Error> {
+        let store = &self.store;
+        let problem = format!("--store {store} is neither a directory nor addresses");
+        store.parse().context(problem)
+    }
+}
+
+impl WorkerArgs {
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        check_listeners(&self.door, self.listen, self.http_listen.as_deref())
+    }
+}
+
+fn check_listeners(args: &ServiceArgs, grpc: SocketAddr, http: Option<&str>) -> Result<(), Error> {
+    let tls = args.tls_dir.as_deref();
+    let tls = tls.map(|dir| Tls::open_server(dir, Demand::Always));
+    let reach = Reach::of_flags(args.insecure_listen, tls.transpose()?.is_some());
+    for address in http.into_iter().chain([grpc.to_string().as_str()]) {
+        listen::allowed(address, reach)?;
+    }
+    Ok(())
+}
+
+fn bind_http(address: Option<&str>, access: &ServiceDoor) -> Result<Option<Port>, Error> {
+    let port = address.map(|address| Port::bind(address, access.reach, access.tls.clone()));
+    Ok(port.transpose()?)
+}
+
 pub(crate) async fn coordinator(
     args: CoordinatorArgs,
     program: Program,
 ) -> Result<ExitCode, Error> {
-    let store: Location = args.store.parse().context(format!(
-        "--store {} is neither a directory nor addresses",
-        args.store
-    ))?;
+    let store = args.store()?;
     let config = CoordinatorConfig {
         listen: args.listen,
         door: args.door.door().await?,
@@ -93,7 +132,15 @@ pub(crate) async fn coordinator(
             () = gone => {}
         }
     };
-    coordinator::run(config, |address| println!("{READY} {address}"), stop).await?;
+    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
+    let url = port.as_ref().map(Port::url);
+    let ready = |address| {
+        say!("{READY} {address}");
+        if let Some(url) = url {
+            say!("The console is at {url}");
+        }
+    };
+    coordinator::run_with_http(config, port, ready, stop).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -118,8 +165,12 @@ pub(crate) async fn worker(args: WorkerArgs, program: Program) -> Result<ExitCod
     let leave = async move {
         signals.next().await;
     };
+    let port = bind_http(args.http_listen.as_deref(), &config.door)?;
+    if let Some(port) = &port {
+        say!("Metrics are at {}metrics", port.url());
+    }
     tokio::select! {
-        result = worker::run(config, leave) => result?,
+        result = worker::run_with_http(config, port, leave) => result?,
         // Without the parent, no job needs the map outputs.
         () = parent_gone(args.as_child) => {}
     }

@@ -57,6 +57,7 @@ pub(crate) enum Input {
         reply: oneshot::Sender<Result<String, Error>>,
     },
     List(oneshot::Sender<Vec<Summary>>),
+    Overview(oneshot::Sender<Overview>),
     Watch {
         job: String,
         reply: oneshot::Sender<Option<watch::Receiver<Status>>>,
@@ -75,6 +76,13 @@ pub(crate) enum Input {
         job: String,
         result: Result<(), Error>,
     },
+}
+
+/// All jobs and connected workers, for the HTTP port.
+#[derive(Debug, Default)]
+pub(crate) struct Overview {
+    pub(crate) jobs: Vec<Status>,
+    pub(crate) workers: Vec<Hello>,
 }
 
 /// Why the loop ended.
@@ -283,6 +291,12 @@ impl Driver {
             Input::List(reply) => {
                 let all = self.jobs.values().map(|job| job.borrow().summary.clone());
                 let _gone = reply.send(all.collect());
+            }
+            Input::Overview(reply) => {
+                let _gone = reply.send(Overview {
+                    jobs: self.jobs.values().map(|job| job.borrow().clone()).collect(),
+                    workers: self.peers.values().map(|it| it.hello.clone()).collect(),
+                });
             }
             Input::Watch { job, reply } => {
                 let found = self.jobs.get(&job).map(watch::Sender::subscribe);

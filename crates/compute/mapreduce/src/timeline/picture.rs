@@ -21,7 +21,7 @@ const LETTER: f64 = 6.2;
 
 /// What a bar can mean: its colour, its word in the legend.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-enum Kind {
+pub(super) enum Kind {
     Map,
     Reduce,
     Backup,
@@ -31,19 +31,26 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(bar: &Bar) -> Self {
-        match (&bar.how, bar.purpose, bar.task.stage) {
-            (Some(How::Failed(_) | How::Audited { same: false }), _, _) => Self::Failed,
-            (None | Some(How::Beaten), _, _) => Self::Unneeded,
-            (_, Purpose::Audit, _) => Self::Audit,
-            (_, Purpose::Backup, _) => Self::Backup,
-            (_, _, Stage::Map) => Self::Map,
-            (_, _, Stage::Reduce) => Self::Reduce,
+    pub(super) const fn of(bar: &Bar) -> Self {
+        match &bar.how {
+            Some(How::Failed(_) | How::Audited { same: false }) => Self::Failed,
+            None | Some(How::Beaten) => Self::Unneeded,
+            Some(_) => Self::of_purpose(bar),
+        }
+    }
+
+    /// The kind of an attempt that has succeeded or still runs.
+    pub(super) const fn of_purpose(bar: &Bar) -> Self {
+        match (bar.purpose, bar.task.stage) {
+            (Purpose::Audit, _) => Self::Audit,
+            (Purpose::Backup, _) => Self::Backup,
+            (_, Stage::Map) => Self::Map,
+            (_, Stage::Reduce) => Self::Reduce,
         }
     }
 
     /// Told apart also by those who see no red or no green.
-    const fn colour(self) -> &'static str {
+    pub(super) const fn colour(self) -> &'static str {
         match self {
             Self::Map => "#0072b2",
             Self::Reduce => "#009e73",
@@ -54,7 +61,7 @@ impl Kind {
         }
     }
 
-    const fn words(self) -> &'static str {
+    pub(super) const fn words(self) -> &'static str {
         match self {
             Self::Map => "map",
             Self::Reduce => "reduce",
@@ -81,12 +88,7 @@ pub(super) fn render(entries: &[Entry]) -> String {
     let millis = (end - start) as f64;
     let bars = bars(entries, end);
     let names = names(entries);
-    let mut rows = rows(&bars);
-    // `worker 10` after `worker 9`.
-    rows.sort_by_key(|(worker, _)| {
-        let name = names.get(worker);
-        (name.map(|name| (name.len(), *name)), *worker)
-    });
+    let rows = sorted_rows(&bars, &names);
     let workers: BTreeSet<WorkerId> = rows.iter().map(|(worker, _)| *worker).collect();
     let height = TOP + ROW * rows.len() as f64 + GAP * workers.len() as f64 + 16.0;
     let mut picture = Picture {
@@ -214,7 +216,7 @@ impl Picture {
         self.put(format_args!(
             "<g><title>{}</title><rect x=\"{x:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{:.1}\" \
              rx=\"2\" fill=\"{colour}\"/>",
-            escape(&words(bar)),
+            escape(&words(bar, "did not end")),
             y + 2.0,
             ROW - 4.0
         ));
@@ -230,7 +232,20 @@ impl Picture {
     }
 }
 
-fn names(entries: &[Entry]) -> BTreeMap<WorkerId, &str> {
+/// The rows by the names of their workers, with `worker 10` after `worker 9`.
+pub(super) fn sorted_rows(
+    bars: &[Bar],
+    names: &BTreeMap<WorkerId, &str>,
+) -> Vec<(WorkerId, Vec<usize>)> {
+    let mut rows = rows(bars);
+    rows.sort_by_key(|(worker, _)| {
+        let name = names.get(worker);
+        (name.map(|name| (name.len(), *name)), *worker)
+    });
+    rows
+}
+
+pub(super) fn names(entries: &[Entry]) -> BTreeMap<WorkerId, &str> {
     let named = entries.iter().filter_map(|entry| match &entry.what {
         What::Named(worker, name) => Some((worker, name)),
         _ => None,
@@ -241,10 +256,10 @@ fn names(entries: &[Entry]) -> BTreeMap<WorkerId, &str> {
         .collect()
 }
 
-/// What a bar says under the pointer.
-fn words(bar: &Bar) -> String {
+/// A bar's tooltip. `unfinished` describes an attempt without an outcome.
+pub(super) fn words(bar: &Bar, unfinished: &str) -> String {
     let how = match &bar.how {
-        None => "did not end".to_owned(),
+        None => unfinished.to_owned(),
         Some(How::Won) => "done".to_owned(),
         Some(How::Beaten) => "not needed any more".to_owned(),
         Some(How::Audited { same: true }) => "audited, the same".to_owned(),

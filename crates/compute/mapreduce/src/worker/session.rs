@@ -12,7 +12,7 @@ use mapreduce_core::{
     Stage, Tally, TaskId, ToWorker, WorkerId,
 };
 use mapreduce_data::{Cancel, Job, Progress, storage};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -29,6 +29,7 @@ use crate::worker::WorkerConfig;
 use crate::worker::address::ShuffleAddress;
 use crate::worker::attempt::{Ended, Work, execute};
 use crate::worker::fetch::{Channels, Fetcher, Sources};
+use crate::worker::http::Load;
 use crate::worker::outputs::{Key, Outputs};
 
 /// How a connection ended.
@@ -95,6 +96,7 @@ pub(crate) struct Worker {
     drain_until: Option<Instant>,
     /// Whether a coordinator took the last connection.
     pub(crate) was_accepted: bool,
+    pub(crate) load: watch::Sender<Load>,
     channels: Arc<Channels>,
     running: HashMap<Key, Running>,
     unacked: HashMap<Key, Unacked>,
@@ -128,6 +130,7 @@ impl Worker {
             draining: false,
             drain_until: None,
             was_accepted: false,
+            load: watch::Sender::default(),
             channels,
             running: HashMap::new(),
             unacked: HashMap::new(),
@@ -161,6 +164,7 @@ impl Worker {
         let mut tick = interval(limits::HEARTBEAT);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            self.publish_load(true);
             tokio::select! {
                 message = messages.message() => match message {
                     Ok(Some(message)) => {
@@ -190,6 +194,14 @@ impl Worker {
                 return Ok(End::Left);
             }
         }
+    }
+
+    pub(crate) fn publish_load(&self, is_connected: bool) {
+        self.load.send_replace(Load {
+            is_connected,
+            is_draining: self.draining,
+            attempts: self.running.len(),
+        });
     }
 
     /// Whether this worker has no attempts, reports or map outputs.

@@ -4,14 +4,8 @@ use std::collections::BTreeSet;
 
 use kv_node::node::{ASTRAY_MS, NodeStatus, describe_error};
 use kv_node::shards::Health;
+use monitor::Problem;
 use stdx::NodeId;
-
-pub(super) struct Problem {
-    /// Clients get errors.
-    pub(super) is_severe: bool,
-    pub(super) text: String,
-    pub(super) command: String,
-}
 
 /// The problems that this node can see, the most severe first.
 pub(super) fn problems(
@@ -33,13 +27,22 @@ pub(super) fn problems(
             "{slots} slots are unavailable: their groups have no majority. Start the missing nodes. \
              Only if they are lost for good, see `kontiki recover --help`."
         );
-        add(true, text, "kontiki status");
+        add(
+            true,
+            text,
+            "systemctl start kontiki  # on each node that is down",
+        );
     } else if status.leader.is_none() {
         let text = "No leader is known. An election normally takes a second or two.";
         add(true, text.to_owned(), "kontiki status");
     }
     if let Some(trouble) = &status.trouble {
-        add(true, format!("On this node, {trouble}."), "kontiki status");
+        let command = if status.disk.full {
+            "df -h"
+        } else {
+            "kontiki status"
+        };
+        add(true, format!("On this node, {trouble}."), command);
     }
     let mut are_all_live = true;
     for member in &status.members {
@@ -48,14 +51,25 @@ pub(super) fn problems(
             let text = format!("Node {id} has lost its data, so its peers refuse it. Replace it.");
             add(false, text, &format!("kontiki member replace {id}"));
         } else if !live.contains(&member.node_id) {
-            let text = format!("Node {id} does not answer. Start it, or check the network.");
-            add(false, text, "kontiki status");
+            let text = format!(
+                "Node {id} does not answer. Start it, or check the network. If it is lost for \
+                 good, run `kontiki member replace {id}`."
+            );
+            let host = member
+                .address
+                .as_deref()
+                .map_or("its machine", listen::host_of);
+            add(
+                false,
+                text,
+                &format!("systemctl start kontiki  # on {host}"),
+            );
         } else if let Some(ahead_ms) = member.clock_ahead_ms
             && ahead_ms.unsigned_abs() > ASTRAY_MS
         {
             let error = describe_error(ahead_ms);
             let text = format!("The clock of node {id} is {error}. Check its time daemon.");
-            add(false, text, "chronyc tracking");
+            add(false, text, &format!("chronyc makestep  # on node {id}"));
         }
         are_all_live &= live.contains(&member.node_id);
     }

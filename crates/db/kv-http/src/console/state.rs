@@ -1,28 +1,17 @@
 //! `/console/state`: the cluster as this node sees it.
 
-use std::sync::Arc;
-
-use axum::extract::{ConnectInfo, State};
-use axum::http::HeaderMap;
-use axum::response::Response;
 use kv_core::SlotSet;
 use kv_node::api::{GroupStatus, Monitor};
-use kv_node::node::{HOME_GROUP, NodeStatus, lease_policy_name};
+use kv_node::node::{HOME_GROUP, Handle, NodeStatus, lease_policy_name};
 use kv_node::shards::Configuration;
 use kv_node::visitors::Door;
 use serde_json::{Value, json};
 use stdx::NodeId;
 
 use super::problems::problems;
-use crate::page::{Page, Peer};
 
-pub(super) async fn get(
-    State(page): State<Arc<Page>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
-    headers: HeaderMap,
-) -> Result<Response, Response> {
-    page.check_info(&peer, &headers).await?;
-    let monitor = page.sources.handle.monitor();
+pub(super) fn get(handle: &Handle) -> Value {
+    let monitor = handle.monitor();
     let (status, live, replicas) = (monitor.status(), monitor.live_nodes(), monitor.groups());
     let members = status.members.iter().map(|member| {
         json!({
@@ -38,12 +27,10 @@ pub(super) async fn get(
     let clients = clients.map(|(frontend, counts)| json!([frontend.name(), counts.active]));
     let lost = |node| monitor.has_lost_data(node);
     let problems = problems(&status, &monitor.health(), &live, &lost);
-    let problems = problems.iter().map(|problem| {
-        json!({"severe": problem.is_severe, "text": problem.text, "command": problem.command})
-    });
+    let traffic = handle.admission().activity().traffic();
     let known = monitor.known_shards();
     let configuration = known.as_ref().map(|known| &known.configuration);
-    Ok(super::json(&json!({
+    json!({
         "node": status.node_id.get(),
         "cluster": status.cluster_id,
         "version": env!("CARGO_PKG_VERSION"),
@@ -57,7 +44,11 @@ pub(super) async fn get(
         "problems": Value::from_iter(problems),
         "groups": groups(monitor, &status, configuration, &replicas),
         "migrations": configuration.map_or(json!([]), |it| migrations(monitor, it)),
-    })))
+        "resp_commands": traffic.resp_commands,
+        "other_operations": traffic.grpc_operations + status.line.requests,
+        "read_latency": traffic.read_latency,
+        "write_latency": traffic.write_latency,
+    })
 }
 
 /// The groups with data. A cluster that was never sharded has no configuration.

@@ -65,6 +65,20 @@ impl Admission {
                 Denied::Behind
             });
         }
+        self.authenticate_unconfirmed(applicant, credentials).await
+    }
+
+    /// As [`Self::authenticate`], but by the users that this node last knew, which may since have
+    /// been removed. The result must not give access to data.
+    ///
+    /// # Errors
+    ///
+    /// See [`Denied`].
+    pub async fn authenticate_unconfirmed(
+        &self,
+        applicant: Applicant<'_>,
+        credentials: Option<&[u8]>,
+    ) -> Result<Caller, Denied> {
         let permissions = self.permissions();
         let Some(credentials) = credentials else {
             let caller = permissions.newcomer(applicant.place, applicant.identity);

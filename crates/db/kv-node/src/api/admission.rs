@@ -7,6 +7,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::mpsc;
 
 use crate::accounts::Permissions;
+use crate::activity::Activity;
 use crate::node::handle::ReplicaHandle;
 use crate::node::status::LineStatus;
 use crate::visitors::Connections;
@@ -70,6 +71,12 @@ impl Admission {
     #[must_use]
     pub fn connections(&self) -> &Connections {
         &self.home.node().visitors
+    }
+
+    /// The traffic, clients and slow commands of all frontends.
+    #[must_use]
+    pub fn activity(&self) -> &Activity {
+        &self.home.node().activity
     }
 
     /// The line protocol's counters, which the node's status includes.

@@ -9,6 +9,7 @@ use stdx::Instant;
 use tokio::sync::watch;
 
 use crate::accounts::Permissions;
+use crate::activity::Activity;
 use crate::config::{Config, Valid};
 use crate::features::Features;
 use crate::node::disk_watch::DiskCalls;
@@ -43,6 +44,7 @@ pub(crate) struct Shared {
     pub(crate) resp_address: OnceLock<SocketAddr>,
     /// Who is connected.
     pub(crate) visitors: Connections,
+    pub(crate) activity: Activity,
     /// What each client takes up, where there is a limit.
     pub(crate) guests: Option<Guests>,
     /// Whether no write is taken at the moment for want of space.

@@ -14,6 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::accounts::Permissions;
+use crate::activity::Activity;
 use crate::api::Handle;
 use crate::api::admission::Admission;
 use crate::clock;
@@ -418,6 +419,7 @@ fn share(
         resp_address: OnceLock::new(),
         guests,
         visitors: Connections::default(),
+        activity: Activity::default(),
         metrics: Metrics::new(),
         full_disk: FullDisk::default(),
         shutting_down: AtomicBool::new(false),

@@ -1,4 +1,4 @@
-//! Prometheus's text format, in which each frontend reports its own counters.
+//! Prometheus's text format, in which every service reports its metrics.
 
 use core::fmt::{Debug, Display, Write as _};
 
@@ -35,6 +35,18 @@ impl Exposition {
         self.sample(name, "", value);
     }
 
+    /// As [`one`](Self::one): a counter if the name ends in `_total`, else a gauge.
+    pub fn value(&mut self, name: &str, help: &str, value: impl Display) {
+        let is_counter = name.ends_with("_total");
+        let kind = if is_counter { "counter" } else { "gauge" };
+        self.one(name, kind, help, value);
+    }
+
+    /// Appends a line that is in the format already.
+    pub fn line(&mut self, line: impl Display) {
+        self.push(&format_args!("{line}\n"));
+    }
+
     /// The finished page.
     #[must_use]
     pub fn into_text(self) -> String {
@@ -44,5 +56,22 @@ impl Exposition {
     fn push(&mut self, text: &impl Display) {
         let written = write!(self.0, "{text}");
         debug_assert!(written.is_ok(), "writing to a string cannot fail");
+    }
+}
+
+/// A label for [`Exposition::sample`], with any text as its value.
+#[must_use]
+pub fn label(name: &str, value: &str) -> String {
+    let value = value.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("{name}=\"{}\"", value.replace('\n', "\\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_escapes_its_value() {
+        assert_eq!(label("peer", "a\"b\\c\n"), r#"peer="a\"b\\c\n""#);
     }
 }

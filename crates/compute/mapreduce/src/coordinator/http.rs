@@ -1,0 +1,206 @@
+//! The coordinator's HTTP port: metrics, health checks, and the console with jobs and timelines.
+
+use std::path::PathBuf;
+
+use kv::service::ServiceDoor;
+use mapreduce_core::{Outcome, StageView};
+use mapreduce_data::storage;
+use monitor::{Console, Exposition, Problem, Refusal, Reply, Request, Service, label, reply};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::coordinator::driver::{Input, Overview};
+use crate::coordinator::history;
+use crate::error::Error;
+use crate::http::authorize;
+use crate::spec::{State, Status};
+use crate::timeline;
+
+const CONSOLE: Console = Console::new(
+    &["Jobs"],
+    include_str!("../../web/main.html"),
+    include_str!("../../web/console.js"),
+);
+
+/// The console lists this many of the latest jobs.
+const JOBS_SHOWN_MAX: usize = 100;
+
+const STATES: [&str; 4] = ["queued", "running", "succeeded", "failed"];
+const NOT_LEADING: &str = "this coordinator does not lead: it is starting, or stands by";
+
+/// The sources of the coordinator's pages.
+#[derive(Debug)]
+pub(super) struct Pages {
+    /// The event loop, while this coordinator leads.
+    pub(super) leading: watch::Receiver<Option<mpsc::Sender<Input>>>,
+    pub(super) access: ServiceDoor,
+    /// The directory for histories before they are uploaded to an object store.
+    pub(super) scratch: PathBuf,
+}
+
+impl Pages {
+    /// `None` unless this coordinator leads. The latest job is the first.
+    async fn overview(&self) -> Option<Overview> {
+        let inputs = self.leading.borrow().clone()?;
+        let (reply, answer) = oneshot::channel();
+        inputs.send(Input::Overview(reply)).await.ok()?;
+        let mut overview = answer.await.ok()?;
+        (overview.jobs).sort_by_key(|job| core::cmp::Reverse(job.summary.submitted_ms));
+        Some(overview)
+    }
+
+    async fn timeline(&self, id: &str) -> Result<Value, Refusal> {
+        let overview = self.overview().await;
+        let jobs = (overview.ok_or_else(|| Refusal::unavailable(NOT_LEADING))?).jobs;
+        let at = jobs.iter().position(|job| job.summary.id == id);
+        let at = at.ok_or_else(|| Refusal::not_found("there is no such job"))?;
+        let summary = jobs[at].summary.clone();
+        if matches!(summary.state, State::Queued) {
+            return Err(Refusal::not_found("the job has not started"));
+        }
+        // The history is stored with the output.
+        if (jobs[..at].iter()).any(|later| later.summary.output == summary.output) {
+            return Err(Refusal::not_found("a later job has used the same output"));
+        }
+        let scratch = self.scratch.join(&summary.id);
+        let drawn = tokio::task::spawn_blocking(move || {
+            let entries = history::find(&*storage::open(&summary.output)?, &scratch)?;
+            let is_running = matches!(summary.state, State::Running);
+            Ok::<_, Error>(timeline::to_json(&entries, is_running))
+        });
+        let drawn = drawn.await.map_err(Refusal::unavailable)?;
+        drawn.map_err(|error| Refusal::not_found(error.line()))
+    }
+}
+
+impl Service for Pages {
+    fn check_ready(&self) -> Reply<'_, ()> {
+        reply(match *self.leading.borrow() {
+            Some(_) => Ok(()),
+            None => Err(Refusal::unavailable(NOT_LEADING)),
+        })
+    }
+
+    fn metrics(&self) -> Reply<'_, Exposition> {
+        Box::pin(async move {
+            Ok(self
+                .overview()
+                .await
+                .as_ref()
+                .map(metrics)
+                .unwrap_or_default())
+        })
+    }
+
+    fn authorize<'a>(&'a self, request: &'a Request) -> Reply<'a, ()> {
+        Box::pin(authorize(&self.access, request))
+    }
+
+    fn console(&self) -> Option<Console> {
+        Some(CONSOLE)
+    }
+
+    fn query<'a>(&'a self, name: &'a str, request: &'a Request) -> Reply<'a, Value> {
+        Box::pin(async move {
+            self.authorize(request).await?;
+            match name {
+                "state" => Ok(state(self.overview().await)),
+                "timeline" => self.timeline(&request.parameter("job")).await,
+                _ => Err(Refusal::not_found("there is no such page")),
+            }
+        })
+    }
+}
+
+const fn state_name(job: &Status) -> &'static str {
+    STATES[match job.summary.state {
+        State::Queued => 0,
+        State::Running => 1,
+        State::Ended(Outcome::Succeeded) => 2,
+        State::Ended(Outcome::Failed(_)) => 3,
+    }]
+}
+
+fn metrics(Overview { jobs, workers }: &Overview) -> Exposition {
+    let mut text = Exposition::default();
+    let in_state = |state| jobs.iter().filter(move |job| state_name(job) == state);
+    text.head("kontiki_mr_jobs", "gauge", "Jobs by state.");
+    for state in STATES {
+        let count = in_state(state).count();
+        text.sample("kontiki_mr_jobs", &label("state", state), count);
+    }
+    text.value("kontiki_mr_workers", "Connected workers.", workers.len());
+    let slots: u64 = workers.iter().map(|it| u64::from(it.slots)).sum();
+    text.value("kontiki_mr_slots", "Task slots of those workers.", slots);
+    let views = || in_state("running").filter_map(|job| job.view.as_ref());
+    let attempts: usize = views().map(|view| view.attempts.len()).sum();
+    let help = "Task attempts that are running.";
+    text.value("kontiki_mr_attempts", help, attempts);
+    let stages = views().flat_map(|view| [&view.maps, &view.reduces]);
+    let left: u64 = (stages.map(|it| u64::from(it.total.saturating_sub(it.done)))).sum();
+    let help = "Unfinished tasks of running jobs.";
+    text.value("kontiki_mr_tasks_left", help, left);
+    text
+}
+
+/// `/console/state`.
+fn state(overview: Option<Overview>) -> Value {
+    let problems = problems(overview.as_ref());
+    let Overview { jobs, workers } = overview.unwrap_or_default();
+    let count = |state| jobs.iter().filter(|job| state_name(job) == state).count();
+    let workers = workers.iter();
+    let workers =
+        workers.map(|it| json!({"name": it.name, "address": it.address, "slots": it.slots}));
+    json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "counts": STATES.map(|state| (state, count(state))),
+        "jobs": Value::from_iter(jobs.iter().take(JOBS_SHOWN_MAX).map(describe)),
+        "workers": Value::from_iter(workers),
+        "problems": Value::from_iter(problems),
+    })
+}
+
+fn describe(job: &Status) -> Value {
+    let stage =
+        |it: &StageView| json!({"total": it.total, "done": it.done, "progress": it.progress});
+    let (summary, view) = (&job.summary, job.view.as_ref());
+    json!({
+        "id": summary.id,
+        "name": summary.name,
+        "state": state_name(job),
+        "submitted_ms": summary.submitted_ms,
+        "output": summary.output,
+        "error": summary.error,
+        "seconds": view.map(|_| job.elapsed.as_secs_f64()),
+        "input_bytes": view.map(|_| job.input_bytes),
+        "maps": view.map(|it| stage(&it.maps)),
+        "reduces": view.map(|it| stage(&it.reduces)),
+        "failures": view.map(|it| it.failures),
+    })
+}
+
+fn problems(overview: Option<&Overview>) -> Vec<Problem> {
+    let problem = |is_severe, text: &str, command: &str| Problem {
+        is_severe,
+        text: text.to_owned(),
+        command: command.to_owned(),
+    };
+    let Some(Overview { jobs, workers }) = overview else {
+        let text = "This coordinator is starting, or stands by. The one that leads shows the jobs.";
+        return vec![problem(false, text, "kontiki mr list")];
+    };
+    let mut problems = Vec::new();
+    if workers.is_empty() && jobs.iter().any(|job| state_name(job) == "running") {
+        let text = "Jobs are waiting, and no worker is connected. Start one.";
+        problems.push(problem(
+            true,
+            text,
+            "kontiki mr worker --endpoint COORDINATOR",
+        ));
+    }
+    if let Some(latest) = jobs.first().filter(|job| state_name(job) == "failed") {
+        let command = format!("kontiki mr logs {}", latest.summary.id);
+        problems.push(problem(false, "The latest job has failed.", &command));
+    }
+    problems
+}

@@ -1,0 +1,119 @@
+//! The authentication and permissions of a request.
+
+use std::sync::Arc;
+
+use accounts::commands::Access as KeyAccess;
+use kv_node::accounts::{Applicant, Bounds, Caller, Denied, Forbidden, Known, Place};
+use kv_node::node::Handle;
+use monitor::{Refusal, Request};
+
+/// An authenticated request.
+pub(crate) struct Access<'a> {
+    handle: &'a Handle,
+    request: &'a Request,
+    /// `None` for a trusted client of a cluster without users.
+    user: Option<Arc<Known>>,
+}
+
+impl<'a> Access<'a> {
+    /// Authenticates by users that are at most a second old.
+    pub(crate) async fn confirmed(
+        handle: &'a Handle,
+        request: &'a Request,
+    ) -> Result<Self, Refusal> {
+        Self::new(handle, request, false).await
+    }
+
+    /// As [`Self::confirmed`], but a node without a quorum judges a local client by the users that
+    /// it last knew. That is when an operator needs its status most.
+    pub(crate) async fn for_status(
+        handle: &'a Handle,
+        request: &'a Request,
+    ) -> Result<Self, Refusal> {
+        Self::new(handle, request, request.is_local()).await
+    }
+
+    async fn new(
+        handle: &'a Handle,
+        request: &'a Request,
+        may_be_unconfirmed: bool,
+    ) -> Result<Self, Refusal> {
+        let (admission, peer) = (handle.admission(), request.peer());
+        let mut access = Self {
+            handle,
+            request,
+            user: None,
+        };
+        if !admission.permissions().are_in_use() && request.is_trusted() {
+            return Ok(access);
+        }
+        let applicant = Applicant {
+            place: match request.is_trusted() {
+                true => Place::Near,
+                false => Place::Far,
+            },
+            address: peer.address,
+            identity: peer.identity.as_deref(),
+        };
+        let credentials = request.credentials();
+        let last_known = || admission.authenticate_unconfirmed(applicant, credentials);
+        // Without a leader, the wait for a confirmation would only delay every poll.
+        let caller = if may_be_unconfirmed && handle.monitor().leader().is_none() {
+            last_known().await
+        } else {
+            match admission.authenticate(applicant, credentials).await {
+                Err(Denied::Behind | Denied::Starting) if may_be_unconfirmed => last_known().await,
+                outcome => outcome,
+            }
+        };
+        access.user = Some(user_of(caller)?);
+        Ok(access)
+    }
+
+    /// Requires the permission for a command without keys.
+    pub(crate) fn allow(&self, command: &'static str) -> Result<(), Refusal> {
+        self.check(|bounds| bounds.allow(command, &[], KeyAccess::NONE))
+    }
+
+    /// Runs a check of the user's permissions, if there is a user.
+    pub(crate) fn check(
+        &self,
+        check: impl FnOnce(&Bounds<'_>) -> Result<(), Forbidden>,
+    ) -> Result<(), Refusal> {
+        let Some(known) = &self.user else {
+            return Ok(());
+        };
+        let catalogue = &self.handle.admission().permissions().catalogue;
+        check(&Bounds { catalogue, known }).map_err(Refusal::forbidden)
+    }
+
+    /// Refuses a client that is neither local nor signed in. The HTTP port is often more exposed
+    /// than the data ports, for metrics.
+    pub(crate) fn require_private(&self) -> Result<(), Refusal> {
+        let request = self.request;
+        let has_credentials = request.credentials().is_some() || request.peer().identity.is_some();
+        let is_signed_in =
+            has_credentials && (self.user.as_ref()).is_some_and(|it| !it.user.needs_no_password);
+        match &self.user {
+            _ if is_signed_in || request.is_local() => Ok(()),
+            Some(_) => Err(sign_in_required()),
+            None => Err(Refusal::forbidden(
+                "without a password, this can be seen only from the node's machine, at localhost",
+            )),
+        }
+    }
+}
+
+fn user_of(caller: Result<Caller, Denied>) -> Result<Arc<Known>, Refusal> {
+    match caller {
+        Ok(caller) => caller.who().cloned().ok_or_else(sign_in_required),
+        Err(denied @ (Denied::Behind | Denied::Starting | Denied::Busy(_))) => {
+            Err(Refusal::unavailable(denied))
+        }
+        Err(_) => Err(sign_in_required()),
+    }
+}
+
+fn sign_in_required() -> Refusal {
+    Refusal::unauthenticated("authentication required: use `curl -u NAME:PASSWORD`")
+}

@@ -1,0 +1,59 @@
+//! The RESP frontend's traffic, clients and slow commands, for the console and `kontiki top`.
+
+use core::sync::atomic::Ordering;
+use core::time::Duration;
+
+use kv_node::activity::{ClientDetails, Reporter, SlowCommand, Traffic};
+
+use crate::clients::Client;
+use crate::session::Frontend;
+use crate::stats::{BUCKETS, HistogramTotals};
+
+impl Reporter for Frontend {
+    fn add_traffic(&self, traffic: &mut Traffic) {
+        let totals = self.totals();
+        traffic.resp_commands += totals.commands;
+        add_histogram(&totals.reads, &mut traffic.read_latency);
+        add_histogram(&totals.writes, &mut traffic.write_latency);
+    }
+
+    fn clients(&self, ids: &[u64]) -> Vec<(u64, ClientDetails)> {
+        let clients = ids.iter().filter_map(|id| self.clients.get(*id));
+        clients.map(|it| (it.id, details(self, &it))).collect()
+    }
+
+    fn slow_commands(&self, count_max: usize) -> Vec<SlowCommand> {
+        let records = self.timings.records.lock();
+        let commands = records.slow.iter().take(count_max).map(|it| SlowCommand {
+            at_seconds: it.at_seconds,
+            duration: Duration::from_micros(it.micros),
+            arguments: it.arguments.clone(),
+            peer: it.peer,
+        });
+        commands.collect()
+    }
+}
+
+fn add_histogram(source: &HistogramTotals, target: &mut Vec<u64>) {
+    target.resize(BUCKETS, 0);
+    for (total, count) in target.iter_mut().zip(source.buckets) {
+        *total += count;
+    }
+}
+
+fn details(frontend: &Frontend, client: &Client) -> ClientDetails {
+    let labels = client.labels.lock().clone();
+    let user = client.caller.lock().who().map(|it| it.name.to_vec());
+    let command = client.last_command.load(Ordering::Relaxed);
+    let heard = Duration::from_millis(client.heard_ms.load(Ordering::Relaxed));
+    ClientDetails {
+        name: match labels.name.is_empty() {
+            true => labels.library,
+            false => labels.name,
+        },
+        user,
+        database: client.database(),
+        command: frontend.commands.spec(command).map(|spec| spec.name),
+        idle: client.since.elapsed().saturating_sub(heard),
+    }
+}
