@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use crate::sh;
 
 /// The options of every command, which the page lists only under `kontiki` itself.
-const GLOBAL_OPTIONS: [&str; 2] = ["--log-level", "-h, --help"];
+const GLOBAL_OPTIONS: [&str; 3] = ["--log-level", "--log-json", "-h, --help"];
 
 /// Writes the pages, or fails if one is stale.
 pub(crate) fn run(check: bool) -> Result<()> {
@@ -23,7 +23,7 @@ pub(crate) fn run(check: bool) -> Result<()> {
     let binary = sh::root().join("target/debug/kontiki");
     let mut page = String::from(
         "# Command line reference\n\nGenerated from `--help` by `cargo xtask docs`; do not edit. \
-         Every command also takes `--log-level` and `--help`.\n",
+         Every command also takes `--log-level`, `--log-json` and `--help`.\n",
     );
     for (command, help) in help_texts(&binary)? {
         if command == " serve" {

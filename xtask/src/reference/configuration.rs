@@ -9,6 +9,7 @@ Generated from `kontiki serve --help` by `cargo xtask docs`; do not edit.
 Each setting is a flag (`--data-dir`), an environment variable, and a key of the TOML file that
 `--config` names. A flag overrides the variable, which overrides the file. A changed setting takes
 effect at the next start. Write durations as `500ms`, `2s`, `10m` or `1h`, and sizes as `64MiB`.
+[`kontiki config check`](../operations/services.md) validates them.
 
 ```toml
 node-id = 1
@@ -24,20 +25,17 @@ Settings of the whole cluster are changed by commands: see `kontiki cluster`, `k
 | --- | --- | --- | --- |
 ";
 
-/// Options of `serve` that are not keys of the file.
-const FLAGS_ONLY: [&str; 2] = ["config", "log-level"];
-
 pub(super) fn page(help: &str) -> String {
     let mut page = INTRODUCTION.to_owned();
-    // The last entry also holds `-h, --help`, and is one of `FLAGS_ONLY`.
-    for entry in help.split("\n      --").skip(1) {
+    let options = help.split("\n  -h, --help").next().unwrap_or(help);
+    for entry in options.split("\n      --").skip(1) {
         let (flag, text) = entry.split_once('\n').unwrap_or((entry, ""));
         let key = flag.split(' ').next().unwrap_or(flag);
         let mut text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let variable = take_note(&mut text, "env").replace('=', "");
         let default = take_note(&mut text, "default");
         take_note(&mut text, "possible values");
-        if !variable.is_empty() && !FLAGS_ONLY.contains(&key) {
+        if !variable.is_empty() && key != "config" {
             let text = text.trim().replace("  Possible values: - ", ". Values: ");
             let text = cell(&text.replace(" - ", "; "));
             page += &format!("| `{key}` | `{variable}` | {default} | {text} |\n");

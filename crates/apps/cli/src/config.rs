@@ -1,10 +1,5 @@
-//! A node's settings, defined once for flags, environment variables and the file.
-//!
-//! A flag wins over `KONTIKI_*`, that over the file, that over the default. The keys of the
-//! file are the long flags.
+//! A node's settings. [`crate::settings`] adds the file.
 
-use std::fmt::Display;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -13,15 +8,13 @@ use clap::{Args, ValueEnum};
 use kv::config::{Cluster, Config, LogFormat, Zone};
 use kv::{line_server, resp_server};
 use listen::{Allowance, Demand, Reach, Tls};
-use serde::{Deserialize, Deserializer};
 use stdx::{ByteSize, NodeId};
 
 use crate::error::Hint;
 use crate::span::Span;
 
-/// All settings. One that is absent here and in the file has its default.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+/// All settings. One that is absent has its default.
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Settings {
     /// This node's id: unique in its cluster, never zero [default: 1]
     #[arg(long, env = "KONTIKI_NODE_ID", value_name = "ID")]
@@ -37,7 +30,6 @@ pub(crate) struct Settings {
         value_delimiter = ',',
         value_name = "ID=ADDR"
     )]
-    #[serde(deserialize_with = "texts")]
     peers: Vec<Peer>,
     /// Join a running cluster: gRPC addresses of some of its nodes. Beside --peers, it applies
     /// only if this node is not listed there, so that all nodes can share their settings
@@ -73,12 +65,11 @@ pub(crate) struct Settings {
     pipeline_order: Option<PipelineOrder>,
     /// Maximum staleness of Redis clients' bounded reads, such as 500ms [default: 1s]
     #[arg(long, env = "KONTIKI_MAX_STALENESS", value_name = "DURATION")]
-    #[serde(deserialize_with = "text")]
     max_staleness: Option<Span>,
     /// Listen address of the line protocol, for clients such as `nc` [default: off]
     #[arg(long, env = "KONTIKI_LINE_LISTEN", value_name = "ADDR")]
     line_listen: Option<String>,
-    /// Listen address for metrics and health checks [default: 127.0.0.1:8379]
+    /// Listen address for the console, metrics and health checks [default: 127.0.0.1:8379]
     #[arg(long, env = "KONTIKI_HTTP_LISTEN", value_name = "ADDR")]
     http_listen: Option<String>,
     /// Address at which the other nodes reach this one [default: its entry in --peers, or
@@ -98,12 +89,10 @@ pub(crate) struct Settings {
     client_connections: Option<u32>,
     /// Maximum input per second per client address, such as 10MiB [default: no limit]
     #[arg(long, env = "KONTIKI_CLIENT_RATE", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     client_rate: Option<ByteSize>,
     /// Maximum memory per client address for incomplete requests and unread replies, such as 256MiB
     /// [default: no limit]
     #[arg(long, env = "KONTIKI_CLIENT_MEMORY", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     client_memory: Option<ByteSize>,
     /// Allow listening on non-loopback addresses without TLS, and treat remote clients as local:
     /// they need no password while the user `default` has none
@@ -115,7 +104,6 @@ pub(crate) struct Settings {
     /// An election starts after one to two times this long without a leader. Use several round
     /// trips between the most distant nodes, and the same value on every node [default: 1s]
     #[arg(long, env = "KONTIKI_ELECTION_TIMEOUT", value_name = "DURATION")]
-    #[serde(deserialize_with = "text")]
     election_timeout: Option<Span>,
     /// The log's format on disk; a directory keeps the one it was created with [default: binary]
     #[arg(long, env = "KONTIKI_LOG_FORMAT", value_name = "FORMAT")]
@@ -127,33 +115,26 @@ pub(crate) struct Settings {
     /// Exit when a disk operation takes longer than this; leadership moves much earlier
     /// [default: 60s]
     #[arg(long, env = "KONTIKI_DISK_HANG_TIMEOUT", value_name = "DURATION")]
-    #[serde(deserialize_with = "text")]
     disk_hang_timeout: Option<Span>,
     /// Interval of the load reports for automatic rebalancing; the same on every node
     /// [default: 10s]
     #[arg(long, env = "KONTIKI_LOAD_PERIOD", value_name = "DURATION")]
-    #[serde(deserialize_with = "text")]
     load_period: Option<Span>,
     /// Memory budget for caching values that are on disk, such as 4GiB [default: 4 GiB]
     #[arg(long, env = "KONTIKI_ENGINE_MEMORY", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     engine_memory: Option<ByteSize>,
     /// Memory for the recent changes from which watches can resume [default: 64 MiB]
     #[arg(long, env = "KONTIKI_WATCH_HISTORY", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     watch_history: Option<ByteSize>,
     /// Checkpoint the storage engine and compact the log after this much log; bounds what a restart
     /// replays [default: 256 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_LOG", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     checkpoint_log: Option<ByteSize>,
     /// Changed data after which the storage engine is checkpointed [default: 64 MiB]
     #[arg(long, env = "KONTIKI_CHECKPOINT_DIRTY", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     checkpoint_dirty: Option<ByteSize>,
     /// Maximum log retained so that lagging nodes need no snapshot [default: 64 MiB]
     #[arg(long, env = "KONTIKI_LOG_KEEP", value_name = "SIZE")]
-    #[serde(deserialize_with = "text")]
     log_keep: Option<ByteSize>,
 }
 
@@ -183,8 +164,7 @@ impl FromStr for Peer {
 }
 
 /// The log's format on disk.
-#[derive(Clone, Copy, Debug, Deserialize, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 enum Format {
     /// Checksummed binary records: fast
     Binary,
@@ -208,8 +188,7 @@ fn redis_options(
 }
 
 /// The topology shown to Redis cluster clients.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum ClusterView {
     /// This node appears to have all slots, and forwards requests
     One,
@@ -220,8 +199,7 @@ enum ClusterView {
 }
 
 /// Which commands of a pipeline take effect in order.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum PipelineOrder {
     /// Commands that share a key; others may overlap, as in Redis Cluster
     PerKey,
@@ -239,34 +217,12 @@ impl From<PipelineOrder> for kv::shards::Order {
 }
 
 /// The default consistency of Redis clients' reads.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, ValueEnum)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 enum ReadMode {
     /// A read sees every write acknowledged before it
     Linearizable,
     /// Any node answers locally, at most --max-staleness behind
     Bounded,
-}
-
-fn text<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: FromStr<Err: Display>,
-{
-    let text = String::deserialize(deserializer)?;
-    text.parse().map(Some).map_err(serde::de::Error::custom)
-}
-
-fn texts<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
-where
-    D: Deserializer<'de>,
-    T: FromStr<Err: Display>,
-{
-    let texts = Vec::<String>::deserialize(deserializer)?;
-    texts
-        .iter()
-        .map(|text| text.parse().map_err(serde::de::Error::custom))
-        .collect()
 }
 
 /// What was chosen, complete and checked as far as it can be without starting.
@@ -280,68 +236,6 @@ pub(crate) struct Node {
 }
 
 impl Settings {
-    /// Reads the file's settings and lets these win over them.
-    pub(crate) fn over_file(self, path: &Path) -> Result<Self> {
-        let text = fs::read_to_string(path).with_context(|| {
-            Hint::new(
-                format!("cannot read {}", path.display()),
-                "--config names a TOML file",
-            )
-        })?;
-        let file: Self = toml::from_str(&text).with_context(|| {
-            Hint::new(
-                format!("{} is not a configuration", path.display()),
-                "its keys are the long flags of `kontiki serve --help`, e.g. node-id = 1",
-            )
-        })?;
-        Ok(self.over(file))
-    }
-
-    fn over(self, file: Self) -> Self {
-        // Naming one way into a cluster overrides the file's other way.
-        let named = !self.peers.is_empty() || !self.join.is_empty();
-        let (peers, join) = if named {
-            (self.peers, self.join)
-        } else {
-            (file.peers, file.join)
-        };
-        Self {
-            node_id: self.node_id.or(file.node_id),
-            data_dir: self.data_dir.or(file.data_dir),
-            peers,
-            join,
-            learner: self.learner.or(file.learner),
-            max_feature_level: self.max_feature_level.or(file.max_feature_level),
-            cluster_name: self.cluster_name.or(file.cluster_name),
-            resp_listen: self.resp_listen.or(file.resp_listen),
-            read_mode: self.read_mode.or(file.read_mode),
-            cluster_view: self.cluster_view.or(file.cluster_view),
-            pipeline_order: self.pipeline_order.or(file.pipeline_order),
-            max_staleness: self.max_staleness.or(file.max_staleness),
-            grpc_listen: self.grpc_listen.or(file.grpc_listen),
-            line_listen: self.line_listen.or(file.line_listen),
-            http_listen: self.http_listen.or(file.http_listen),
-            advertise: self.advertise.or(file.advertise),
-            client_connections: self.client_connections.or(file.client_connections),
-            client_rate: self.client_rate.or(file.client_rate),
-            client_memory: self.client_memory.or(file.client_memory),
-            tls_dir: self.tls_dir.or(file.tls_dir),
-            tls_optional: self.tls_optional.or(file.tls_optional),
-            insecure_listen: self.insecure_listen.or(file.insecure_listen),
-            zone: self.zone.or(file.zone),
-            election_timeout: self.election_timeout.or(file.election_timeout),
-            log_format: self.log_format.or(file.log_format),
-            trace_file: self.trace_file.or(file.trace_file),
-            disk_hang_timeout: self.disk_hang_timeout.or(file.disk_hang_timeout),
-            load_period: self.load_period.or(file.load_period),
-            engine_memory: self.engine_memory.or(file.engine_memory),
-            watch_history: self.watch_history.or(file.watch_history),
-            checkpoint_log: self.checkpoint_log.or(file.checkpoint_log),
-            checkpoint_dirty: self.checkpoint_dirty.or(file.checkpoint_dirty),
-            log_keep: self.log_keep.or(file.log_keep),
-        }
-    }
-
     /// Fills in the defaults.
     pub(crate) fn into_node(self) -> Result<Node> {
         let default = Config::default();
@@ -408,7 +302,7 @@ impl Settings {
             pipeline_order: self.pipeline_order.map(Into::into).unwrap_or_default(),
             ..redis_options(self.read_mode, self.cluster_view, self.max_staleness)
         };
-        let line = self.line_listen.map(|listen| line_door(listen, reach));
+        let line = self.line_listen.map(|listen| line_options(listen, reach));
         Ok(Node {
             config,
             resp,
@@ -439,7 +333,7 @@ fn zone(name: &str) -> Result<Zone> {
     zone.with_context(|| Hint::new(format!("--zone {name:?}"), "choose a short, plain name"))
 }
 
-fn line_door(listen: String, reach: Reach) -> line_server::Options {
+fn line_options(listen: String, reach: Reach) -> line_server::Options {
     line_server::Options {
         listen,
         reach,
@@ -477,9 +371,10 @@ fn cluster(
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
+    use clap::{FromArgMatches as _, Parser as _};
 
     use super::*;
+    use crate::settings::tests::parse;
 
     #[derive(Debug, clap::Parser)]
     struct Typed {
@@ -491,11 +386,9 @@ mod tests {
         Typed::parse_from(["serve"].into_iter().chain(words.split_whitespace())).settings
     }
 
-    fn file(text: &str) -> Result<Settings> {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("kontiki.toml");
-        fs::write(&path, text).unwrap();
-        typed("").over_file(&path)
+    fn with_file(flags: &str, text: &str) -> Result<Settings> {
+        let matches = parse(format!("serve --config FILE {flags}").trim(), text)?;
+        Ok(Settings::from_arg_matches(&matches)?)
     }
 
     #[test]
@@ -511,9 +404,8 @@ mod tests {
 
     #[test]
     fn flags_win_over_the_file() {
-        let file =
-            file("node-id = 2\npeers = [\"1=a:1\", \"2=b:2\"]\nengine-memory = \"1 GiB\"").unwrap();
-        let node = typed("--node-id 1").over(file).into_node().unwrap();
+        let file = "node-id = 2\npeers = [\"1=a:1\", \"2=b:2\"]\nengine-memory = \"1 GiB\"";
+        let node = with_file("--node-id 1", file).unwrap().into_node().unwrap();
         assert_eq!(node.config.node_id, NodeId::new(1));
         assert_eq!(node.config.engine_memory, ByteSize::mib(1024));
         let Cluster::Static { name, peers } = node.config.cluster else {
@@ -525,8 +417,8 @@ mod tests {
 
     #[test]
     fn joining_on_the_command_line_wins_over_peers_in_the_file() {
-        let file = file("peers = [\"1=a:1\"]").unwrap();
-        let node = typed("--join c:3").over(file).into_node().unwrap();
+        let settings = with_file("--join c:3", "peers = [\"1=a:1\"]").unwrap();
+        let node = settings.into_node().unwrap();
         assert!(matches!(node.config.cluster, Cluster::Join { .. }));
     }
 
@@ -545,9 +437,9 @@ mod tests {
 
     #[test]
     fn a_file_with_an_unknown_key_is_refused_with_the_key() {
-        let error = file("node_id = 2").unwrap_err();
+        let error = with_file("", "node_id = 2").unwrap_err();
         assert!(format!("{error:#}").contains("node_id"), "{error:#}");
-        let error = file("engine-memory = \"many\"").unwrap_err();
+        let error = with_file("", "engine-memory = \"many\"").unwrap_err();
         assert!(format!("{error:#}").contains("not a size"), "{error:#}");
     }
 

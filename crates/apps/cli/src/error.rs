@@ -47,7 +47,7 @@ pub(crate) fn of_mapreduce(error: mapreduce::Error) -> anyhow::Error {
 
 /// Prints `error:`, the causes under it, and `hint:` where one is known.
 pub(crate) fn print(error: &anyhow::Error) {
-    eprintln!("{}", render(error));
+    crate::log::announce(tracing::Level::ERROR, render(error));
 }
 
 fn render(error: &anyhow::Error) -> String {

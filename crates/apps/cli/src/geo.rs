@@ -25,6 +25,16 @@ pub(crate) struct GeoArgs {
     command: GeoCommand,
 }
 
+impl GeoArgs {
+    /// Checks the settings of `serve`.
+    pub(crate) fn check(self) -> Result<()> {
+        match self.command {
+            GeoCommand::Serve(args) => serve::check(args),
+            _ => Ok(()),
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum GeoCommand {
     Serve(serve::ServeArgs),

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 // Linked for what it does.
 use allocator as _;
 use anyhow::{Context as _, Result};
-use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{FromArgMatches as _, Parser, Subcommand};
 
 mod address;
 mod backup;
@@ -32,6 +32,7 @@ mod date;
 mod error;
 mod fence;
 mod geo;
+mod http;
 mod kmeans;
 mod lock;
 mod log;
@@ -43,6 +44,7 @@ mod mud;
 mod recover;
 mod secret;
 mod serve;
+mod settings;
 mod shard;
 mod span;
 mod status;
@@ -90,6 +92,9 @@ enum Command {
     Lock(lock::LockArgs),
     /// Show every node: role, term, indexes, lag, disk.
     Status(status::StatusArgs),
+    Top(status::top::TopArgs),
+    /// Check the settings of a long-running command.
+    Config(settings::check::ConfigArgs),
     // Its page is where its arguments are.
     Backup(backup::BackupArgs),
     Restore(backup::restore::RestoreArgs),
@@ -128,10 +133,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let matches = Args::command().get_matches();
-    let args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    umask::restrict(&matches);
-    match run(args) {
+    match parse().and_then(run) {
         Ok(code) => code,
         Err(error) if error::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
@@ -142,11 +144,17 @@ fn main() -> ExitCode {
     }
 }
 
+fn parse() -> Result<Args> {
+    let matches = settings::command().get_matches_from(settings::words()?);
+    umask::restrict(&matches);
+    Ok(Args::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()))
+}
+
 fn run(args: Args) -> Result<ExitCode> {
     match args.command {
         Command::Completions { shell } => {
             let mut text = Vec::new();
-            clap_complete::generate(shell, &mut Args::command(), "kontiki", &mut text);
+            clap_complete::generate(shell, &mut settings::command(), "kontiki", &mut text);
             io::Write::write_all(&mut io::stdout(), &text)?;
             Ok(ExitCode::SUCCESS)
         }
@@ -172,7 +180,7 @@ fn run(args: Args) -> Result<ExitCode> {
         }
         Command::Serve(serve) => {
             let config = serve.into_config()?;
-            log::start(&args.log, config.log_prefix())?;
+            log::start(&args.log, config.logged_node())?;
             let runtime = runtime()?;
             let code = runtime.block_on(serve::run(config));
             // A connection that blocks must not keep a node that has stopped.
@@ -181,8 +189,9 @@ fn run(args: Args) -> Result<ExitCode> {
         }
         Command::Mr(mr) => {
             log::start(&args.log, None)?;
+            let json = args.log.log_json.then_some("--log-json");
             let program = mapreduce::cli::Program {
-                prefix: vec!["mr".to_owned()],
+                prefix: json.into_iter().chain(["mr"]).map(str::to_owned).collect(),
                 log_level: args.log.log_level,
                 registry: mapreduce::Registry::new(),
             };
@@ -218,6 +227,8 @@ async fn client(command: Command) -> Result<ExitCode> {
         Command::Watch(args) => watch::run(args).await,
         Command::Lock(args) => lock::run(args).await,
         Command::Status(args) => status::run(args).await,
+        Command::Top(args) => status::top::run(args).await,
+        Command::Config(args) => settings::check::run(args).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => backup::restore::run(args).await,
         Command::Member(args) => member::run(args).await,

@@ -25,6 +25,7 @@ use tonic::Code;
 
 use self::place::PlaceArgs;
 use crate::error::Hint;
+use crate::http::{HttpArgs, check_addresses};
 use crate::secret::new_password;
 use crate::serve::Signals;
 
@@ -33,6 +34,22 @@ use crate::serve::Signals;
 pub(crate) struct MarketArgs {
     #[command(subcommand)]
     command: MarketCommand,
+}
+
+impl MarketArgs {
+    /// Makes the checks of a start of `serve`, without starting.
+    pub(crate) fn check(self) -> Result<()> {
+        let MarketCommand::Serve(args) = self.command else {
+            return Ok(());
+        };
+        let ((reach, _), web) = (args.listeners.security()?, args.web.into_config()?);
+        check_addresses(
+            web.iter().map(|it| &*it.listen).chain([&*args.listen]),
+            reach,
+        )?;
+        args.listeners.http.check(reach)?;
+        Ok(args.integrations.read()?.check(web)?)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -88,13 +105,13 @@ struct ServeArgs {
     #[command(flatten)]
     integrations: integrations::IntegrationArgs,
     #[command(flatten)]
-    doors: DoorArgs,
+    listeners: ListenerArgs,
 }
 
-/// Who may come in.
+/// The flags that all listeners share, and the HTTP port.
 #[derive(Args, Debug)]
-struct DoorArgs {
-    /// Use TLS on both listeners, with ca.crt, tls.crt and tls.key from this directory (see `kontiki cert node`)
+struct ListenerArgs {
+    /// Use TLS on all listeners, with ca.crt, tls.crt and tls.key from this directory (see `kontiki cert node`)
     #[arg(long, value_name = "DIR")]
     tls_dir: Option<std::path::PathBuf>,
     /// With --tls-dir: also accept plaintext connections from this host
@@ -103,6 +120,21 @@ struct DoorArgs {
     /// Accept remote clients without TLS, and call back any address that they name
     #[arg(long)]
     insecure_listen: bool,
+    #[command(flatten)]
+    http: HttpArgs,
+}
+
+impl ListenerArgs {
+    fn security(&self) -> Result<(Reach, Option<Tls>)> {
+        let demand = if self.tls_optional {
+            Demand::WherePossible
+        } else {
+            Demand::Always
+        };
+        let tls = self.tls_dir.as_deref();
+        let tls = tls.map(|dir| Tls::open_server(dir, demand)).transpose()?;
+        Ok((Reach::of_flags(self.insecure_listen, tls.is_some()), tls))
+    }
 }
 
 #[derive(Args, Debug)]
@@ -118,7 +150,7 @@ struct DemoArgs {
     #[command(flatten)]
     integrations: integrations::IntegrationArgs,
     #[command(flatten)]
-    doors: DoorArgs,
+    listeners: ListenerArgs,
 }
 
 #[derive(Args, Debug)]
@@ -171,7 +203,15 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
             let store = args.store.unwrap_or(Location::Directory(args.data_dir));
             let (currency, web) = (args.web.currency, args.web.into_config()?);
             let integrations = args.integrations.load().await?;
-            serve(args.listen, store, &args.doors, web, currency, integrations).await
+            serve(
+                args.listen,
+                store,
+                &args.listeners,
+                web,
+                currency,
+                integrations,
+            )
+            .await
         }
         MarketCommand::Demo(args) => {
             let store = Location::Directory(args.data_dir);
@@ -183,7 +223,15 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
                 market::demo::PASSWORD
             );
             let integrations = args.integrations.load().await?;
-            serve(args.listen, store, &args.doors, web, currency, integrations).await
+            serve(
+                args.listen,
+                store,
+                &args.listeners,
+                web,
+                currency,
+                integrations,
+            )
+            .await
         }
         MarketCommand::Admin(args) => admin(args).await,
         MarketCommand::Passwd(args) => passwd(args).await,
@@ -203,24 +251,19 @@ pub(crate) async fn run(args: MarketArgs) -> Result<ExitCode> {
 async fn serve(
     listen: String,
     store: Location,
-    doors: &DoorArgs,
+    listeners: &ListenerArgs,
     web: Option<Web>,
     currency: Option<Currency>,
     integrations: Integrations,
 ) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
-    let demand = if doors.tls_optional {
-        Demand::WherePossible
-    } else {
-        Demand::Always
-    };
-    let tls = doors.tls_dir.as_deref();
-    let tls = tls.map(|dir| Tls::open_server(dir, demand)).transpose()?;
+    let (reach, tls) = listeners.security()?;
+    let http = listeners.http.bind(reach, tls.clone())?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let config = Config {
         listen,
         web,
-        reach: Reach::of_flags(doors.insecure_listen, tls.is_some()),
+        reach,
         tls,
         store,
         console: Console::printing().context("cannot start a thread")?,
@@ -232,6 +275,7 @@ async fn serve(
     if let Some(web) = server.web_addr() {
         println!("the shop is at {scheme}://{web}/");
     }
+    let _serving = http.serve(server.monitor());
     println!("ready");
     std::io::stdout().flush()?;
     server.run(signals.asked()).await?;

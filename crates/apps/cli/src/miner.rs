@@ -1,12 +1,14 @@
 //! `kontiki miner`: the proof-of-work pool, and a search for Bitcoin headers.
 
 mod block;
+mod monitoring;
 mod progress;
 mod stratum;
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -17,9 +19,13 @@ use lsp::{KEY_BYTES, SecretKey};
 use miner::client::{AskError, Job, Outcome};
 use miner::worker::News;
 use miner_kernels::{Kernel, Problem};
+use tracing::Level;
 
+use self::monitoring::WorkerPages;
 use crate::address;
 use crate::error::{self, Hint};
+use crate::http::HttpArgs;
+use crate::log::announce;
 use crate::serve::Signals;
 
 /// How long a client with a key tries to reach the server again, unless it says so.
@@ -36,6 +42,29 @@ const IDENTITY: &[u8] = b"miner/identity";
 pub(crate) struct MinerArgs {
     #[command(subcommand)]
     command: MinerCommand,
+}
+
+impl MinerArgs {
+    /// Makes the checks of a start of `server` or `worker`, without starting.
+    pub(crate) fn check(self) -> Result<()> {
+        let (http, reach, lsp) = match self.command {
+            MinerCommand::Server(args) => {
+                let reach = Reach::of_flag(args.insecure_listen);
+                listen::allowed(&resolve(&args.listen)?[0].to_string(), reach)?;
+                args.pool().validate()?;
+                args.stratum.check(reach)?;
+                (args.http, reach, args.lsp)
+            }
+            MinerCommand::Worker(args) => {
+                resolve(&args.server)?;
+                reconnect_for(args.reconnect)?;
+                (args.http, Reach::of_flag(args.insecure_listen), args.lsp)
+            }
+            _ => return Ok(()),
+        };
+        lsp.config().core.validate()?;
+        http.check(reach)
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -96,9 +125,20 @@ struct ServerArgs {
     #[arg(long)]
     insecure_listen: bool,
     #[command(flatten)]
+    http: HttpArgs,
+    #[command(flatten)]
     lsp: LspArgs,
     #[command(flatten)]
     stratum: stratum::StratumArgs,
+}
+
+impl ServerArgs {
+    fn pool(&self) -> miner_core::Config {
+        miner_core::Config {
+            check_one_in: self.check_one_in,
+            ..miner_core::Config::default()
+        }
+    }
 }
 
 #[derive(Args, Debug)]
@@ -115,6 +155,11 @@ struct WorkerArgs {
     /// portable, avx2, avx512 or sha-ni; by default the fastest, by measurement
     #[arg(long)]
     kernel: Option<Kernel>,
+    #[command(flatten)]
+    http: HttpArgs,
+    /// Allow a non-loopback address for --http-listen; there is no authentication
+    #[arg(long)]
+    insecure_listen: bool,
     #[command(flatten)]
     lsp: LspArgs,
 }
@@ -191,8 +236,10 @@ fn threads() -> NonZeroUsize {
 
 async fn server(args: ServerArgs) -> Result<ExitCode> {
     let listen = resolve(&args.listen)?[0];
-    listen::allowed(&listen.to_string(), Reach::of_flag(args.insecure_listen))?;
-    let stratum = stratum::Pool::open(args.stratum, Reach::of_flag(args.insecure_listen)).await?;
+    let (reach, pool) = (Reach::of_flag(args.insecure_listen), args.pool());
+    listen::allowed(&listen.to_string(), reach)?;
+    let http = args.http.bind(reach, None)?;
+    let stratum = stratum::Pool::open(args.stratum, reach).await?;
     let mut signals = Signals::new()?;
     let store = match &args.data_dir {
         None => None,
@@ -209,16 +256,14 @@ async fn server(args: ServerArgs) -> Result<ExitCode> {
     let config = miner::ServerConfig {
         listen,
         lsp,
-        pool: miner_core::Config {
-            check_one_in: args.check_one_in,
-            ..miner_core::Config::default()
-        },
+        pool,
         store,
         kernel: None,
         seed: u64::from_ne_bytes(random()?),
     };
     let server = miner::Server::bind(config).await.context("cannot start")?;
     println!("Server listening on {}", server.local_addr());
+    let _serving = http.serve(server.monitor());
     let stop = async {
         match stratum {
             None => signals.asked().await,
@@ -260,15 +305,30 @@ async fn worker(args: WorkerArgs) -> Result<ExitCode> {
     };
     let (name, seconds) = (&args.server, args.reconnect);
     let mut state = "does not answer";
-    let on_news = |news| match news {
-        News::Joined(kernel) => {
-            state = "is gone";
-            eprintln!("working for {name} ({kernel}, threads: {})", config.threads);
+    let pages = Arc::new(WorkerPages::new(config.threads));
+    let on_news = |news| {
+        pages.on_news(news);
+        match news {
+            News::Joined(kernel) => {
+                state = "is gone";
+                let threads = config.threads;
+                announce(
+                    Level::INFO,
+                    format!("working for {name} ({kernel}, threads: {threads})"),
+                );
+            }
+            News::Retrying => {
+                announce(
+                    Level::WARN,
+                    format!("{name} {state}: trying again for {seconds} s"),
+                );
+            }
+            News::Over => announce(Level::WARN, format!("{name} is gone")),
         }
-        News::Retrying => eprintln!("{name} {state}: trying again for {seconds} s"),
-        News::Over => eprintln!("{name} is gone"),
     };
     let mut signals = Signals::new()?;
+    let http = args.http.bind(Reach::of_flag(args.insecure_listen), None)?;
+    let _serving = http.serve(Arc::<WorkerPages>::clone(&pages));
     let reconnect = reconnect_for(seconds)?;
     let worked = miner::worker::stay_until(&config, reconnect, on_news, signals.asked()).await;
     worked.with_context(|| {

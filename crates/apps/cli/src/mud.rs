@@ -19,6 +19,16 @@ pub(crate) struct MudArgs {
     command: MudCommand,
 }
 
+impl MudArgs {
+    /// Checks the settings of `serve`.
+    pub(crate) async fn check(self) -> Result<()> {
+        match self.command {
+            MudCommand::Serve(args) => serve::check_settings(*args).await,
+            _ => Ok(()),
+        }
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum MudCommand {
     Serve(Box<serve::ServeArgs>),

@@ -2,7 +2,6 @@
 
 use std::future::pending;
 use std::io::Read as _;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::thread;
 
@@ -27,6 +26,8 @@ use frontends::Frontends;
 /// What a line begins with when a node, or a cluster, serves.
 pub(crate) const READY: &str = "ready";
 
+const INVALID: &str = "the configuration does not make sense";
+
 /// Runs one node: alone by default, else as a member of a cluster.
 ///
 /// A cluster of three, each on its own machine:
@@ -37,9 +38,6 @@ pub(crate) const READY: &str = "ready";
 #[derive(Args, Clone, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct ServeArgs {
-    /// A TOML file with settings: the keys are the long flags, flags win over it
-    #[arg(long, env = "KONTIKI_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
     #[command(flatten)]
     settings: Settings,
     /// Stop when standard input closes; log with the node's name
@@ -55,12 +53,15 @@ pub(crate) struct ServeConfig {
 }
 
 impl ServeArgs {
+    /// Makes the checks of a start, without starting.
+    pub(crate) fn check(self) -> Result<()> {
+        let config = self.into_config()?.node.config;
+        let config = config.validate().context(INVALID)?;
+        check_security(&config)
+    }
+
     pub(crate) fn into_config(self) -> Result<ServeConfig> {
-        let settings = match &self.config {
-            Some(path) => self.settings.over_file(path)?,
-            None => self.settings,
-        };
-        let node = settings.into_node()?;
+        let node = self.settings.into_node()?;
         let shape = node.config.data_dir.join(SHAPE_FILE);
         ensure!(
             !shape.exists(),
@@ -80,10 +81,9 @@ impl ServeArgs {
 }
 
 impl ServeConfig {
-    /// What log lines begin with, where several processes share a terminal.
-    pub(crate) fn log_prefix(&self) -> Option<String> {
-        self.as_child
-            .then(|| format!("{} ", self.node.config.node_id))
+    /// The node that log lines name, where several processes share a terminal.
+    pub(crate) fn logged_node(&self) -> Option<NodeId> {
+        self.as_child.then_some(self.node.config.node_id)
     }
 }
 
@@ -97,9 +97,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
     } = serve.node;
     let id = config.node_id;
     let data_dir = config.data_dir.clone();
-    let config = config
-        .validate()
-        .context("the configuration does not make sense")?;
+    let config = config.validate().context(INVALID)?;
     check_security(&config)?;
     allow_many_files();
     // Before the node, which counts from its start.

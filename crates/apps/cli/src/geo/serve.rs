@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use geo::{Local, Options, Server};
+use geo::{Local, Options, Server, StartError};
 use listen::{Allowance, Demand, Reach, Tls};
 use mud::Classic;
 use stdx::ByteSize;
 use tonic::service::Routes;
 
 use crate::error::Hint;
+use crate::http::{check_addresses, join_port};
 use crate::serve::{READY, Signals};
 
 const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ pub(crate) struct ServeArgs {
     /// With --tls-dir: also accept and make plaintext connections. Use during a rolling migration
     #[arg(long, requires = "tls_dir")]
     tls_optional: bool,
-    /// Serve /metrics, /healthz and /readyz at this host:port [default: off]
+    /// Listen address for the console, metrics and health checks [default: off]
     #[arg(long, value_name = "ADDR")]
     http_listen: Option<String>,
     /// Serve Redis clients at this host:port [default: off]
@@ -86,8 +87,23 @@ pub(crate) struct ServeArgs {
     client_memory: Option<ByteSize>,
 }
 
-pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
-    let mut signals = Signals::new()?;
+/// Makes the checks of a start, without starting.
+pub(super) fn check(args: ServeArgs) -> Result<()> {
+    let options = options(args)?;
+    let (name, last_port) = (
+        &options.region,
+        options.actors.saturating_add(options.port.into()),
+    );
+    let is_name = (1..=255).contains(&name.len()) && !name.chars().any(char::is_control);
+    ensure!(is_name, StartError::Name(name.clone()));
+    let have_ports = (1..=256).contains(&options.actors) && u16::try_from(last_port).is_ok();
+    ensure!(have_ports, StartError::Actors);
+    let own = join_port(&options.host, options.port);
+    let others = [&options.http_listen, &options.resp_listen].map(Option::as_deref);
+    check_addresses(others.into_iter().flatten().chain([&*own]), options.reach)
+}
+
+fn options(args: ServeArgs) -> Result<Options> {
     let is_anywhere = args
         .host
         .parse::<IpAddr>()
@@ -118,17 +134,27 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         Demand::Always
     };
     options.tls = (args.tls_dir.map(|dir| Tls::open_server(&dir, demand))).transpose()?;
-    let advertised = options.advertise.clone();
-    if let (Some(tls), Some(address)) = (&options.tls, &advertised) {
+    if let (Some(tls), Some(address)) = (&options.tls, &options.advertise) {
         tls.require_node(address)?;
     }
+    Ok(options)
+}
+
+pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
+    let mut signals = Signals::new()?;
+    let mut options = options(args)?;
+    let (region, advertised) = (options.region.clone(), options.advertise.clone());
+    let scheme = options.tls.as_ref().map_or("http", |_| "https");
     // The course's game is played against the store itself.
     options.services = Some(Arc::new(|local: Local, routes: Routes| {
         routes.add_service(Classic::new(local).service())
     }));
     let mut server = Server::start(options)
         .await
-        .with_context(|| format!("cannot start region {}", args.region))?;
+        .with_context(|| format!("cannot start region {region}"))?;
+    if let Some(address) = server.http_address() {
+        println!("The console is at {scheme}://{address}/");
+    }
     let actors = server.actors();
     let places = match actors {
         [one] => format!("its actor is at {one}"),
@@ -140,8 +166,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         .map(|it| format!("; Redis clients connect to {it}"));
     let redis = redis.unwrap_or_default();
     println!(
-        "{READY}: region {}; others join it at {}, {places}{redis}",
-        args.region,
+        "{READY}: region {region}; others join it at {}, {places}{redis}",
         advertised.unwrap_or_else(|| server.address().to_string())
     );
     tokio::select! {

@@ -41,9 +41,10 @@ pub(super) struct IntegrationArgs {
 }
 
 impl IntegrationArgs {
-    pub(super) async fn load(self) -> Result<Integrations> {
+    /// Everything but the picture store, which is checked by writing to it.
+    pub(super) fn read(&self) -> Result<Integrations> {
         let mut integrations = Integrations::default();
-        integrations.public_url = self.public_url;
+        integrations.public_url.clone_from(&self.public_url);
         integrations.requires_provider = self.no_direct_payment;
         if let Some(path) = &self.stripe {
             let hint = "it needs `secret_key` and `webhook_secret`: see docs/market/shop-stripe.md";
@@ -55,6 +56,11 @@ impl IntegrationArgs {
             mail.ca_file = mail.ca_file.map(|file| path.with_file_name("").join(file));
             integrations.mail = Some(mail);
         }
+        Ok(integrations)
+    }
+
+    pub(super) async fn load(self) -> Result<Integrations> {
+        let mut integrations = self.read()?;
         if let Some(location) = self.pictures {
             let store = spawn_blocking(move || open_pictures(&location)).await??;
             integrations.pictures = Some(store);

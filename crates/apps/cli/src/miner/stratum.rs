@@ -1,7 +1,7 @@
 //! The pool's Stratum listener: where its templates come from, and where its blocks go.
 
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,10 +67,7 @@ impl Pool {
         let (Some(address), Some(Script(pay_to))) = (&args.stratum, &args.pay_to) else {
             return Ok(None);
         };
-        ensure!(
-            args.difficulty.is_finite() && args.difficulty >= DIFFICULTY_MIN,
-            "--difficulty must be at least {DIFFICULTY_MIN:.1e}"
-        );
+        args.check_difficulty()?;
         warn_of(pay_to);
         let json = args.read_template().await?;
         let template = args.parse(&json)?;
@@ -115,11 +112,29 @@ impl Pool {
 }
 
 impl StratumArgs {
+    /// Makes the checks of a start, except that it runs no command.
+    pub(super) fn check(&self, reach: Reach) -> Result<()> {
+        let Some(address) = &self.stratum else {
+            return Ok(());
+        };
+        listen::allowed(&super::resolve(address)?[0].to_string(), reach)?;
+        if let Some(path) = &self.template {
+            self.parse(&read(path)?)?;
+        }
+        self.check_difficulty()
+    }
+
+    fn check_difficulty(&self) -> Result<()> {
+        ensure!(
+            self.difficulty.is_finite() && self.difficulty >= DIFFICULTY_MIN,
+            "--difficulty must be at least {DIFFICULTY_MIN:.1e}"
+        );
+        Ok(())
+    }
+
     async fn read_template(&self) -> Result<Vec<u8>> {
         match (&self.template, &self.template_command) {
-            (Some(path), _) => {
-                std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
-            }
+            (Some(path), _) => read(path),
             (None, command) => shell(command.as_deref().unwrap_or_default(), "")
                 .await
                 .context("--template-command failed"),
@@ -191,6 +206,10 @@ impl StratumArgs {
         tracing::error!("--submit-command did not accept block {hash}: {refusal}");
         false
     }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Runs a shell command with this input, and returns its output. Its errors go to ours.

@@ -19,6 +19,7 @@ use mud_core::World;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::Hint;
+use crate::http::{HttpArgs, check_addresses, join_port};
 use crate::serve::{READY, Signals};
 
 /// Players wait during a restart, so an unreachable --geo address must not hold it up.
@@ -93,12 +94,15 @@ pub(crate) struct ServeArgs {
     /// regions
     #[arg(long, value_name = "ADDR,..")]
     accounts: Option<Location>,
-    /// Enable TLS on --web and --telnet-tls, with ca.crt, tls.crt and tls.key from this directory
+    /// Enable TLS on --web, --telnet-tls and --http-listen, with ca.crt, tls.crt and tls.key from
+    /// this directory
     #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
     /// Allow plaintext listeners on non-loopback addresses, and unauthenticated access to --geo-port
     #[arg(long)]
     insecure_listen: bool,
+    #[command(flatten)]
+    http: HttpArgs,
     /// Run as the child process; standard input is the socket to the listeners
     #[arg(long, hide = true)]
     as_game: bool,
@@ -108,14 +112,35 @@ fn enabled(address: String) -> Option<String> {
     Some(address).filter(|address| address != "off")
 }
 
+/// The reach of the listeners that support TLS.
+fn tls_reach(options: &Options) -> Reach {
+    Reach::of_flags(options.reach == Reach::Anybody, options.tls.is_some())
+}
+
+/// Makes the checks of a start, without starting.
+pub(super) async fn check_settings(args: ServeArgs) -> Result<()> {
+    let geo_tls = args.geo_tls_dir.as_deref();
+    let geo_tls = geo_tls.map(|dir| Tls::open_server(dir, Demand::Always));
+    let geo_reach = Reach::of_flags(args.insecure_listen, geo_tls.transpose()?.is_some());
+    listen::allowed(&join_port(&args.host, args.geo_port), geo_reach)
+        .map_err(|error| start_error(StartError::World(error.into())))?;
+    let http = args.http.clone();
+    let options = options(args).await?;
+    check_addresses(options.telnet.as_deref(), options.reach)?;
+    let encrypted = [&options.telnet_tls, &options.web].map(Option::as_deref);
+    check_addresses(encrypted.into_iter().flatten(), tls_reach(&options))?;
+    http.check(tls_reach(&options))
+}
+
 pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let mut restart = signal(SignalKind::user_defined2()).context("cannot watch for signals")?;
-    let (as_game, world) = (args.as_game, args.world.clone());
+    let (as_game, world, http) = (args.as_game, args.world.clone(), args.http.clone());
     let options = options(args).await?;
     if as_game {
         return play(options).await;
     }
+    let http = http.bind(tls_reach(&options), options.tls.clone())?;
     let home = Home::Program(game(world)?);
     let data_dir = options.data_dir.clone().unwrap_or_default();
     let advertised = options.geo_advertise.clone();
@@ -127,6 +152,7 @@ pub(super) async fn run(args: ServeArgs) -> Result<ExitCode> {
         }
         started => started.map_err(start_error)?,
     };
+    let _serving = http.serve(server.monitor());
     greet(&server, &data_dir, advertised);
     loop {
         tokio::select! {
@@ -205,15 +231,15 @@ async fn options(args: ServeArgs) -> Result<Options> {
     Ok(options)
 }
 
-/// Builds the child's command: the binary then on disk, with the same arguments.
+/// Builds the child's command: the binary then on disk, with the same settings.
 fn game(world: Option<PathBuf>) -> Result<mud::MakeCommand> {
     // Resolved now: once the file is replaced, the running binary's path changes.
     let program = env::current_exe().context("cannot find the running binary")?;
-    let words: Vec<_> = env::args_os().skip(1).collect();
+    let words = &crate::settings::words()?[1..];
     Ok(Box::new(move || {
         check(&program, world.as_deref()).map_err(|error| format!("{error:#}"))?;
         let mut command = Command::new(&program);
-        command.args(&words).arg("--as-game");
+        command.args(words).arg("--as-game");
         Ok(command)
     }))
 }

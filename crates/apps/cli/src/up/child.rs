@@ -84,6 +84,7 @@ impl Child {
             .args(&plan.serve_args)
             // Not an argument: the nodes' own may have one.
             .env("KONTIKI_LOG_LEVEL", &log.log_level)
+            .envs(log.log_json.then_some(("KONTIKI_LOG_JSON", "true")))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Ctrl-C is for the parent, which then asks the children one way only.

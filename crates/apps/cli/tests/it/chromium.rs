@@ -156,9 +156,29 @@ impl Chromium {
     /// Waits until the page says something.
     pub(crate) fn see(&mut self, tab: &Tab, text: &str) {
         let condition = format!("document.body.innerText.includes({})", json!(text));
-        if !self.wait_for(tab, &condition, LONG) {
+        self.expect(tab, &condition);
+    }
+
+    /// Waits until an expression is true.
+    pub(crate) fn expect(&mut self, tab: &Tab, condition: &str) {
+        if !self.wait_for(tab, condition, LONG) {
             let page = self.ask(tab, "location.href + '\\n' + document.body.innerText");
-            panic!("{text:?} isn't there: {page}");
+            panic!("{condition} is not true: {page}");
+        }
+    }
+
+    /// Sends one command of the protocol to a page.
+    pub(crate) fn send(&mut self, tab: &Tab, method: &str, params: &Value) {
+        self.call(Some(&tab.session), method, params);
+    }
+
+    /// Presses and releases Tab or Enter.
+    pub(crate) fn press_key(&mut self, tab: &Tab, key: &str) {
+        let (code, text) = if key == "Tab" { (9, "") } else { (13, "\r") };
+        for kind in ["keyDown", "keyUp"] {
+            let event =
+                json!({"type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text});
+            self.send(tab, "Input.dispatchKeyEvent", &event);
         }
     }
 

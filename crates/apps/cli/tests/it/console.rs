@@ -1,16 +1,18 @@
 //! The web console of a sharded cluster, in Chromium.
 
-use std::io::{Read as _, Write as _};
+use std::collections::BTreeSet;
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 
 use rustix::process::{Signal, kill_process};
+use serde_json::{Value, json};
 
-use crate::chromium::Chromium;
+use crate::chromium::{Chromium, Tab};
 use crate::cluster::{Process, free_ports, wait_until};
 use crate::up::command;
 
-const HOSTILE: &str = "<img src=x onerror=\"document.title='run'\">";
+pub(crate) const HOSTILE: &str = "<img src=x onerror=\"document.title='run'\">";
 
 /// Starts three nodes with three groups. Node 1 has RESP on `port` and HTTP on `port + 6`.
 fn start(directory: &Path, port: u16) -> (Process, redis::Connection) {
@@ -21,17 +23,80 @@ fn start(directory: &Path, port: u16) -> (Process, redis::Connection) {
     (process, client.get_connection().unwrap())
 }
 
-/// The whole response to a `GET` with these header lines.
-fn get(port: u16, path: &str, headers: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    write!(
-        stream,
-        "GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n"
-    )
-    .unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
+/// The whole response to a `GET` with these header lines; empty if the port does not answer.
+pub(crate) fn get(port: u16, path: &str, headers: &str) -> String {
+    let exchange = || -> io::Result<String> {
+        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+        let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
+    };
+    exchange().unwrap_or_default()
+}
+
+/// Runs a Redis command whose words are separated by `|`.
+fn send(redis: &mut redis::Connection, words: &str) {
+    let mut command = redis::Cmd::new();
+    command.arg(words.split('|').collect::<Vec<_>>());
+    command.exec(redis).unwrap();
+}
+
+/// Checks that a page ran no data as code, loaded under 300 KB of files and only from its own
+/// origin, follows the colour scheme, and fits a phone.
+pub(crate) fn check_layout(browser: &mut Chromium, tab: &Tab) {
+    let loads = "performance.getEntries().filter((it) => 'decodedBodySize' in it)";
+    let files = format!("{loads}.filter((it) => it.initiatorType != 'fetch')");
+    for condition in [
+        "document.images.length == 0 && document.title != 'run'",
+        &format!("{loads}.every((it) => it.name.startsWith(location.origin))"),
+        &format!("{files}.reduce((sum, it) => sum + it.decodedBodySize, 0) < 300000"),
+    ] {
+        assert_eq!(browser.ask(tab, condition), true, "{condition}");
+    }
+    for (scheme, comparison) in [("light", "> 200"), ("dark", "< 50")] {
+        let features = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
+        browser.send(tab, "Emulation.setEmulatedMedia", &features);
+        let red = r"getComputedStyle(document.body).backgroundColor.match(/\d+/)[0]";
+        browser.expect(tab, &format!("{red} {comparison}"));
+    }
+    let phone = json!({"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": true});
+    browser.send(tab, "Emulation.setDeviceMetricsOverride", &phone);
+    browser.expect(tab, "document.documentElement.scrollWidth == 360");
+}
+
+/// Opens a key of each collection type in database 5, the first one with the keyboard.
+fn browse_collections(browser: &mut Chromium, tab: &Tab, redis: &mut redis::Connection) {
+    send(redis, "SELECT|5");
+    let keys = [
+        ("c:hash", "HSET|c:hash|field|@", "hash of length 1"),
+        ("c:list", "RPUSH|c:list|a|@", "list of length 2"),
+        ("c:set", "SADD|c:set|a|b|@", "set of length 3"),
+        (
+            "c:stream",
+            "XADD|c:stream|1-1|field|@",
+            "stream of length 1",
+        ),
+        ("c:zset", "ZADD|c:zset|1.5|@", "zset of length 1"),
+    ];
+    for (_, command, _) in keys {
+        send(redis, &command.replace('@', HOSTILE));
+    }
+    browser.fill(tab, &[("database", "5"), ("prefix", "c:")]);
+    browser.ask(tab, "document.querySelector('[name=prefix]').focus()");
+    browser.press_key(tab, "Enter");
+    browser.see(tab, "Keys listed: 5");
+    for key in ["Tab", "Tab", "Enter"] {
+        browser.press_key(tab, key);
+    }
+    browser.see(tab, "hash of length 1");
+    for (key, _, facts) in keys {
+        browser.press(tab, key, 1);
+        browser.see(tab, facts);
+        let shown = browser.ask(tab, "document.querySelector('#value table').textContent");
+        assert!(shown.as_str().unwrap().contains(HOSTILE), "{key}: {shown}");
+    }
 }
 
 #[test]
@@ -67,6 +132,20 @@ fn it_browses_keys_as_text_and_outlives_the_majority() {
         HOSTILE
     );
     assert_eq!(browser.ask(&tab, "document.images.length"), 0);
+    browse_collections(&mut browser, &tab, &mut redis);
+    check_layout(&mut browser, &tab);
+
+    send(&mut redis, "CLIENT|SETNAME|billing");
+    send(&mut redis, "CONFIG|SET|slowlog-log-slower-than|0");
+    send(&mut redis, &format!("SET|{HOSTILE}|slow"));
+    browser.ask(&tab, "location.hash = '#activity'");
+    for text in ["billing", "SET \"<img src=x"] {
+        browser.see(&tab, text);
+    }
+    check_layout(&mut browser, &tab);
+    browser.ask(&tab, "location.hash = '#cluster'");
+    browser.see(&tab, "1 (this node)");
+    check_layout(&mut browser, &tab);
 
     for node in &up.children()[1..] {
         kill_process(*node, Signal::KILL).unwrap();
@@ -81,8 +160,10 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     const LOCAL: &str = "Host: localhost";
     // ann:secret
     const ANN: &str = "Host: db.example\r\nAuthorization: Basic YW5uOnNlY3JldA==";
+    // root:r
+    const ROOT: &str = "Authorization: Basic cm9vdDpy";
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
-    let (_up, mut redis) = start(directory.path(), port);
+    let (up, mut redis) = start(directory.path(), port);
     let mut run = |words: &str| {
         let mut command = redis::Cmd::new();
         command.arg(words.split(' ').collect::<Vec<_>>());
@@ -102,7 +183,15 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     let rebound = get(port + 6, "/console/key?name=6231", "Host: site.example");
     assert!(rebound.starts_with("HTTP/1.1 40"), "{rebound}");
 
-    run("ACL SETUSER ann on >secret ~a* +@read");
+    for path in ["slow", "clients", "log"] {
+        let rebound = get(port + 6, &format!("/console/{path}"), "Host: site.example");
+        assert!(rebound.starts_with("HTTP/1.1 40"), "{rebound}");
+    }
+
+    run("RPUSH a2 listed");
+    run("SADD a3 member");
+    run("ACL SETUSER root on >r allkeys +@all");
+    run("ACL SETUSER ann on >secret ~a* +@read -sscan");
     run("ACL SETUSER default >other");
     wait_until("a password is required", || {
         get(port + 6, "/console/key?name=6231", LOCAL).starts_with("HTTP/1.1 401")
@@ -113,4 +202,116 @@ fn keys_are_shown_only_to_clients_that_may_read_them() {
     answers("keys?prefix=", ANN, "403", "ann");
     answers("state", ANN, "403", "'info'");
     answers("key?name=zz", ANN, "400", "hexadecimal");
+    answers("key?name=6132", ANN, "200", "\"listed\"");
+    answers("key?name=6133", ANN, "403", "'sscan'");
+    answers("keys?prefix=a&database=1", ANN, "403", "'select'");
+    answers("slow", ANN, "403", "'slowlog|get'");
+    answers("clients", ANN, "403", "'client|list'");
+    answers("log", ANN, "403", "'kontiki.admin'");
+
+    // Without a majority, only a local client with the permission sees the state, and no data.
+    let (near, far) = (
+        format!("{LOCAL}\r\n{ROOT}"),
+        format!("Host: db.example\r\n{ROOT}"),
+    );
+    for node in &up.children()[1..] {
+        kill_process(*node, Signal::KILL).unwrap();
+    }
+    // Each refusal takes the node's wait for a leader, so they overlap.
+    std::thread::scope(|scope| {
+        for (path, headers) in [("/console/state", &far), ("/console/slow", &near)] {
+            let is_refused = move || get(port + 6, path, headers).contains("cannot confirm");
+            scope.spawn(move || wait_until(path, is_refused));
+        }
+    });
+    answers("state", &near, "200", "\"members\"");
+    answers("state", LOCAL, "401", "authentication");
+}
+
+/// The replies to a query, page after page.
+fn pages(port: u16, path: &str) -> Vec<Value> {
+    let (mut pages, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(next) = cursor {
+        let path = format!("/console/{path}&cursor={next}");
+        let response = get(port, &path, "Host: localhost");
+        assert!(response.starts_with("HTTP/1.1 200"), "{path}: {response}");
+        let page: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+        cursor = page["cursor"].as_str().map(str::to_owned);
+        pages.push(page);
+        assert!(pages.len() < 100, "{path}");
+    }
+    pages
+}
+
+#[test]
+fn pages_cover_each_database_and_each_type_exactly_once() {
+    const COUNT: usize = 330;
+    let names = || (0..COUNT).map(|number| format!("*{number:03}"));
+    let each = |item: &dyn Fn(usize, String) -> String| -> Vec<String> {
+        names().enumerate().map(|(at, it)| item(at, it)).collect()
+    };
+    let long = "\u{20ac}".repeat(50_000);
+    for groups in ["--groups=1", "--groups=3"] {
+        let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(9));
+        let args = command(directory.path(), port, &["--nodes=1", groups]);
+        let mut up = Process::start(&args, &directory.path().join("log"));
+        up.wait_for_line("ready").expect("it gets ready");
+        let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
+        let mut redis = client.get_connection().unwrap();
+        let items = |path: &str, field: &str| -> Vec<Value> {
+            let pages = pages(port + 6, path).into_iter();
+            (pages.flat_map(|page| page[field].as_array().unwrap().clone())).collect()
+        };
+        for database in [15, 3, 0] {
+            send(&mut redis, &format!("SELECT|{database}"));
+            let pairs = each(&|_, name| format!("{name}/{database}|v"));
+            send(&mut redis, &format!("MSET|{}|other|v", pairs.join("|")));
+        }
+        for (database, prefix, more) in [(0, "", 1), (0, "*", 0), (3, "", 1), (15, "*", 0)] {
+            let keys = items(&format!("keys?database={database}&prefix={prefix}"), "keys");
+            let texts = BTreeSet::from_iter(keys.iter().filter_map(|it| it["text"].as_str()));
+            assert_eq!(keys.len(), COUNT + more, "{groups} {database} {prefix}");
+            assert!(names().all(|name| texts.contains(&*format!("{name}/{database}"))));
+        }
+
+        send(&mut redis, "SELECT|3");
+        let mut stream = redis::pipe();
+        for (at, name) in (1..).zip(names()) {
+            stream
+                .cmd("XADD")
+                .arg(&["k", &format!("{at}-0"), "f", &name]);
+        }
+        let fill = |command: &str, items: Vec<String>| format!("{command}|k|{}", items.join("|"));
+        let (plain, scored) = (each(&|_, it| it), each(&|at, it| format!("{at}.5|{it}")));
+        let fields = each(&|at, it| format!("{it}|{at}"));
+        for (command, mut expected) in [
+            (Some(fill("HSET", fields.clone())), fields),
+            (Some(fill("SADD", plain.clone())), plain.clone()),
+            (
+                Some(fill("RPUSH", plain)),
+                each(&|at, it| format!("{at}|{it}")),
+            ),
+            (
+                Some(fill("ZADD", scored)),
+                each(&|at, it| format!("{it}|{at}.5")),
+            ),
+            (None, each(&|at, it| format!("{}-0|f: {it}", at + 1))),
+        ] {
+            send(&mut redis, "DEL|k");
+            match &command {
+                Some(command) => send(&mut redis, command),
+                None => stream.exec(&mut redis).unwrap(),
+            }
+            let rows = items("key?database=3&name=6b", "rows").into_iter();
+            let rows = rows.map(|row| serde_json::from_value::<Vec<String>>(row).unwrap());
+            let mut rows = Vec::from_iter(rows.map(|row| row.join("|")));
+            rows.sort();
+            expected.sort();
+            assert_eq!(rows, expected, "{groups}");
+        }
+        send(&mut redis, &format!("SET|k|{long}"));
+        let pages = pages(port + 6, "key?database=3&name=6b");
+        let text = String::from_iter(pages.iter().filter_map(|page| page["text"].as_str()));
+        assert!(pages.len() == 3 && text == long);
+    }
 }

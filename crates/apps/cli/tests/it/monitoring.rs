@@ -16,7 +16,7 @@ fn shipped(name: &str) -> PathBuf {
     root.join("packaging/monitoring").join(name)
 }
 
-fn assert_passes(promtool: &mut Command) {
+pub(crate) fn assert_passes(promtool: &mut Command) {
     let output = promtool.output().unwrap();
     let said = [output.stdout, output.stderr].concat();
     assert!(

@@ -1,0 +1,61 @@
+//! The flag of a service's HTTP port, and the check of listen addresses before a start.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use clap::Args;
+use listen::{Reach, Tls};
+use monitor::{Port, Service, Serving};
+
+/// The HTTP port of a service without a console.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct HttpArgs {
+    /// Listen address for metrics and health checks [default: off]
+    #[arg(long, value_name = "ADDR")]
+    http_listen: Option<String>,
+}
+
+/// The port, if it was asked for. It is bound first, so that a wrong address costs nothing.
+#[derive(Debug)]
+pub(crate) struct Bound(Option<Port>);
+
+impl HttpArgs {
+    pub(crate) fn check(&self, reach: Reach) -> Result<()> {
+        check_addresses(self.http_listen.as_deref(), reach)
+    }
+
+    pub(crate) fn bind(&self, reach: Reach, tls: Option<Tls>) -> Result<Bound> {
+        let port = self.http_listen.as_deref();
+        let port = port.map(|address| Port::bind(address, reach, tls));
+        Ok(Bound(port.transpose().context("cannot use --http-listen")?))
+    }
+}
+
+impl Bound {
+    /// Answers until the result is dropped.
+    pub(crate) fn serve(self, service: Arc<dyn Service>) -> Option<Serving> {
+        let port = self.0?;
+        println!("Metrics are at {}metrics", port.url());
+        Some(port.spawn(service))
+    }
+}
+
+/// Checks that these addresses may be listened on.
+pub(crate) fn check_addresses<'a>(
+    addresses: impl IntoIterator<Item = &'a str>,
+    reach: Reach,
+) -> Result<()> {
+    for address in addresses {
+        listen::allowed(address, reach)?;
+    }
+    Ok(())
+}
+
+/// `host:port`, with brackets around an IPv6 address.
+pub(crate) fn join_port(host: &str, port: u16) -> String {
+    match host.parse() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{host}:{port}"),
+    }
+}

@@ -1,0 +1,266 @@
+//! The text of `kontiki status`.
+
+use std::collections::BTreeMap;
+
+use kv::node::{ASTRAY_MS, describe_error};
+use stdx::ByteSize;
+
+use super::{Clients, Cluster, GROUPS_SHOWN_MAX, Node};
+use crate::shard;
+
+impl Cluster {
+    pub(super) fn table(&self) -> String {
+        let mut rows = vec![
+            [
+                "node",
+                "address",
+                "role",
+                "term",
+                "last",
+                "committed",
+                "applied",
+                "lag",
+                "keys",
+                "memory",
+                "log",
+                "engine",
+                "up",
+            ]
+            .map(str::to_owned),
+        ];
+        for node in &self.nodes {
+            let role = if node.has_lease {
+                format!("{}*", node.role)
+            } else {
+                node.role.to_owned()
+            };
+            rows.push([
+                node.id.to_string(),
+                node.address.clone(),
+                role,
+                node.term.to_string(),
+                node.last_index.to_string(),
+                node.committed.to_string(),
+                node.applied.to_string(),
+                node.lag.to_string(),
+                node.keys.to_string(),
+                size(node.memory_bytes),
+                size(node.disk.wal_bytes),
+                size(node.disk.engine_bytes),
+                format!("{} s", node.uptime_ms / 1000),
+            ]);
+        }
+        let leader = match self.leader {
+            0 => "no leader".to_owned(),
+            leader => format!("node {leader} leads"),
+        };
+        let mut text = format!(
+            "cluster {}, term {}, {leader}, lease {}\n\n",
+            self.cluster_id, self.term, self.lease
+        );
+        text.push_str(&aligned(&rows));
+        if self.nodes.iter().any(|node| node.has_lease) {
+            text.push_str("\n* serves linearizable reads by itself\n");
+        }
+        text.push_str(&self.features());
+        text.push_str(&self.groups());
+        text.push_str(&self.clients());
+        text.push_str(&self.lines());
+        text.push_str(&self.zones());
+        text + &self.problems()
+    }
+
+    /// Everything that needs an operator's attention.
+    pub(super) fn problems(&self) -> String {
+        let mut text = String::new();
+        for node in self.nodes.iter().filter(|node| !node.trouble.is_empty()) {
+            text.push_str(&format!("\n{}\n", node.trouble));
+        }
+        text.push_str(&self.clocks());
+        text.push_str(&self.health.lines());
+        for id in &self.cut_off {
+            let leader = self.leader;
+            text.push_str(&format!(
+                "\nnode {id} is partitioned from the leader: check the network between it and node {leader}\n"
+            ));
+        }
+        for (id, reason) in &self.unreachable {
+            text.push_str(&format!("\nnode {id} does not answer: {reason}\n"));
+        }
+        text
+    }
+
+    /// The feature level, and the nodes that an upgrade waits for.
+    fn features(&self) -> String {
+        let level = self.feature_level;
+        let supported = self.nodes.iter().map(|node| node.feature_level_supported);
+        let Some(newest) = supported.max().filter(|newest| *newest > level) else {
+            return format!("\nfeatures  level {level}\n");
+        };
+        let older = self
+            .nodes
+            .iter()
+            .filter(|node| node.feature_level_supported < newest);
+        let waited_for = older.map(|node| &node.id).chain(self.unreachable.keys());
+        let nodes: Vec<_> = waited_for.map(|id| format!("node {id}")).collect();
+        let progress = match nodes.is_empty() {
+            true => "is being enabled".to_owned(),
+            false => format!("waits for the upgrade of {}", nodes.join(", ")),
+        };
+        format!("\nfeatures  level {level}; level {newest} {progress}\n")
+    }
+
+    /// Whose clock is wrong.
+    fn clocks(&self) -> String {
+        let errors = self.nodes.iter().filter_map(|node| {
+            let ahead_ms = node.clock_ahead_ms?;
+            (ahead_ms.unsigned_abs() > ASTRAY_MS).then(|| (node.id, describe_error(ahead_ms)))
+        });
+        let lines = errors.map(|(id, error)| {
+            format!("\nthe clock of node {id} is {error}: the cluster goes by the majority's\n")
+        });
+        lines.collect()
+    }
+
+    /// Who leads which share of the data; nothing while one group has it all.
+    fn groups(&self) -> String {
+        if self.groups.len() < 2 && self.sizing.is_none() {
+            return String::new();
+        }
+        let name = |leader: Option<u64>| {
+            leader.map_or_else(|| "nobody".to_owned(), |it| format!("node {it}"))
+        };
+        let controller = self.controller.iter();
+        let controller = controller.map(|it| format!("0: controller, led by {}", name(it.leader)));
+        let mut groups: Vec<_> = controller.collect();
+        if self.groups.len() <= GROUPS_SHOWN_MAX {
+            groups.extend(
+                self.groups
+                    .iter()
+                    .map(|it| format!("{}: {} slots, led by {}", it.id, it.count, name(it.leader))),
+            );
+        } else {
+            let mut leaders: Vec<_> = self.groups.iter().map(|it| it.leader).collect();
+            leaders.sort_unstable();
+            let led = leaders.chunk_by(|one, next| one == next);
+            groups.extend(led.map(|it| format!("{} led by {}", it.len(), name(it[0]))));
+            groups.push("`kontiki shard query` shows each".to_owned());
+        }
+        groups.extend(self.spread.clone());
+        let groups = groups.join("; ");
+        let mut text = format!("\ngroups  {groups}\n");
+        for line in self.leaving.iter().filter_map(shard::Leaving::line) {
+            text += &format!("moving  {line}\n");
+        }
+        for line in &self.about_nodes {
+            text += &format!("nodes   {line}\n");
+        }
+        text
+    }
+
+    /// How many clients each node has; those who send lines are told apart.
+    fn clients(&self) -> String {
+        let of_node = |node: &Node| {
+            let doors = node
+                .clients
+                .iter()
+                .filter(|(name, clients)| clients.active + clients.dropped > 0 && *name != "line");
+            let doors: Vec<String> = doors
+                .map(|(name, Clients { active, dropped })| {
+                    format!("{active} {name} ({dropped} dropped)")
+                })
+                .collect();
+            (!doors.is_empty()).then(|| format!("node {}: {}", node.id, doors.join(", ")))
+        };
+        match self
+            .nodes
+            .iter()
+            .filter_map(of_node)
+            .collect::<Vec<_>>()
+            .as_slice()
+        {
+            [] => String::new(),
+            nodes => format!("\nclients  {}\n", nodes.join("; ")),
+        }
+    }
+
+    /// The line protocol's clients; empty if that frontend is disabled.
+    fn lines(&self) -> String {
+        let doors = self.nodes.iter().filter_map(|node| {
+            let line = node.line.as_ref()?;
+            let (id, active, dropped) = (node.id, line.active, line.dropped);
+            let unread = match line.answers_dropped {
+                0 => String::new(),
+                answers => format!(", {answers} answers unread"),
+            };
+            Some(format!(
+                "node {id}: {active} active, {dropped} dropped{unread}"
+            ))
+        });
+        match doors.collect::<Vec<_>>().as_slice() {
+            [] => String::new(),
+            doors => format!("\nline clients  {}\n", doors.join("; ")),
+        }
+    }
+
+    /// Who is where, and what the cluster makes of it; nothing for a cluster without zones.
+    fn zones(&self) -> String {
+        let mut homes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for node in self.nodes.iter().filter(|node| !node.zone.is_empty()) {
+            let home = homes.entry(&node.zone).or_default();
+            home.push(node.id.to_string());
+        }
+        if homes.is_empty() {
+            return String::new();
+        }
+        let homes = homes
+            .iter()
+            .map(|(zone, nodes)| format!("{zone}: {}", nodes.join(", ")));
+        let mut text = format!("\nzones  {}", homes.collect::<Vec<_>>().join("; "));
+        if !self.preferred_zones.is_empty() {
+            text.push_str(&format!(
+                "; leaders in {}",
+                self.preferred_zones.join(", then ")
+            ));
+        }
+        if self.commit_zones > 1 {
+            text.push_str(&format!("; a commit spans {}", self.commit_zones));
+        }
+        text + "\n"
+    }
+}
+
+/// Columns as wide as they need: words to the left, numbers to the right.
+pub(super) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+    let mut text = String::new();
+    for row in rows {
+        let cells = row.iter().enumerate().map(|(at, cell)| {
+            let width = rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
+            // Address and role are words.
+            if matches!(at, 1 | 2) {
+                format!("{cell:<width$}")
+            } else {
+                format!("{cell:>width$}")
+            }
+        });
+        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// A size in the largest unit that leaves at least one digit before the point.
+pub(super) fn size(bytes: u64) -> String {
+    const UNITS: [(&str, u64); 3] = [
+        ("GiB", ByteSize::mib(1024).get()),
+        ("MiB", ByteSize::mib(1).get()),
+        ("KiB", ByteSize::kib(1).get()),
+    ];
+    for (name, unit) in UNITS {
+        if bytes >= unit {
+            let tenths = bytes.saturating_mul(10) / unit;
+            return format!("{}.{} {name}", tenths / 10, tenths % 10);
+        }
+    }
+    format!("{bytes} B")
+}
