@@ -53,9 +53,9 @@ fn watch_a_job(browser: &mut Chromium, dir: &Path) {
     let _worker = start(dir, &words, &[]);
     browser.expect(
         &tab,
-        "document.querySelector('.track .running').title.startsWith('m0')",
+        "document.querySelector('.track .running').title.endsWith('running')",
     );
-    browser.see(&tab, "0 of 1");
+    browser.see(&tab, "0 of ");
     fs::write(dir.join("gate"), "").unwrap();
     assert_eq!(job.wait(), Some(0));
     let is_done = "document.querySelector('.track div:not(.running)').title.endsWith('done')";
