@@ -22,6 +22,7 @@ pub(crate) const CORES: &[&str] = &[
     "push-core",
     "raft",
     "raft-sim",
+    "rdb",
     "resp",
     "shard-core",
     "shard-sim",

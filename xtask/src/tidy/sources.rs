@@ -16,6 +16,7 @@ const DOCUMENTED: &[&str] = &[
     "kv-client",
     "kv-grpc",
     "kv-http",
+    "kv-import",
     "kv-line",
     "kv-node",
     "kv-resp",

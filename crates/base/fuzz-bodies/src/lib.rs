@@ -9,6 +9,7 @@
 //! `docs/internals/fuzzing.md`.
 
 mod commands;
+mod dumps;
 mod geo_requests;
 mod messages;
 mod mutate;
@@ -28,7 +29,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 33] = [
+pub const TARGETS: [Target; 34] = [
     Target {
         name: "wal_recover",
         run: wal::fuzz_recover,
@@ -193,6 +194,11 @@ pub const TARGETS: [Target; 33] = [
         name: "backup",
         run: backup::fuzz::backup,
         samples: backup::fuzz::samples,
+    },
+    Target {
+        name: "rdb",
+        run: rdb::fuzz::dump,
+        samples: dumps::samples,
     },
 ];
 

@@ -29,6 +29,7 @@ mod blocking;
 mod budget;
 mod cursor;
 mod dictionary;
+mod dump;
 mod generic;
 mod geo;
 mod hash;
@@ -82,6 +83,7 @@ const MODULES: &[&[Op]] = &[
     sorted_ranges::OPS,
     algebra::SORTED_SET_OPS,
     sort::OPS,
+    dump::OPS,
     streams::OPS,
     bitmaps::OPS,
     hyperloglog::OPS,

@@ -32,8 +32,13 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "expect-test stdx",
     },
     Layer {
+        name: "rdb",
+        uses: "crc thiserror",
+        tests_use: "",
+    },
+    Layer {
         name: "kv-core",
-        uses: "bytes libm resp smallvec stdx thiserror xxhash-rust",
+        uses: "bytes libm rdb resp smallvec stdx thiserror xxhash-rust",
         // Itself, with the feature that plants bugs.
         tests_use: "expect-test kv-core sim",
     },
@@ -66,7 +71,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-commands",
         uses: "accounts bytes kv-core resp",
-        tests_use: "stdx testkit",
+        tests_use: "rdb stdx testkit",
     },
     Layer {
         name: "raft-sim",
@@ -188,6 +193,14 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "",
     },
     Layer {
+        name: "kv-import",
+        // A RESP client of both sides. `rustls-platform-verifier` trusts a hosted Redis.
+        uses: "bytes clap futures-util indicatif kv-core listen memchr parking_lot \
+            percent-encoding rdb resp ring rustls rustls-platform-verifier stdx tempfile \
+            thiserror tokio tokio-rustls url",
+        tests_use: "",
+    },
+    Layer {
         name: "kv-node",
         uses: "accounts base64 bytes crc32c engine files group-core kv-commands kv-core \
             libc listen metrics parking_lot passwords push-core raft ring rustix shard-core \
@@ -197,7 +210,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "kv-resp",
         uses: "accounts bytes engine futures-util kv-commands kv-core kv-node kv-script listen \
-            parking_lot push-core resp stdx thiserror tokio tracing",
+            parking_lot push-core rdb resp stdx thiserror tokio tracing",
         tests_use: "",
     },
     Layer {
@@ -224,7 +237,7 @@ pub(super) const LAYERS: &[Layer] = &[
         uses: "accounts bytes engine kv-client kv-core kv-grpc kv-http kv-line kv-node \
             kv-proto kv-resp listen parking_lot stdx thiserror tokio tonic \
             unicode-normalization",
-        tests_use: "raft rcgen redis resp rustix shard-core sim tempfile tokio-stream \
+        tests_use: "raft rcgen rdb redis resp rustix shard-core sim tempfile tokio-stream \
             tonic-health tonic-reflection tracing-subscriber wal",
     },
     Layer {
@@ -311,7 +324,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "fuzz-bodies",
         uses: "backup bytes geo geo-core geo-redis kmeans kv kv-core kv-proto lsp-core \
-            mapreduce mapreduce-data miner-core prost raft resp stdx wal",
+            mapreduce mapreduce-data miner-core prost raft rdb resp stdx wal",
         tests_use: "",
     },
     // The binary, and the tools beside it.
@@ -329,7 +342,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "cli",
         uses: "allocator anyhow backup base64 bytes clap clap_complete engine files \
-            futures-util geo hdrhistogram indicatif kmeans kv kv-core kv-proto launch \
+            futures-util geo hdrhistogram indicatif kmeans kv kv-core kv-import kv-proto launch \
             listen lsp lsp-core mapreduce mapreduce-data market market-core market-proto \
             miner miner-core miner-kernels mud mud-core ratatui rcgen rustix serde \
             serde_json stdx tokio tokio-stream tokio-tungstenite toml tonic tracing \

@@ -122,6 +122,7 @@ targets! {
     miner_pool
     miner_stratum
     backup
+    rdb
 }
 
 #[test]

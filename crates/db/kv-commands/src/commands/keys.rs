@@ -4,6 +4,7 @@ use kv_core::{Batch, Command, Kind, SLOT_COUNT};
 use resp::{Encoder, Request, parse_i64};
 
 use crate::arguments::{from, integer, is, is_key, key};
+use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::listing::{Goal, Listing};
@@ -148,6 +149,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(Keys::ONE)
         .docs("generic", "1.0.0", "The type of a value."),
+    call!("dump").docs("generic", "2.6.0", "Serializes a value in Redis's format."),
+    call!("restore").docs("generic", "2.6.0", "Creates a key from the result of DUMP."),
     Spec::listing("keys", 2, keys).docs(
         "generic",
         "1.0.0",

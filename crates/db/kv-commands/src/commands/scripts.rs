@@ -32,10 +32,12 @@ const SCRIPT: &[Spec] = &[
 #[rustfmt::skip]
 const FUNCTION: &[Spec] = &[
     manages("function|delete", 3, "7.0.0", "Removes a library."),
+    manages("function|dump", 2, "7.0.0", "Serializes all libraries."),
     manages("function|flush", -2, "7.0.0", "Removes all libraries."),
     local("function|kill", "7.0.0", "Aborts the function that runs on this node."),
     manages("function|list", -2, "7.0.0", "The libraries and their functions."),
     manages("function|load", -3, "7.0.0", "Stores a library in the cluster."),
+    manages("function|restore", -3, "7.0.0", "Stores the libraries from FUNCTION DUMP."),
     manages("function|stats", 2, "7.0.0", "The number of libraries and functions."),
     local("function|help", "7.0.0", "The subcommands."),
 ];

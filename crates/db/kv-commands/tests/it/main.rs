@@ -5,6 +5,7 @@ mod collection_cases;
 mod collection_scale;
 mod collection_suites;
 mod differential;
+mod dumps;
 mod listings;
 mod reads;
 mod server;

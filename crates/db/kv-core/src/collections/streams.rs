@@ -8,6 +8,7 @@ mod entries;
 mod groups;
 mod id;
 mod info;
+pub(super) mod payload;
 mod read;
 mod stored;
 

@@ -37,6 +37,8 @@ fn function_help(_: &mut Session<'_>, _: &Request<'_>, out: &mut Encoder<'_>) ->
     let lines = [
         "DELETE <library>",
         "    Remove a library.",
+        "DUMP",
+        "    Return all libraries as one payload.",
         "FLUSH [ASYNC|SYNC]",
         "    Remove all libraries.",
         "KILL",
@@ -45,6 +47,8 @@ fn function_help(_: &mut Session<'_>, _: &Request<'_>, out: &mut Encoder<'_>) ->
         "    Describe the libraries and their functions.",
         "LOAD [REPLACE] <code>",
         "    Store a library in the cluster, and return its name.",
+        "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
+        "    Store the libraries of a payload.",
         "STATS",
         "    Return the number of libraries and functions.",
     ];

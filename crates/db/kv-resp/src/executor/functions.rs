@@ -1,5 +1,7 @@
 //! `FUNCTION`: the cluster's libraries, and this node's index of their functions.
 
+mod payload;
+
 use kv_commands::Command;
 use kv_commands::arguments::{from, is, text};
 use kv_core::{SystemChange, glob_match};
@@ -24,7 +26,7 @@ type Done = Result<(), CommandError>;
 pub(super) fn changes(command: Command) -> bool {
     matches!(
         command.spec.name,
-        "function|load" | "function|delete" | "function|flush"
+        "function|load" | "function|delete" | "function|flush" | "function|restore"
     )
 }
 
@@ -86,6 +88,11 @@ impl Libraries {
         }
         match name {
             "function|load" => self.load((node, lua), request, out),
+            "function|restore" => self.restore((node, lua), request).map(|()| out.ok()),
+            "function|dump" => {
+                self.dump(out);
+                Ok(())
+            }
             "function|list" => self.list(request, out),
             _ => {
                 self.write_stats(out);

@@ -12,6 +12,7 @@ mod checker;
 mod collections;
 mod commands;
 mod deployment;
+mod dumps;
 mod expect;
 mod generator;
 mod grpc_checker;

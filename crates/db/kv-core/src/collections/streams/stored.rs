@@ -340,15 +340,21 @@ impl Stream<'_, '_> {
                 ..consumer
             });
         }
-        let number = self.new_number()?;
-        let key = pack(&[group.number, number]);
-        self.keyspace.put(self.map(NAMES), &key, name)?;
+        let number = self.number_consumer(group, name)?;
         self.notify("xgroup-createconsumer");
         Ok(Consumer {
             number,
             seen_ms,
             active_ms: None,
         })
+    }
+
+    /// Gives a new consumer its number. The caller must save it.
+    pub(super) fn number_consumer(&mut self, group: Group, name: &[u8]) -> Result<u64, Failure> {
+        let number = self.new_number()?;
+        let key = pack(&[group.number, number]);
+        self.keyspace.put(self.map(NAMES), &key, name)?;
+        Ok(number)
     }
 
     pub(super) fn save_consumer(&mut self, group: Group, name: &[u8], consumer: Consumer) -> Done {

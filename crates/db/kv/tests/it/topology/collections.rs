@@ -85,7 +85,11 @@ impl Template {
                 _ => request.push(pick(prng, &word.split('/').collect::<Vec<_>>()).to_owned()),
             }
         }
-        request.into_iter().map(Bytes::from).collect()
+        let words = request.into_iter().map(|word| match &*word {
+            "$payload" => super::dumps::payload(prng),
+            _ => Bytes::from(word),
+        });
+        words.collect()
     }
 
     fn assert_same(self, request: &Request, expected: &Value, found: &Value, oracle: &str) {

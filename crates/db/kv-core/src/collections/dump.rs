@@ -1,0 +1,244 @@
+//! `DUMP` and `RESTORE`. The crate `rdb` reads and writes their payloads.
+
+use rdb::{Element, Event, Writer};
+
+use super::budget::Budget;
+use super::dictionary::Dictionary;
+use super::hash::{Hash, date_ms};
+use super::sorted_set::SortedSet;
+use super::streams::payload::{self, Owner};
+use super::{Args, Direction, Done, Failure, Keyspace, Op, Output, integer, is, sets};
+use crate::limits::OUTPUT_BYTES_MAX;
+use crate::reply::ReplyError;
+use crate::value::Kind;
+
+pub(super) const OPS: &[Op] = &[
+    Op::read(502, "dump", 2, dump),
+    Op::write(503, "restore", -4, restore),
+];
+
+/// The longest string or packed node of a payload, after decompression.
+const NODE_BYTES_MAX: usize = 32 << 20;
+
+const BAD_FORMAT: Failure = Failure::fixed("ERR Bad data format");
+
+/// A payload that is being written.
+#[derive(Default)]
+struct Dump {
+    writer: Writer,
+    bytes: usize,
+    budget: Budget,
+}
+
+impl Dump {
+    fn push(&mut self, element: Element<'_>) -> Done {
+        self.bytes += element.bytes();
+        self.budget.spend(1, 0)?;
+        self.check().map(|()| self.writer.push(element))
+    }
+
+    fn check(&self) -> Done {
+        if self.bytes > OUTPUT_BYTES_MAX {
+            return Err(Failure::Reply(ReplyError::AnswerTooLarge));
+        }
+        self.budget.check()
+    }
+}
+
+fn dump(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let (key, mut dump) = (args[1], Dump::default());
+    match keyspace.kind(key)? {
+        None => {}
+        Some(Kind::String) => {
+            let value = keyspace.string(key)?.unwrap_or_default();
+            dump.push(Element::String(&value))?;
+        }
+        Some(Kind::Stream) => payload::save(keyspace, key, &mut |it| dump.push(it))?,
+        Some(kind) => save(keyspace, key, kind, &mut dump)?,
+    }
+    dump.check()?;
+    out.optional_bulk(dump.writer.take().as_deref());
+    Ok(())
+}
+
+/// Writes a list, set, sorted set or hash. It stops at a limit, which [`Dump::check`] reports.
+fn save(keyspace: &mut Keyspace<'_>, key: &[u8], kind: Kind, dump: &mut Dump) -> Done {
+    let collection = keyspace.open(key, kind)?.ok_or(Failure::NO_SUCH_KEY)?;
+    let all = 0..u64::MAX;
+    match kind {
+        Kind::List => keyspace.scan(collection.map(0), all, Direction::Forward, |_, item| {
+            dump.push(Element::Item(item)).is_ok()
+        }),
+        Kind::Set => Dictionary(collection).scan(keyspace, all, |member, _| {
+            dump.push(Element::Member(member)).is_ok()
+        }),
+        Kind::SortedSet => {
+            SortedSet(collection).scan(keyspace, all, Direction::Forward, |it, score| {
+                dump.push(Element::Scored(it, score)).is_ok()
+            })
+        }
+        _ => {
+            let (hash, now_ms) = (Hash::new(key, collection), date_ms(keyspace));
+            // A scan borrows the keyspace, so the deadlines are looked up between its steps.
+            for rank in 0..hash.fields.len(keyspace) {
+                let mut field = Default::default();
+                hash.fields.scan(keyspace, rank..rank + 1, |name, value| {
+                    field = (name.to_vec(), value.to_vec());
+                    false
+                })?;
+                let (name, value): (Vec<u8>, Vec<u8>) = field;
+                let deadline = hash.deadline(keyspace, &name)?;
+                if deadline.is_none_or(|it| it > now_ms) {
+                    dump.push(Element::Field(&name, &value, deadline))?;
+                }
+            }
+            Ok(())
+        }
+    }
+}
+
+#[derive(Default)]
+struct Options {
+    replaces: bool,
+    /// Kontiki's own option: the elements are added to the existing value.
+    appends: bool,
+    is_date: bool,
+}
+
+impl Options {
+    /// `IDLETIME` and `FREQ` steer Redis's eviction, so they are only validated.
+    fn parse(mut rest: &Args<'_>) -> Result<Self, Failure> {
+        let (mut options, mut has_idle_time, mut has_frequency) = (Self::default(), false, false);
+        while let Some(word) = rest.split_off_first() {
+            if is(word, "REPLACE") && !options.appends {
+                options.replaces = true;
+            } else if is(word, "APPEND") && !options.replaces {
+                options.appends = true;
+            } else if is(word, "ABSTTL") {
+                options.is_date = true;
+            } else if is(word, "IDLETIME") && !has_frequency {
+                has_idle_time = true;
+                if integer(rest.split_off_first().ok_or(Failure::SYNTAX)?)? < 0 {
+                    return Err(Failure::fixed("ERR Invalid IDLETIME value, must be >= 0"));
+                }
+            } else if is(word, "FREQ") && !has_idle_time {
+                has_frequency = true;
+                let frequency = integer(rest.split_off_first().ok_or(Failure::SYNTAX)?)?;
+                if u8::try_from(frequency).is_err() {
+                    let text = "ERR Invalid FREQ value, must be >= 0 and <= 255";
+                    return Err(Failure::fixed(text));
+                }
+            } else {
+                return Err(Failure::SYNTAX);
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn restore(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
+    let (key, options) = (args[1], Options::parse(&args[4..])?);
+    let existed = keyspace.kind(key)?.is_some();
+    if existed && !options.replaces && !options.appends {
+        return Err(Failure::fixed("BUSYKEY Target key name already exists."));
+    }
+    let date = match integer(args[2])? {
+        ..0 => return Err(Failure::fixed("ERR Invalid TTL value, must be >= 0")),
+        0 => None,
+        date if options.is_date => Some(date),
+        ttl_ms => {
+            let date = ttl_ms.checked_add_unsigned(date_ms(keyspace));
+            Some(date.ok_or(Failure::Reply(ReplyError::InvalidExpireTime))?)
+        }
+    };
+    if options.replaces {
+        keyspace.delete(key)?;
+    }
+    load(keyspace, key, args[3], options.appends)?;
+    if let Some(date) = date {
+        let count_ms = keyspace.time().count_at(date).max(1);
+        keyspace.set_deadline(key, count_ms.cast_unsigned())?;
+    }
+    // The key or all of its fields may have expired.
+    if keyspace.kind(key)?.is_some() {
+        keyspace.notify(b'g', "restore", key);
+    } else if existed {
+        keyspace.notify(b'g', "del", key);
+    }
+    out.ok();
+    Ok(())
+}
+
+fn load(keyspace: &mut Keyspace<'_>, key: &[u8], payload: &[u8], appends: bool) -> Done {
+    let (mut budget, mut owner) = (Budget::default(), Owner::default());
+    // A collection without elements is invalid.
+    let mut outcome = Err(BAD_FORMAT);
+    let read = rdb::read_payload(payload, NODE_BYTES_MAX, &mut |event| {
+        outcome = match event {
+            Event::Element(element) => {
+                let fits = budget.spend(cost(element), element.bytes());
+                let added = fits.and_then(|()| add(keyspace, key, element, &mut owner));
+                added.and_then(|is_new| (is_new || appends).then_some(()).ok_or(BAD_FORMAT))
+            }
+            Event::Skipped(reason) | Event::End(Err(reason)) => {
+                Err(Failure::new(format!("ERR cannot restore {reason}")))
+            }
+            _ => return true,
+        };
+        outcome.is_ok()
+    });
+    match read {
+        Ok(()) | Err(rdb::Error::Stopped) => outcome,
+        Err(rdb::Error::Checksum | rdb::Error::Version(_)) => Err(Failure::fixed(
+            "ERR DUMP payload version or checksum are wrong",
+        )),
+        Err(_) => Err(BAD_FORMAT),
+    }
+}
+
+/// The number of elements that one counts as. Fields of a stream entry may be empty, and many.
+fn cost(element: Element<'_>) -> u64 {
+    match element {
+        Element::Entry(_, fields) => fields.len() as u64 / 2,
+        _ => 1,
+    }
+}
+
+/// Adds an element, creating the value if necessary. Returns false if it replaces another.
+fn add(
+    keyspace: &mut Keyspace<'_>,
+    key: &[u8],
+    element: Element<'_>,
+    owner: &mut Owner,
+) -> Result<bool, Failure> {
+    match element {
+        Element::String(bytes) => {
+            let mut value = keyspace.string(key)?.unwrap_or_default();
+            value.extend_from_slice(bytes);
+            keyspace.set_string(key, value)?;
+        }
+        Element::Item(item) => {
+            let list = keyspace.open_or_create(key, Kind::List)?.map(0);
+            keyspace.insert_at(list, keyspace.len(list), &[], item)?;
+        }
+        Element::Member(member) => {
+            let set = Dictionary(keyspace.open_or_create(key, Kind::Set)?);
+            return sets::add(keyspace, set, member);
+        }
+        Element::Scored(member, score) => {
+            let set = SortedSet::open_or_create(keyspace, key)?;
+            let old = set.score(keyspace, member)?;
+            set.replace(keyspace, member, old, score)?;
+            return Ok(old.is_none());
+        }
+        Element::Field(_, _, Some(deadline)) if deadline <= date_ms(keyspace) => {}
+        Element::Field(name, value, deadline) => {
+            let hash = Hash::open_or_create(keyspace, key)?;
+            let is_new = hash.update(keyspace, name, value)?;
+            hash.set_deadline(keyspace, name, deadline)?;
+            return Ok(is_new);
+        }
+        _ => payload::add(keyspace, key, element, owner)?,
+    }
+    Ok(true)
+}

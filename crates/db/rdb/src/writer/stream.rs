@@ -1,0 +1,176 @@
+//! Writes a stream. The module `stream` of the crate describes the layout.
+
+use super::encoding::{Listpack, put_number, put_string};
+use crate::codes::{REDIS_7_0, REDIS_7_2, SAME_FIELDS, STREAM_2, STREAM_3};
+use crate::event::{Id, Pending, StreamState};
+
+/// A node ends at this many entries or bytes, which are Redis's defaults.
+const NODE_ENTRIES_MAX: usize = 100;
+const NODE_BYTES_AIM: usize = 4_096;
+
+#[derive(Debug, Default)]
+pub(super) struct StreamWriter {
+    entries: Entries,
+    /// `None` until all entries have been added.
+    pub(super) state: Option<StreamState>,
+    pub(super) groups: Vec<Group>,
+}
+
+#[derive(Debug, Default)]
+struct Entries {
+    /// The finished nodes, and their number.
+    bytes: Vec<u8>,
+    nodes: u64,
+    open: Option<Node>,
+    count: u64,
+    first_id: Option<Id>,
+    last_id: Id,
+}
+
+#[derive(Debug)]
+struct Node {
+    base: Id,
+    names: Vec<Vec<u8>>,
+    entries: Listpack,
+    count: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Group {
+    pub(super) name: Vec<u8>,
+    pub(super) delivered_id: Id,
+    pub(super) entries_read: Option<u64>,
+    pub(super) consumers: Vec<Consumer>,
+}
+
+#[derive(Debug)]
+pub(super) struct Consumer {
+    pub(super) name: Vec<u8>,
+    pub(super) seen_ms: u64,
+    pub(super) active_ms: Option<u64>,
+    pub(super) pending: Vec<Pending>,
+}
+
+impl StreamWriter {
+    pub(super) fn add_entry(&mut self, id: Id, fields: &[&[u8]]) {
+        let entries = &mut self.entries;
+        entries.first_id.get_or_insert(id);
+        (entries.count, entries.last_id) = (entries.count + 1, id);
+        let node = entries.open.get_or_insert_with(|| Node {
+            base: id,
+            names: fields.iter().step_by(2).map(|it| it.to_vec()).collect(),
+            entries: Listpack::default(),
+            count: 0,
+        });
+        node.add(id, fields);
+        if node.count == NODE_ENTRIES_MAX || node.entries.items.len() >= NODE_BYTES_AIM {
+            entries.close_node();
+        }
+    }
+
+    /// Writes what was added, and returns the version that it needs. Keeps the state, the last
+    /// group and its last consumer, to which further elements belong.
+    pub(super) fn take(&mut self, out: &mut Vec<u8>) -> u16 {
+        let mut entries = core::mem::take(&mut self.entries);
+        entries.close_node();
+        let state = self.state.unwrap_or_else(|| StreamState {
+            last_id: entries.last_id,
+            deleted_id_max: Id::default(),
+            entries_added: entries.count,
+        });
+        let mut consumers = self.groups.iter().flat_map(|it| &it.consumers);
+        let has_active_times = consumers.any(|it| it.active_ms != Some(it.seen_ms));
+        out.push(if has_active_times { STREAM_3 } else { STREAM_2 });
+        put_number(out, entries.nodes);
+        out.extend_from_slice(&entries.bytes);
+        put_number(out, entries.count);
+        let first_id = entries.first_id.unwrap_or_default();
+        for id in [state.last_id, first_id, state.deleted_id_max] {
+            put_id(out, id);
+        }
+        put_number(out, state.entries_added);
+        put_number(out, self.groups.len() as u64);
+        for group in &self.groups {
+            group.put(out, has_active_times);
+        }
+        self.groups.drain(..self.groups.len().saturating_sub(1));
+        if let Some(Group { consumers, .. }) = self.groups.last_mut() {
+            consumers.drain(..consumers.len().saturating_sub(1));
+            consumers.iter_mut().for_each(|it| it.pending.clear());
+        }
+        if has_active_times {
+            REDIS_7_2
+        } else {
+            REDIS_7_0
+        }
+    }
+}
+
+impl Entries {
+    fn close_node(&mut self) {
+        let Some(node) = self.open.take() else {
+            return;
+        };
+        let mut head = Listpack::default();
+        for count in [node.count, 0, node.names.len()] {
+            head.count(count);
+        }
+        node.names.iter().for_each(|name| head.string(name));
+        head.integer(0);
+        put_string(&mut self.bytes, &node.base.to_bytes());
+        head.put_with(&node.entries, &mut self.bytes);
+        self.nodes += 1;
+    }
+}
+
+impl Node {
+    fn add(&mut self, id: Id, fields: &[&[u8]]) {
+        let names = fields.iter().step_by(2).copied();
+        let has_same_names = names.eq(self.names.iter().map(Vec::as_slice));
+        let out = &mut self.entries;
+        out.integer(if has_same_names { SAME_FIELDS } else { 0 });
+        out.integer(id.0.wrapping_sub(self.base.0).cast_signed());
+        out.integer(id.1.wrapping_sub(self.base.1).cast_signed());
+        if has_same_names {
+            let values = fields.iter().skip(1).step_by(2);
+            values.for_each(|it| out.string(it));
+            out.count(3 + fields.len() / 2);
+        } else {
+            out.count(fields.len() / 2);
+            fields.iter().for_each(|it| out.string(it));
+            out.count(4 + fields.len());
+        }
+        self.count += 1;
+    }
+}
+
+impl Group {
+    fn put(&self, out: &mut Vec<u8>, has_active_times: bool) {
+        put_string(out, &self.name);
+        put_id(out, self.delivered_id);
+        put_number(out, self.entries_read.unwrap_or(u64::MAX));
+        let mut pending: Vec<_> = self.consumers.iter().flat_map(|it| &it.pending).collect();
+        pending.sort_unstable_by_key(|it| it.id);
+        put_number(out, pending.len() as u64);
+        for pending in pending {
+            out.extend(pending.id.to_bytes());
+            out.extend(pending.delivered_ms.to_le_bytes());
+            put_number(out, pending.deliveries);
+        }
+        put_number(out, self.consumers.len() as u64);
+        for consumer in &self.consumers {
+            put_string(out, &consumer.name);
+            out.extend(consumer.seen_ms.to_le_bytes());
+            if has_active_times {
+                out.extend(consumer.active_ms.unwrap_or(u64::MAX).to_le_bytes());
+            }
+            put_number(out, consumer.pending.len() as u64);
+            out.extend(consumer.pending.iter().flat_map(|it| it.id.to_bytes()));
+        }
+    }
+}
+
+fn put_id(out: &mut Vec<u8>, id: Id) {
+    put_number(out, id.0);
+    put_number(out, id.1);
+}
