@@ -32,6 +32,7 @@ mod date;
 mod error;
 mod fence;
 mod geo;
+mod import;
 mod kmeans;
 mod lock;
 mod log;
@@ -94,6 +95,7 @@ enum Command {
     Backup(backup::BackupArgs),
     Restore(backup::restore::RestoreArgs),
     Recover(recover::RecoverArgs),
+    Import(import::ImportArgs),
     /// Change who belongs to the cluster, or who leads it.
     Member(member::MemberArgs),
     // Its page is where its arguments are.
@@ -220,6 +222,7 @@ async fn client(command: Command) -> Result<ExitCode> {
         Command::Status(args) => status::run(args).await,
         Command::Backup(args) => backup::run(args).await,
         Command::Restore(args) => backup::restore::run(args).await,
+        Command::Import(args) => import::run(args).await,
         Command::Member(args) => member::run(args).await,
         Command::Shard(args) => shard::run(args).await,
         Command::User(args) => user::run(args).await,

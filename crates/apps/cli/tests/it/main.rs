@@ -21,6 +21,7 @@ mod console;
 mod faults;
 mod geo;
 mod geo_users;
+mod import;
 mod kmeans;
 mod kmeans_resume;
 mod kmeans_shared_tables;

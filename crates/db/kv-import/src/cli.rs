@@ -1,0 +1,321 @@
+//! The command line of `kontiki import`, and the order of its steps.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::compare::compare;
+use crate::convert::{Converter, Expiry};
+use crate::deadlines::{Holds, now_ms};
+use crate::dump::Dump;
+use crate::endpoint::{Endpoint, Security, Side};
+use crate::error::{Error, Result};
+use crate::live::Stream;
+use crate::release::release;
+use crate::report::{Report, Stage, counted};
+use crate::target::Target;
+use crate::translate::Translator;
+
+const PARTIAL: &str = "the target has a part of the data: run the import again with --flush";
+const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush";
+const OUTDATED: &str = "the target lacks the latest writes: to copy again, use --flush";
+const UNCOMPARED: &str = "the import is complete, but was not compared";
+
+/// Copy data from Redis or Valkey: a dump file, or a running server.
+///
+/// From a server, it copies all databases and then follows its writes. To cut over, stop the
+/// writers and press Ctrl-C: it applies the last writes and compares both sides. Exit codes: 0 if
+/// everything was imported, 1 if something was left out or differs, 2 if the import failed.
+#[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub struct ImportArgs {
+    /// An RDB file, `-` for standard input, or a URL: `redis://[USER:PASSWORD@]HOST:PORT`, or
+    /// `rediss://` for TLS. The password may be in `KONTIKI_SOURCE_PASSWORD` instead
+    source: PathBuf,
+    /// RESP addresses of one or more nodes of the cluster
+    #[arg(
+        long,
+        env = "KONTIKI_TARGET",
+        value_delimiter = ',',
+        default_value = "127.0.0.1:6379",
+        value_name = "ADDR,.."
+    )]
+    target: Vec<String>,
+    /// Delete all keys and functions of the cluster first, once the dump is verified
+    #[arg(long, conflicts_with_all = ["merge", "dry_run"])]
+    flush: bool,
+    /// Add a file to existing data, replacing keys and libraries of the same name
+    #[arg(long)]
+    merge: bool,
+    /// Only verify the dump and name what cannot be imported; needs no cluster
+    #[arg(long)]
+    dry_run: bool,
+    /// Cut over as soon as the copy has caught up, without waiting for Ctrl-C
+    #[arg(long)]
+    no_follow: bool,
+    /// Skip the comparison after the cut-over
+    #[arg(long)]
+    no_compare: bool,
+    /// Directory for the received dump and for writes that wait [default: the system's temporary
+    /// directory]
+    #[arg(long, value_name = "DIR")]
+    spool_dir: Option<PathBuf>,
+    /// Give up when the source or the cluster has been unavailable for this long
+    #[arg(long, default_value = "60", value_name = "SECONDS", value_parser = timeout)]
+    timeout: Duration,
+    /// The cluster's user; the password is in `KONTIKI_PASSWORD`, or is prompted for
+    #[arg(long, env = "KONTIKI_USER", value_name = "NAME")]
+    user: Option<String>,
+    /// A file whose first line is that user's password
+    #[arg(long, env = "KONTIKI_PASSWORD_FILE", value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Connect to the cluster with TLS: a directory with ca.crt, and optionally tls.crt and tls.key
+    #[arg(long, env = "KONTIKI_TLS_DIR", value_name = "DIR")]
+    tls_dir: Option<PathBuf>,
+    /// The same for a `rediss://` source, in place of the system's trusted CAs
+    #[arg(long, value_name = "DIR")]
+    source_tls_dir: Option<PathBuf>,
+}
+
+impl ImportArgs {
+    /// The cluster's user and password file, if the import needs a password.
+    #[must_use]
+    pub fn login(&self) -> Option<(&str, Option<&PathBuf>)> {
+        let user = self.user.as_deref().filter(|_| !self.dry_run)?;
+        Some((user, self.password_file.as_ref()))
+    }
+}
+
+/// Runs an import. `password` is that of [`ImportArgs::login`].
+///
+/// # Errors
+///
+/// When the import cannot go on. The hint says in which state it leaves the cluster.
+pub async fn run(
+    args: ImportArgs,
+    password: Option<String>,
+) -> std::result::Result<ExitCode, Error> {
+    let security = args.tls_dir.as_deref().map(Security::of_directory);
+    let import = Import {
+        target: Endpoint {
+            side: Side::Target,
+            addresses: args.target.clone(),
+            security: security.transpose()?.unwrap_or(Security::Plain),
+            user: args.user.clone().map(Into::into),
+            password: password.map(Into::into),
+            timeout: args.timeout,
+        },
+        spool_dir: args.spool_dir.clone().unwrap_or_else(env::temp_dir),
+        report: Report::new(),
+        args,
+    };
+    let (report, mut signals) = (&import.report, Signals::new()?);
+    let steps = async {
+        match import.args.source.to_str().filter(|it| it.contains("://")) {
+            Some(url) => import.server(url, &mut signals).await,
+            None => import.file(&mut signals).await,
+        }
+    };
+    let outcome = tokio::select! {
+        outcome = Box::pin(steps) => outcome,
+        never = report.show() => match never {},
+    };
+    report.clear();
+    outcome?;
+    let progress = *report.progress();
+    let mut problems = Vec::new();
+    if progress.losses > 0 {
+        problems.push(counted(progress.losses, "item") + " not imported");
+    }
+    if progress.differences > 0 {
+        problems.push(counted(progress.differences, "difference") + " found");
+        report.warn("hint: keys also differ if a client wrote to either side after the cut-over");
+    }
+    if problems.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    report.warn(&format!("incomplete: {}", problems.join(", ")));
+    Ok(ExitCode::from(1))
+}
+
+struct Import {
+    args: ImportArgs,
+    target: Endpoint,
+    spool_dir: PathBuf,
+    report: Report,
+}
+
+impl Import {
+    async fn file(&self, signals: &mut Signals) -> Result {
+        let prepare = async {
+            let dump = Dump::open(&self.args.source, &self.spool_dir, &self.report).await?;
+            dump.verify().await?;
+            Ok((dump, self.connect().await?))
+        };
+        let (dump, mut target) = signals.interrupt(prepare).await?;
+        let load = async {
+            self.load(&dump, Expiry::At(now_ms()), target.as_mut())
+                .await?;
+            match &mut target {
+                Some(target) => target.finish().await,
+                None => Ok(()),
+            }
+        };
+        signals.interrupt(load).await.map_err(|it| self.partial(it))
+    }
+
+    async fn server(&self, url: &str, signals: &mut Signals) -> Result {
+        let (args, report) = (&self.args, &self.report);
+        if args.merge {
+            let error =
+                Error::new("--merge needs a file: a server's FLUSHALL would delete other data");
+            return Err(error.with_hint("save its dump with `redis-cli --rdb dump.rdb`"));
+        }
+        let mut source = Endpoint::of_url(url, args.source_tls_dir.as_deref(), args.timeout)?;
+        let password = env::var("KONTIKI_SOURCE_PASSWORD").ok().map(Into::into);
+        source.password = source.password.or(password);
+        let prepare = async {
+            let target = self.connect().await?;
+            report.say(&format!("copying all databases of {}", source.addresses[0]));
+            let (stream, dump) = Stream::open(&source, &self.spool_dir, report).await?;
+            dump.verify().await?;
+            Ok((target, stream, dump))
+        };
+        let (mut target, mut stream, dump) = signals.interrupt(prepare).await?;
+        let load = self.load(&dump, Expiry::Held(Holds::default()), target.as_mut());
+        let converter = signals
+            .interrupt(load)
+            .await
+            .map_err(|it| self.partial(it))?;
+        let (Some(mut target), Expiry::Held(holds)) = (target, converter.expiry) else {
+            return Ok(());
+        };
+        drop(dump);
+        let mut translator = Translator::new(holds, converter.stream_database);
+        report.begin(Stage::Following);
+        let mut followed = Ok(());
+        if !args.no_follow {
+            report.say("following writes; to cut over, stop the writers and press Ctrl-C");
+            followed = stream
+                .follow((&mut translator, &mut target), signals.next())
+                .await;
+        }
+        let cut_over = async {
+            if followed.is_ok() {
+                report.say("cutting over");
+                followed = stream.drain(&mut translator, &mut target).await;
+            }
+            drop(stream);
+            let commands = counted(report.progress().done, "command");
+            report.say(&format!("applied {commands} after the dump"));
+            // Also if the source is lost, because the target may then have the only copy.
+            target.finish().await?;
+            release(&self.target, translator.holds, report).await
+        };
+        if let Err(error) = signals.interrupt(cut_over).await {
+            return Err(followed.err().unwrap_or(error).with_hint(UNRELEASED));
+        }
+        followed.map_err(|it| it.with_hint(OUTDATED))?;
+        if !args.no_compare {
+            let compared = compare((&source, &self.target), translator.holds.has_fields, report);
+            signals
+                .interrupt(compared)
+                .await
+                .map_err(|it| it.with_hint(UNCOMPARED))?;
+            let progress = *report.progress();
+            let (keys, found) = (
+                counted(progress.done, "key"),
+                counted(progress.differences, "difference"),
+            );
+            report.say(&format!("compared {keys}: {found}"));
+        }
+        Ok(())
+    }
+
+    /// Connects to a target that may be written; `None` in a dry run.
+    async fn connect(&self) -> Result<Option<Target>> {
+        if self.args.dry_run {
+            return Ok(None);
+        }
+        let mut target = Target::connect(&self.target, &self.report).await?;
+        if !self.args.flush && !self.args.merge {
+            target.require_empty().await?;
+        }
+        Ok(Some(target))
+    }
+
+    async fn load(
+        &self,
+        dump: &Dump,
+        expiry: Expiry,
+        mut target: Option<&mut Target>,
+    ) -> Result<Converter> {
+        if let Some(target) = target.as_mut().filter(|_| self.args.flush) {
+            target.flush().await?;
+        }
+        let converter = dump.load(expiry, target).await?;
+        let progress = *self.report.progress();
+        let verb = if self.args.dry_run {
+            "would load"
+        } else {
+            "loaded"
+        };
+        let expired = match progress.expired {
+            0 => String::new(),
+            count => format!(", without {}", counted(count, "expired key")),
+        };
+        self.report.say(&format!(
+            "{verb} {}{expired}",
+            counted(progress.keys, "key")
+        ));
+        Ok(converter)
+    }
+
+    fn partial(&self, error: Error) -> Error {
+        match (self.args.dry_run, self.args.merge) {
+            (true, _) => error,
+            (_, true) => error.with_hint("the target has a part of the file: run the import again"),
+            _ => error.with_hint(PARTIAL),
+        }
+    }
+}
+
+/// SIGINT and SIGTERM.
+struct Signals([Signal; 2]);
+
+impl Signals {
+    fn new() -> Result<Self> {
+        let listen =
+            |kind| signal(kind).map_err(|it| Error::new(format!("cannot handle signals: {it}")));
+        Ok(Self([
+            listen(SignalKind::interrupt())?,
+            listen(SignalKind::terminate())?,
+        ]))
+    }
+
+    async fn next(&mut self) {
+        let [interrupt, terminate] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    }
+
+    /// Runs a step, which a signal abandons.
+    async fn interrupt<T>(&mut self, step: impl Future<Output = Result<T>>) -> Result<T> {
+        tokio::select! {
+            outcome = Box::pin(step) => outcome,
+            () = self.next() => Err(Error::new("interrupted")),
+        }
+    }
+}
+
+fn timeout(text: &str) -> std::result::Result<Duration, String> {
+    let duration = Duration::try_from_secs_f64(stdx::duration::seconds(text)?).ok();
+    let duration = duration.filter(|it| !it.is_zero());
+    duration.ok_or_else(|| "the timeout must be positive".to_owned())
+}

@@ -1,0 +1,76 @@
+//! Postpones expiry until the cut-over.
+//!
+//! The target lags behind the source. If it expired keys by itself, it could delete a key before
+//! the command that extends its life arrives. So, as on a Redis replica, only the source's `DEL`
+//! removes a key: every deadline is *held*, which moves it about 1,100 years ahead and keeps the
+//! order of deadlines. The cut-over *releases* them.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Twice this is below the latest deadline of a hash field, which is 2^46.
+const HOLD_MS: u64 = 35_000_000_000_000;
+
+/// Earlier dates have passed just as well, and a clock correction cannot move this one below 0.
+const EARLIEST_MS: u64 = 1_000_000_000;
+
+/// Holds the deadlines of one import, and remembers which kinds it has seen.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Holds {
+    pub(crate) has_keys: bool,
+    pub(crate) has_fields: bool,
+}
+
+impl Holds {
+    pub(crate) fn key(&mut self, date_ms: u64) -> u64 {
+        self.has_keys = true;
+        held(date_ms)
+    }
+
+    pub(crate) fn field(&mut self, date_ms: u64) -> u64 {
+        self.has_fields = true;
+        held(date_ms)
+    }
+}
+
+/// Dates between the years 3079 and 4188 would look held, so they become 4188 for good.
+pub(crate) fn held(date_ms: u64) -> u64 {
+    match date_ms {
+        ..HOLD_MS => date_ms.max(EARLIEST_MS) + HOLD_MS,
+        _ => date_ms.max(2 * HOLD_MS),
+    }
+}
+
+/// The true date of a held deadline; `None` for any other.
+pub(crate) fn released(date_ms: u64) -> Option<u64> {
+    date_ms.checked_sub(HOLD_MS).filter(|it| *it < HOLD_MS)
+}
+
+pub(crate) fn now_ms() -> u64 {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(since_1970.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn holding_keeps_the_order_and_releasing_is_idempotent() {
+        let dates = [
+            0,
+            EARLIEST_MS,
+            1 << 41,
+            HOLD_MS - 1,
+            HOLD_MS,
+            2 * HOLD_MS,
+            u64::MAX,
+        ];
+        assert!(dates.map(held).is_sorted());
+        assert!(held(2 * HOLD_MS - 1) < 1 << 46);
+        for date in dates {
+            let expected = (date < HOLD_MS).then_some(date.max(EARLIEST_MS));
+            assert_eq!(released(held(date)), expected);
+            assert_eq!(expected.and_then(released), None);
+        }
+    }
+}

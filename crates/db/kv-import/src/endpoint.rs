@@ -1,0 +1,134 @@
+//! The addresses, encryption and credentials of the source or the target.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use listen::{Demand, Tls};
+use percent_encoding::percent_decode_str;
+use rustls_platform_verifier::BuilderVerifierExt;
+use url::Url;
+
+use crate::error::{Error, Result};
+
+const DEFAULT_PORT: u16 = 6379;
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Side {
+    Source,
+    Target,
+}
+
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) side: Side,
+    /// `host:port` of interchangeable servers; at least one.
+    pub(crate) addresses: Vec<String>,
+    pub(crate) security: Security,
+    pub(crate) user: Option<Vec<u8>>,
+    pub(crate) password: Option<Vec<u8>>,
+    /// The longest wait for the server, and the time for which failed attempts are repeated.
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Clone)]
+pub(crate) enum Security {
+    Plain,
+    /// The CA of a directory, and its client certificate if it has one.
+    Directory(Tls),
+    /// The CAs that the operating system trusts.
+    System(Arc<rustls::ClientConfig>),
+}
+
+impl Side {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        }
+    }
+}
+
+impl Security {
+    pub(crate) fn of_directory(directory: &Path) -> Result<Self> {
+        let tls = Tls::open(directory, Demand::Always).map_err(|error| {
+            let cause = std::error::Error::source(&error).map(|it| format!(": {it}"));
+            Error::new(format!("{error}{}", cause.unwrap_or_default()))
+        });
+        tls.map(Self::Directory)
+    }
+
+    fn of_system() -> Result<Self> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .and_then(BuilderVerifierExt::with_platform_verifier)
+            .map_err(|error| {
+                Error::new(format!("cannot load the system's trusted CAs: {error}"))
+                    .with_hint("name a directory with ca.crt in --source-tls-dir")
+            })?;
+        Ok(Self::System(Arc::new(builder.with_no_client_auth())))
+    }
+}
+
+impl Endpoint {
+    /// Parses `redis://[[user]:password@]host[:port][/database]`. No error repeats the URL, which
+    /// may contain a password.
+    pub(crate) fn of_url(url: &str, tls_dir: Option<&Path>, timeout: Duration) -> Result<Self> {
+        let invalid = |cause: &dyn std::fmt::Display| {
+            Error::new(format!("the source URL is invalid: {cause}")).with_hint(
+                "write redis://[user:password@]host:port, or rediss:// for TLS; \
+                 percent-encode / ? # in a password, or put it in KONTIKI_SOURCE_PASSWORD",
+            )
+        };
+        let url = Url::parse(url).map_err(|error| invalid(&error))?;
+        let host = url.host_str().ok_or_else(|| invalid(&"it has no host"))?;
+        let is_database = url.path().chars().skip(1).all(|it| it.is_ascii_digit());
+        if !is_database || url.query().is_some() || url.fragment().is_some() {
+            return Err(invalid(&"only a database number may follow the port"));
+        }
+        let security = match (url.scheme(), tls_dir) {
+            ("redis" | "valkey", None) => Security::Plain,
+            ("redis" | "valkey", Some(_)) => {
+                return Err(invalid(&"--source-tls-dir needs rediss://"));
+            }
+            ("rediss" | "valkeys", None) => Security::of_system()?,
+            ("rediss" | "valkeys", Some(directory)) => Security::of_directory(directory)?,
+            _ => return Err(invalid(&"its scheme is unknown")),
+        };
+        let decode = |text: &str| percent_decode_str(text).collect::<Vec<u8>>();
+        Ok(Self {
+            side: Side::Source,
+            addresses: vec![format!("{host}:{}", url.port().unwrap_or(DEFAULT_PORT))],
+            security,
+            user: Some(decode(url.username())).filter(|it| !it.is_empty()),
+            password: url.password().map(decode),
+            timeout,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_decoded_and_errors_hide_the_password() {
+        let parse = |url| Endpoint::of_url(url, None, Duration::ZERO);
+        let full = parse("redis://a%40b:p%2Fw@[::1]:7000/3").unwrap();
+        assert_eq!(full.addresses, ["[::1]:7000"]);
+        assert_eq!(full.user.unwrap(), b"a@b");
+        assert_eq!(full.password.unwrap(), b"p/w");
+        let short = parse("valkey://:pw@host").unwrap();
+        assert_eq!(short.addresses, ["host:6379"]);
+        assert_eq!(short.user, None);
+        for url in [
+            "redis://u:secret/x@host",
+            "redis://u:1#secret@host",
+            "http://u:secret@host",
+        ] {
+            let error = parse(url).err().unwrap();
+            assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The error that ends an import.
+
+use std::fmt::Display;
+
+/// The reason why an import could not go on.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    message: String,
+    hint: Option<String>,
+    is_transient: bool,
+}
+
+pub(crate) type Result<T = ()> = std::result::Result<T, Error>;
+
+impl Error {
+    /// The suggested remedy, if there is one.
+    #[must_use]
+    pub fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
+    pub(crate) fn new(message: impl Display) -> Self {
+        Self {
+            message: message.to_string(),
+            hint: None,
+            is_transient: false,
+        }
+    }
+
+    /// An error after which another attempt may succeed.
+    pub(crate) fn transient(message: impl Display) -> Self {
+        Self {
+            is_transient: true,
+            ..Self::new(message)
+        }
+    }
+
+    pub(crate) const fn is_transient(&self) -> bool {
+        self.is_transient
+    }
+
+    /// Adds a hint, after any that it has.
+    pub(crate) fn with_hint(self, hint: &str) -> Self {
+        let earlier = self.hint.map(|it| it + "; ").unwrap_or_default();
+        Self {
+            hint: Some(earlier + hint),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Progress and results: stages on standard output, progress and problems on standard error.
+
+use std::io::{IsTerminal as _, Write, stderr, stdout};
+use std::sync::Arc;
+use std::time::Duration;
+
+use indicatif::{HumanBytes, HumanCount, ProgressBar};
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::plan::Plan;
+
+/// The interval of progress on a terminal, and in a log.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Clone)]
+pub(crate) struct Report {
+    progress: Arc<Mutex<Progress>>,
+    /// Hidden unless standard error is a terminal.
+    line: ProgressBar,
+}
+
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Stage {
+    #[default]
+    Connecting,
+    Receiving,
+    Verifying,
+    Loading,
+    Following,
+    Releasing,
+    Comparing,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Progress {
+    stage: Stage,
+    /// The bytes, commands or keys of this stage so far.
+    pub(crate) done: u64,
+    pub(crate) dump_bytes: u64,
+    /// Offsets in the replication stream.
+    pub(crate) received: u64,
+    pub(crate) applied: u64,
+    pub(crate) keys: u64,
+    pub(crate) expired: u64,
+    pub(crate) losses: u64,
+    pub(crate) differences: u64,
+}
+
+impl Report {
+    pub(crate) fn new() -> Self {
+        Self {
+            progress: Arc::default(),
+            line: ProgressBar::new_spinner(),
+        }
+    }
+
+    pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock()
+    }
+
+    pub(crate) fn begin(&self, stage: Stage) {
+        let mut progress = self.progress();
+        (progress.stage, progress.done) = (stage, 0);
+    }
+
+    /// Counts the keys of a plan, and names its losses.
+    pub(crate) fn count(&self, plan: &Plan) {
+        plan.losses.iter().for_each(|loss| self.lose(loss));
+        let mut progress = self.progress();
+        progress.keys += plan.keys;
+        progress.expired += plan.expired;
+    }
+
+    pub(crate) fn lose(&self, text: &str) {
+        self.progress().losses += 1;
+        self.warn(&format!("not imported: {text}"));
+    }
+
+    pub(crate) fn differ(&self, text: &str) {
+        self.progress().differences += 1;
+        self.warn(&format!("differs: {text}"));
+    }
+
+    pub(crate) fn say(&self, text: &str) {
+        self.print(&mut stdout(), text);
+    }
+
+    pub(crate) fn warn(&self, text: &str) {
+        self.print(&mut stderr(), text);
+    }
+
+    /// Shows progress until it is dropped.
+    pub(crate) async fn show(&self) -> std::convert::Infallible {
+        let is_terminal = stderr().is_terminal();
+        loop {
+            tokio::time::sleep(if is_terminal {
+                REDRAW_INTERVAL
+            } else {
+                LOG_INTERVAL
+            })
+            .await;
+            let text = self.progress().describe();
+            if is_terminal {
+                self.line.set_message(text);
+            } else {
+                self.warn(&text);
+            }
+        }
+    }
+
+    pub(crate) fn clear(&self) {
+        self.line.finish_and_clear();
+    }
+
+    fn print(&self, out: &mut dyn Write, text: &str) {
+        // Ctrl-C also ends the reader of a pipe, and the cut-over must finish regardless.
+        drop(self.line.suspend(|| writeln!(out, "{text}")));
+    }
+}
+
+impl Progress {
+    fn describe(&self) -> String {
+        let (bytes, total) = (HumanBytes(self.done), HumanBytes(self.dump_bytes));
+        match self.stage {
+            Stage::Connecting => "waiting for the servers".to_owned(),
+            Stage::Receiving => format!("receiving the dump: {bytes}"),
+            Stage::Verifying => format!("verifying the dump: {bytes} of {total}"),
+            Stage::Loading => format!("loading: {bytes} of {total}, {}", counted(self.keys, "key")),
+            Stage::Following => {
+                let behind = HumanBytes(self.received.saturating_sub(self.applied));
+                format!("applied {}, {behind} behind", counted(self.done, "command"))
+            }
+            Stage::Releasing => format!("enabling expiry: {}", counted(self.done, "key")),
+            Stage::Comparing => format!("comparing: {}", counted(self.done, "key")),
+        }
+    }
+}
+
+/// A number and a noun with a regular plural.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    let ending = if count == 1 { "" } else { "s" };
+    format!("{} {noun}{ending}", HumanCount(count))
+}

@@ -1,0 +1,243 @@
+//! Applies commands to the cluster exactly once, across leader changes and lost connections.
+//!
+//! Commands go in transactions, one at a time. Each also stores its sequence number in a *marker*
+//! key, which it has watched. After an unknown outcome the marker tells whether it committed, and
+//! the watch keeps a delayed attempt from committing beside its retry.
+//!
+//! Idempotency tokens would do the same, but the cluster saves their replies for ten minutes, and
+//! following a busy queue would exhaust the room for them.
+
+use std::mem::take;
+
+use bytes::Bytes;
+use kv_core::database::DATABASES;
+use kv_core::limits::BATCH_BYTES_MAX;
+use resp::Value;
+
+use crate::client::{Backoff, Client};
+use crate::endpoint::Endpoint;
+use crate::error::{Error, Result};
+use crate::plan::Plan;
+use crate::report::{Report, counted};
+use crate::request::{Request, error_of, is_too_large, items, string, unsigned};
+
+/// The size of a transaction. A larger command has one of its own.
+const TRANSACTION_COMMANDS_MAX: usize = 16 << 10;
+const TRANSACTION_BYTES_AIM: usize = 8 << 20;
+
+/// Commands on whole databases. They would affect the marker, so they get an idempotency token.
+const WIDE: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
+
+/// Commands that a transaction cannot contain. They are safe to repeat.
+const CODE: [&str; 2] = ["FUNCTION", "SCRIPT"];
+
+/// Commands that may use a database besides the selected one.
+const CROSSING: [&str; 5] = ["COPY", "MOVE", "EVAL", "EVALSHA", "FCALL"];
+
+pub(crate) struct Target {
+    client: Client,
+    report: Report,
+    marker: Bytes,
+    sequence: u64,
+    /// The commands that wait for a transaction, by database, and their bytes. Collecting them
+    /// keeps transactions large when the source alternates between databases.
+    waiting: [Vec<Request>; DATABASES as usize],
+    waiting_bytes: usize,
+}
+
+/// The result of a transaction.
+enum Outcome {
+    /// It committed. These are the replies, unless they were lost with a connection.
+    Committed(Vec<Value>),
+    /// It did not run, because some of these replies to queuing its commands are errors.
+    Rejected(Vec<Value>),
+    /// It failed as a whole.
+    Failed(String),
+}
+
+impl Target {
+    pub(crate) async fn connect(endpoint: &Endpoint, report: &Report) -> Result<Self> {
+        let random = ring::rand::generate(&ring::rand::SystemRandom::new());
+        let random = random.map_err(|_| Error::new("the system has no random numbers"))?;
+        let id = u64::from_le_bytes(random.expose());
+        Ok(Self {
+            client: Client::connect(endpoint).await?,
+            report: report.clone(),
+            marker: format!("kontiki:import:{id:016x}").into(),
+            sequence: 0,
+            waiting: Default::default(),
+            waiting_bytes: 0,
+        })
+    }
+
+    pub(crate) async fn require_empty(&mut self) -> Result {
+        let mut keys = 0;
+        for database in 0..DATABASES {
+            let size = self.client.call(database, Request::of("DBSIZE")).await?;
+            keys += unsigned(&size).unwrap_or(0);
+        }
+        let libraries = self.client.call(0, Request::of("FUNCTION LIST")).await?;
+        let content = match (keys, items(&libraries).len()) {
+            (0, 0) => return Ok(()),
+            (0, _) => "function libraries".to_owned(),
+            _ => counted(keys, "key"),
+        };
+        let message = format!("the target is not empty: it has {content}; nothing was changed");
+        Err(Error::new(message).with_hint(
+            "--flush deletes its data first; for a file, --merge replaces only keys of the same name",
+        ))
+    }
+
+    /// Deletes all keys and libraries.
+    pub(crate) async fn flush(&mut self) -> Result {
+        let request = self.with_token(&Request::of("FLUSHALL"));
+        self.client.call(0, request).await?;
+        self.client
+            .call(0, Request::of("FUNCTION FLUSH"))
+            .await
+            .map(drop)
+    }
+
+    /// Applies a plan, and reports each command that the cluster refuses.
+    pub(crate) async fn apply(&mut self, plan: Plan) -> Result {
+        self.report.count(&plan);
+        for (database, request) in plan.writes {
+            let (bytes, crosses) = (request.bytes(), request.has(0, &CROSSING));
+            let is_alone = request.has(0, &WIDE) || request.has(0, &CODE);
+            if request.0.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
+                self.lose(database, &request, "the command exceeds 16 MiB");
+                continue;
+            }
+            let is_full = self.waiting_bytes + bytes > TRANSACTION_BYTES_AIM
+                || self.waiting[usize::from(database)].len() >= TRANSACTION_COMMANDS_MAX;
+            if is_alone || crosses || is_full {
+                self.commit_waiting().await?;
+            }
+            if is_alone {
+                self.run_alone(database, &request).await?;
+                continue;
+            }
+            self.waiting[usize::from(database)].push(request);
+            self.waiting_bytes += bytes;
+            if crosses {
+                self.commit_waiting().await?;
+            }
+        }
+        self.commit_waiting().await
+    }
+
+    /// Deletes the markers. `SWAPDB` may have moved one to any database.
+    pub(crate) async fn finish(&mut self) -> Result {
+        for database in 0..DATABASES {
+            let request = Request::of("DEL").key(&self.marker);
+            self.client.call(database, request).await?;
+        }
+        Ok(())
+    }
+
+    fn with_token(&mut self, request: &Request) -> Request {
+        self.sequence += 1;
+        let token = [&self.marker[..], format!(":{}", self.sequence).as_bytes()].concat();
+        Request::of("KONTIKI.ONCE").arg(token).args(&request.0)
+    }
+
+    async fn run_alone(&mut self, database: u8, request: &Request) -> Result {
+        let with_token = request.has(0, &WIDE).then(|| self.with_token(request));
+        let sent = with_token.as_ref().unwrap_or(request);
+        let replies = self.client.pipeline(database, &[sent]).await?;
+        // A repeated `FUNCTION DELETE` finds nothing, and has the wanted result.
+        if let Some(text) = error_of(&replies[0]).filter(|it| it != "ERR Library not found") {
+            self.lose(database, request, &text);
+        }
+        Ok(())
+    }
+
+    async fn commit_waiting(&mut self) -> Result {
+        self.waiting_bytes = 0;
+        for (database, requests) in (0..DATABASES).zip(take(&mut self.waiting)) {
+            // The parts that are left, the next one last.
+            let mut parts = vec![requests];
+            while let Some(mut part) = parts.pop() {
+                if part.is_empty() {
+                    continue;
+                }
+                match self.commit(database, &part).await? {
+                    Outcome::Committed(replies) => drop(self.accepted(database, part, &replies)),
+                    Outcome::Rejected(replies) => {
+                        parts.push(self.accepted(database, part, &replies));
+                    }
+                    Outcome::Failed(text) if part.len() == 1 => {
+                        self.lose(database, &part[0], &text);
+                    }
+                    // It may exceed a limit of cross-shard transactions.
+                    Outcome::Failed(_) => parts.extend([part.split_off(part.len() / 2), part]),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the requests whose replies are errors, and returns the others.
+    fn accepted(&self, database: u8, requests: Vec<Request>, replies: &[Value]) -> Vec<Request> {
+        let pairs = requests.into_iter().zip(replies);
+        let accepted = pairs.filter_map(|(request, reply)| {
+            let Some(text) = error_of(reply).filter(|_| !is_too_large(reply)) else {
+                return Some(request);
+            };
+            self.lose(database, &request, &text);
+            None
+        });
+        accepted.collect()
+    }
+
+    async fn commit(&mut self, database: u8, requests: &[Request]) -> Result<Outcome> {
+        self.sequence += 1;
+        let mut backoff = Backoff::default();
+        loop {
+            match self.attempt(database, requests).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(error) => backoff.after(error, self.client.endpoint.timeout).await?,
+            }
+        }
+    }
+
+    async fn attempt(&mut self, database: u8, requests: &[Request]) -> Result<Outcome> {
+        let on_marker = |name| Request::of(name).key(&self.marker);
+        // The watch is confirmed first: a stalled node must not begin it after the retry committed.
+        let watch = [Request::of("UNWATCH"), on_marker("WATCH"), on_marker("GET")];
+        let watched = self.client.attempt(database, &watch.each_ref()).await?;
+        if let Some(text) = watched.iter().find_map(error_of) {
+            return Err(Error::new(format!("the target refused WATCH: {text}")));
+        }
+        if string(&watched[2]) == self.sequence.to_string() {
+            return Ok(Outcome::Committed(Vec::new()));
+        }
+        let (multi, exec) = (Request::of("MULTI"), Request::of("EXEC"));
+        let mark = on_marker("SET").number(self.sequence);
+        let all: Vec<_> = [&multi]
+            .into_iter()
+            .chain(requests)
+            .chain([&mark, &exec])
+            .collect();
+        let mut replies = self.client.attempt(database, &all).await?;
+        let queued = &replies[1..=requests.len()];
+        if queued.iter().any(|it| matches!(it, Value::Error(_))) {
+            return Ok(Outcome::Rejected(queued.to_vec()));
+        }
+        match replies.pop() {
+            Some(Value::Array(replies)) => Ok(Outcome::Committed(replies)),
+            last => match last.as_ref().and_then(error_of) {
+                Some(text) => Ok(Outcome::Failed(text)),
+                None => Err(Error::transient(
+                    "the import's marker key changed in the target",
+                )),
+            },
+        }
+    }
+
+    fn lose(&self, database: u8, request: &Request, reason: &str) {
+        let summary = request.summary();
+        self.report
+            .lose(&format!("{summary} in database {database}: {reason}"));
+    }
+}
