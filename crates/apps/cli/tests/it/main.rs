@@ -22,6 +22,7 @@ mod console_services;
 mod faults;
 mod geo;
 mod geo_users;
+mod import;
 mod kmeans;
 mod kmeans_resume;
 mod kmeans_shared_tables;
