@@ -36,6 +36,8 @@ enum System {
     Geo,
     /// Slots that move between groups, whose leaders are replaced.
     Shards,
+    /// LSP endpoints under loss, reordering, duplication and corruption.
+    Lsp,
 }
 
 /// Arguments of `cargo xtask sim`.
@@ -67,6 +69,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         System::Mapreduce => "mapreduce-sim",
         System::Geo => "geo-sim",
         System::Shards => "shard-sim",
+        System::Lsp => "lsp-sim",
     };
     let mut words: Vec<String> = [
         "run",
@@ -93,7 +96,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
         System::Zones => Some("--zones"),
         System::Doze => Some("--doze"),
         System::Database => Some("--database"),
-        System::Raft | System::Mapreduce | System::Geo | System::Shards => None,
+        System::Raft | System::Mapreduce | System::Geo | System::Shards | System::Lsp => None,
     };
     words.extend(flag.map(str::to_owned));
     sh::run_cargo(&words, &[]).context("the simulation found a fault, or could not run")

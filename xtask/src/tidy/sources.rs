@@ -19,6 +19,7 @@ const DOCUMENTED: &[&str] = &[
     "kv-line",
     "kv-node",
     "kv-resp",
+    "lab",
     "listen",
     "wal",
 ];

@@ -118,6 +118,8 @@ enum Command {
     Mud(mud::MudArgs),
     /// Run MapReduce jobs.
     Mr(mapreduce::cli::MrArgs),
+    // Its page is where its arguments are.
+    Sim(lab::cli::SimArgs),
     /// Look into a node's log on disk.
     Wal(wal::WalArgs),
     /// Print a completion script for a shell.
@@ -192,6 +194,7 @@ fn run(args: Args) -> Result<ExitCode> {
             runtime.shutdown_timeout(std::time::Duration::from_millis(200));
             code.map_err(error::of_mapreduce)
         }
+        Command::Sim(args) => Ok(lab::cli::run(args, &mut io::stdout().lock())?.into()),
         Command::Wal(args) => wal::run(args),
         Command::Cert(args) => cert::run(args),
         Command::Recover(survivors) => {
@@ -234,6 +237,7 @@ async fn client(command: Command) -> Result<ExitCode> {
         | Command::Market(_)
         | Command::Mr(_)
         | Command::Cert(_)
+        | Command::Sim(_)
         | Command::Wal(_)
         | Command::Recover(_)
         | Command::Completions { .. } => {

@@ -28,7 +28,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub const TARGETS: [Target; 33] = [
+pub const TARGETS: [Target; 34] = [
     Target {
         name: "wal_recover",
         run: wal::fuzz_recover,
@@ -168,6 +168,11 @@ pub const TARGETS: [Target; 33] = [
         name: "geo_backup",
         run: geo::backup::fuzz::backup,
         samples: geo::backup::fuzz::samples,
+    },
+    Target {
+        name: "lab_history",
+        run: lab::fuzz::history,
+        samples: lab::fuzz::history_samples,
     },
     Target {
         name: "miner_codec",

@@ -11,7 +11,16 @@ use stdx::{NodeId, Prng};
 
 use crate::network::NetworkOptions;
 use crate::process::Process;
+use crate::replay::Topic;
 use crate::world::World;
+
+/// The network during [`Fault::BadWeather`].
+const DEGRADED: NetworkOptions = NetworkOptions {
+    loss_per_mille: 200,
+    duplicate_per_mille: 100,
+    ordered: false,
+    ..NetworkOptions::UNRELIABLE
+};
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -349,26 +358,25 @@ pub fn begin<P: Process, T>(
             Some(FaultEnd::Heal)
         }
         Fault::BadWeather => {
-            world.network_mut().set_options(NetworkOptions {
-                loss_per_mille: 200,
-                duplicate_per_mille: 100,
-                ordered: false,
-                ..NetworkOptions::UNRELIABLE
-            });
+            world.network_mut().set_options(DEGRADED);
+            narrate_network(world);
             Some(FaultEnd::FairWeather)
         }
         Fault::DiskStall(who) => {
             let until = world.now().after(step.lasts);
             world.disk(find(who)?)?.stall(until);
+            narrate(world, find(who), "has a stalled disk: no fsync completes");
             None
         }
         Fault::DiskFull(who) => {
             let node = find(who)?;
             world.disk(node)?.set_full(true);
+            narrate(world, Some(node), "runs out of disk space");
             Some(FaultEnd::Room(node))
         }
         Fault::SyncFailure(who) => {
             world.disk(find(who)?)?.fail_next_sync();
+            narrate(world, find(who), "has a disk error: its next fsync fails");
             None
         }
         Fault::ClockJump(who) => {
@@ -399,14 +407,25 @@ pub fn end<P: Process, T>(world: &mut World<P, T>, end: FaultEnd) -> Vec<(NodeId
         FaultEnd::FairWeather => {
             let usual = world.options().network;
             world.network_mut().set_options(usual);
+            narrate_network(world);
         }
         FaultEnd::Room(node) => {
             if let Some(disk) = world.disk(node) {
                 disk.set_full(false);
             }
+            narrate(world, Some(node), "has free disk space again");
         }
     }
     refused
+}
+
+fn narrate<P: Process, T>(world: &mut World<P, T>, node: Option<NodeId>, predicate: &str) {
+    world.narrate(Topic::Fault, node, || predicate.to_owned());
+}
+
+fn narrate_network<P: Process, T>(world: &mut World<P, T>) {
+    let options = world.network().options();
+    world.narrate(Topic::Fault, None, || options.describe());
 }
 
 fn cut_off<P: Process, T>(world: &mut World<P, T>, fault: Fault, node: NodeId, all: &[NodeId]) {

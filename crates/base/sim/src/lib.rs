@@ -10,6 +10,8 @@
 //!   the steps that a failure does not need.
 //! * [`Trace`] records fixed-width lines and a hash: the same seed gives the same hash.
 //! * [`Failure`] reports the violated property and the command that replays the run.
+//! * [`Scenario`] is the interface of a simulated system; a [`replay::Replay`] holds a run as
+//!   typed events, for narration and playback.
 //! * [`linear`] checks histories of key/value operations for linearizability.
 //!
 //! A run has two phases. In the *safety* phase, faults are injected and checkers run after every
@@ -24,6 +26,8 @@ pub mod linear;
 mod network;
 mod process;
 mod queue;
+pub mod replay;
+pub mod scenario;
 mod shrink;
 mod trace;
 mod world;
@@ -35,6 +39,7 @@ pub use fault::{Fault, FaultEnd, Plan, PlanStep, Weights, Who};
 pub use network::{Arrivals, Delay, LinkCounters, LongReorder, Network, NetworkOptions};
 pub use process::{Context, Message, Process};
 pub use queue::EventQueue;
+pub use scenario::{Run, Scenario, Seeds};
 pub use shrink::shrink;
 pub use trace::{Recording, Trace};
 pub use world::{Liveness, Step, World, WorldOptions};

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use stdx::Instant;
 
+pub use search::{Counterexample, Found, search};
+
 /// A client's operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Operation {
@@ -44,6 +46,51 @@ pub enum Outcome {
     Refused,
     /// No answer: it may have happened, may still happen, or never.
     Unknown,
+}
+
+impl Operation {
+    /// The operation on a key in words: `put x "1"`.
+    #[must_use]
+    pub fn describe(&self, key: &str) -> String {
+        match self {
+            Self::Get => format!("get {key}"),
+            Self::Put(value) => format!("put {key} {}", quote(Some(value))),
+            Self::Append(value) => format!("append {key} {}", quote(Some(value))),
+            Self::Delete => format!("delete {key}"),
+            Self::CompareAndSet { expected, value } => {
+                let (expected, value) = (quote(expected.as_ref()), quote(Some(value)));
+                format!("cas {key} {expected} to {value}")
+            }
+        }
+    }
+}
+
+impl Outcome {
+    /// The reply in words.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Done => "ok".to_owned(),
+            Self::Found(value) => quote(value.as_ref()),
+            Self::Refused => "mismatch".to_owned(),
+            Self::Unknown => "no reply".to_owned(),
+        }
+    }
+}
+
+/// A value in quotes, or `nil`. Control characters are escaped, and a long value is shortened in
+/// the middle, because appends differ at the end.
+#[must_use]
+pub fn quote(value: Option<&Bytes>) -> String {
+    const KEPT: usize = 16;
+    let Some(value) = value else {
+        return "nil".to_owned();
+    };
+    let mut letters: Vec<char> = String::from_utf8_lossy(value).chars().collect();
+    if letters.len() > 2 * KEPT + 3 {
+        letters.splice(KEPT..letters.len() - KEPT, ['.'; 3]);
+    }
+    format!("{:?}", String::from_iter(letters))
 }
 
 /// One operation of a client: called, and returned or not.
@@ -118,15 +165,15 @@ impl History {
     #[must_use]
     pub fn check(&self, states_max: u64) -> Verdict {
         for (key, calls) in &self.keys {
-            match search::search(calls, states_max) {
-                search::Found::Order => {}
-                search::Found::NoOrder { stuck } => {
+            match search(calls, states_max, u64::MAX) {
+                Found::Linearization => {}
+                Found::Counterexample(counterexample) => {
                     return Verdict::Violated {
                         key: key.clone(),
-                        story: story(calls, &stuck),
+                        story: story(calls, &counterexample.unplaced),
                     };
                 }
-                search::Found::GaveUp { states } => {
+                Found::Undecided { states } => {
                     return Verdict::Undecided {
                         key: key.clone(),
                         states,

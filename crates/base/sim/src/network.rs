@@ -88,6 +88,23 @@ impl NetworkOptions {
         ordered: false,
         outruns_cuts: false,
     };
+
+    /// Describes loss, duplication and reordering in a sentence.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let percent = |per_mille: u64| format!("{}.{}%", per_mille / 10, per_mille % 10);
+        let reorders = !self.ordered || self.long_reorder.is_some();
+        format!(
+            "The network loses {} of messages, duplicates {} and {}.",
+            percent(self.loss_per_mille),
+            percent(self.duplicate_per_mille),
+            if reorders {
+                "may reorder them"
+            } else {
+                "keeps their order"
+            }
+        )
+    }
 }
 
 /// The traffic in one direction between two nodes.
@@ -255,6 +272,11 @@ impl Network {
     #[must_use]
     pub fn connected(&self, from: NodeId, to: NodeId) -> bool {
         !self.cut.contains(&(from, to))
+    }
+
+    /// The directed links that are cut.
+    pub(crate) const fn cuts(&self) -> &BTreeSet<(NodeId, NodeId)> {
+        &self.cut
     }
 
     /// The traffic of one link so far.

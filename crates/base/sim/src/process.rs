@@ -3,6 +3,7 @@
 use stdx::{Instant, NodeId, Prng};
 
 use crate::disk::{Disk, DiskError, SyncId};
+use crate::replay::{Replay, Topic, View};
 use crate::trace::Trace;
 
 /// A message between processes.
@@ -16,6 +17,10 @@ pub trait Message: Clone + core::fmt::Debug {
     fn is_reply(&self) -> bool;
     /// Numbers that tell it from others of its kind, for the trace's hash.
     fn words(&self) -> [u64; 3];
+    /// Its type as one word, then its fields, for a replay.
+    fn describe(&self) -> String {
+        self.label().to_owned()
+    }
 }
 
 /// A process of one node: a shell around a pure core that knows no world but this one.
@@ -52,6 +57,14 @@ pub trait Process: Sized {
     );
     /// When it wants to be woken, on its own clock.
     fn timeout(&self) -> Option<Instant>;
+    /// The node's name in a replay.
+    fn name(id: NodeId, _config: &Self::Config) -> String {
+        id.to_string()
+    }
+    /// Its visible state in a replay.
+    fn view(&self) -> View {
+        View::default()
+    }
 }
 
 /// The capabilities of a process while it handles one input.
@@ -69,6 +82,7 @@ pub struct Context<'a, M> {
     pub prng: &'a mut Prng,
     pub(crate) world_now: Instant,
     pub(crate) trace: &'a mut Trace,
+    pub(crate) replay: &'a mut Replay,
     pub(crate) outbox: &'a mut Vec<(NodeId, M)>,
     pub(crate) syncs: &'a mut Vec<(SyncId, Instant)>,
     pub(crate) abort: &'a mut Option<String>,
@@ -97,6 +111,17 @@ impl<M> Context<'_, M> {
     /// Ends this process as a crash does, when the handler has returned: a poisoned log.
     pub fn abort(&mut self, reason: impl Into<String>) {
         self.abort.get_or_insert_with(|| reason.into());
+    }
+
+    /// Returns true if the run is recorded for a replay.
+    #[must_use]
+    pub const fn is_recorded(&self) -> bool {
+        self.replay.is_on()
+    }
+
+    /// Narrates an action of this node; `text` is the sentence's predicate.
+    pub fn narrate(&mut self, topic: Topic, text: impl FnOnce() -> String) {
+        self.replay.note(self.world_now, topic, Some(self.id), text);
     }
 
     /// Writes a line of the trace; see [`Trace::event`].

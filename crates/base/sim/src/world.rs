@@ -1,5 +1,7 @@
 //! The simulation loop: runs processes, delivers messages, advances time and injects faults.
 
+mod record;
+
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,6 +12,7 @@ use crate::disk::{Disk, DiskOptions, SyncId};
 use crate::network::{Network, NetworkOptions};
 use crate::process::{Context, Message, Process};
 use crate::queue::EventQueue;
+use crate::replay::{Replay, Topic};
 use crate::trace::{Recording, Trace};
 
 /// Inputs that a paused process may have waiting; more are lost, as a socket's buffer
@@ -61,6 +64,8 @@ enum Event<M, T> {
         from: NodeId,
         to: NodeId,
         message: M,
+        /// Its position in the replay.
+        recorded: Option<usize>,
     },
     Timer {
         node: NodeId,
@@ -104,6 +109,7 @@ pub struct World<P: Process, T> {
     prng: Prng,
     network: Network,
     trace: Trace,
+    replay: Replay,
     // Buffers that handlers fill; kept to save allocations.
     outbox: Vec<(NodeId, P::Message)>,
     syncs: Vec<(SyncId, Instant)>,
@@ -123,6 +129,7 @@ impl<P: Process, T> World<P, T> {
             prng,
             network,
             trace: Trace::new(options.recording),
+            replay: Replay::default(),
             outbox: Vec::new(),
             syncs: Vec::new(),
         }
@@ -140,6 +147,7 @@ impl<P: Process, T> World<P, T> {
             - i64::from(self.options.drift_ppm_max);
         let drift = i32::try_from(drift).expect("a drift of a few thousand ppm");
         let start = Instant::from_nanos(prng.below(1_000_000_000_000));
+        self.replay.add_node(id, P::name(id, &config));
         let host = Host {
             config,
             process: None,
@@ -176,6 +184,10 @@ impl<P: Process, T> World<P, T> {
         self.trace.event(self.now, id, "start", &[host.boot], || {
             format!("boot {}", host.boot)
         });
+        if host.boot > 1 {
+            self.replay.cuts(self.now, self.network.cuts());
+            (self.replay).note(self.now, Topic::Fault, Some(id), || "restarts".to_owned());
+        }
         let mut abort = None;
         let mut context = Context {
             id,
@@ -185,6 +197,7 @@ impl<P: Process, T> World<P, T> {
             prng: &mut host.prng,
             world_now: self.now,
             trace: &mut self.trace,
+            replay: &mut self.replay,
             outbox: &mut self.outbox,
             syncs: &mut self.syncs,
             abort: &mut abort,
@@ -193,6 +206,7 @@ impl<P: Process, T> World<P, T> {
         match (booted, abort) {
             (Ok(process), None) => {
                 host.process = Some(process);
+                self.record_liveness(id, None);
                 self.after_input(id);
                 Ok(())
             }
@@ -201,6 +215,9 @@ impl<P: Process, T> World<P, T> {
                 self.syncs.clear();
                 self.trace
                     .event(self.now, id, "refuse", &[], || reason.clone());
+                self.narrate(Topic::Fault, Some(id), || {
+                    format!("fails to start: {reason}")
+                });
                 Err(reason)
             }
         }
@@ -218,6 +235,7 @@ impl<P: Process, T> World<P, T> {
             host.armed_at = None;
             host.generation += 1;
             self.trace.event(self.now, id, "crash", &[], String::new);
+            self.record_liveness(id, Some("crashes"));
         }
     }
 
@@ -228,6 +246,7 @@ impl<P: Process, T> World<P, T> {
         {
             host.paused = true;
             self.trace.event(self.now, id, "pause", &[], String::new);
+            self.record_liveness(id, Some("is paused; its clock keeps running"));
         }
     }
 
@@ -241,6 +260,7 @@ impl<P: Process, T> World<P, T> {
         }
         host.paused = false;
         self.trace.event(self.now, id, "resume", &[], String::new);
+        self.record_liveness(id, Some("resumes"));
         while let Some(input) = self.hosts.get_mut(&id).and_then(|h| h.waiting.pop_front()) {
             self.handle(id, input);
         }
@@ -254,6 +274,9 @@ impl<P: Process, T> World<P, T> {
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
             self.trace
                 .event(self.now, id, "jump", &[nanos], || format!("{by:?}"));
+            self.narrate(Topic::Fault, Some(id), || {
+                format!("sees its clock jump ahead by {by:.0?}")
+            });
             self.arm(id);
         }
     }
@@ -280,6 +303,7 @@ impl<P: Process, T> World<P, T> {
             prng: &mut host.prng,
             world_now: self.now,
             trace: &mut self.trace,
+            replay: &mut self.replay,
             outbox: &mut self.outbox,
             syncs: &mut self.syncs,
             abort: &mut abort,
@@ -303,6 +327,7 @@ impl<P: Process, T> World<P, T> {
     ///
     /// When time would run backwards, or a process names a past timeout for ever.
     pub fn step(&mut self, until: Instant) -> Option<Step<T>> {
+        self.record_cuts();
         if self.queue.next_at().is_none_or(|at| at > until) {
             self.now = self.now.max(until);
             return None;
@@ -311,7 +336,12 @@ impl<P: Process, T> World<P, T> {
         assert!(at >= self.now, "time doesn't run backwards");
         self.now = at;
         Some(match event {
-            Event::Deliver { from, to, message } => self.deliver(from, to, message),
+            Event::Deliver {
+                from,
+                to,
+                message,
+                recorded,
+            } => self.deliver((from, to), message, recorded),
             Event::Timer { node, generation } => self.fire(node, generation),
             Event::Synced { node, boot, sync } => self.handle(node, Input::Synced { boot, sync }),
             Event::Task(task) => Step::Task(task),
@@ -402,8 +432,16 @@ impl<P: Process, T> World<P, T> {
         self.trace.event(self.now, node, code, words, detail);
     }
 
-    fn deliver(&mut self, from: NodeId, to: NodeId, message: P::Message) -> Step<T> {
+    fn deliver(
+        &mut self,
+        (from, to): (NodeId, NodeId),
+        message: P::Message,
+        recorded: Option<usize>,
+    ) -> Step<T> {
         if !self.network.arrives(from, to) || self.liveness(to) == Liveness::Down {
+            if let Some(position) = recorded {
+                self.replay.lose(position);
+            }
             return Step::Nothing;
         }
         self.handle(to, Input::Message { from, message })
@@ -499,6 +537,7 @@ impl<P: Process, T> World<P, T> {
     fn stop(&mut self, id: NodeId, reason: &str) {
         self.trace
             .event(self.now, id, "abort", &[], || reason.to_owned());
+        self.narrate(Topic::Fault, Some(id), || format!("aborts: {reason}"));
         self.crash(id);
     }
 
@@ -516,29 +555,27 @@ impl<P: Process, T> World<P, T> {
                 .network
                 .send(self.now, link, message.bytes(), message.is_reply());
             if let Some(at) = arrivals.second {
-                let message = message.clone();
-                self.queue.push(
-                    at,
-                    Event::Deliver {
-                        from: id,
-                        to,
-                        message,
-                    },
-                );
+                self.transmit(link, message.clone(), Some(at));
             }
-            if let Some(at) = arrivals.first {
-                self.queue.push(
-                    at,
-                    Event::Deliver {
-                        from: id,
-                        to,
-                        message,
-                    },
-                );
-            }
+            self.transmit(link, message, arrivals.first);
         }
         self.outbox = outbox;
+        self.record_view(id);
         self.arm(id);
+    }
+
+    /// Schedules a message's delivery, unless the network has dropped it.
+    fn transmit(&mut self, (from, to): (NodeId, NodeId), message: P::Message, at: Option<Instant>) {
+        let recorded = self.record_message((from, to), &message, at);
+        if let Some(at) = at {
+            let delivery = Event::Deliver {
+                from,
+                to,
+                message,
+                recorded,
+            };
+            self.queue.push(at, delivery);
+        }
     }
 
     /// Makes sure that the world wakes a node no later than it wants.

@@ -7,7 +7,10 @@ use crate::job::{Counts, sequential};
 use crate::scenario::Scenario;
 use crate::store::Store;
 
-/// Looks at the end of a run.
+/// The property that a job does not fail without a cause in its input.
+pub(crate) const JOBS_SUCCEED: &str = "jobs succeed";
+
+/// Checks the end of a run.
 pub(crate) fn check(
     scenario: &Scenario,
     store: &Store,
@@ -39,8 +42,8 @@ pub(crate) fn check(
             Ok(())
         }
         Some(Outcome::Failed(error)) => Err(Violation::new(
-            "jobs succeed",
-            format!("it failed: {error}"),
+            JOBS_SUCCEED,
+            format!("the job failed: {error}"),
         )),
     }
 }

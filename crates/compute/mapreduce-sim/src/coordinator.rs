@@ -8,9 +8,11 @@ use mapreduce_core::{
     Taken, WorkerId,
 };
 use sim::Context;
+use sim::replay::Topic;
 use stdx::{Instant, NodeId};
 
 use crate::message::Message;
+use crate::narration;
 use crate::scenario::{STORE, Scenario};
 
 /// What the store was asked and didn't answer for so long is asked again.
@@ -84,6 +86,10 @@ impl Coordinator {
                     };
                     let config = self.scenario.config.clone();
                     self.job = Some(Job::open(config, plan, &journal, self.owner, now));
+                    context.narrate(Topic::Protocol, || match journal.len() {
+                        0 => "becomes the leader and starts the job".to_owned(),
+                        _ => "becomes the leader and recovers the job from its journal".to_owned(),
+                    });
                 }
             }
             Message::Appended { ask, durable } => self.on_appended(now, ask, durable),
@@ -271,8 +277,19 @@ impl Coordinator {
                     let name = file_name(task, attempt);
                     context.send(STORE, Message::RemoveFile { name });
                 }
-                Action::Tell(event) => context.trace("tell", &[], || format!("{event:?}")),
-                Action::Ended(outcome) => self.outcome = Some(outcome),
+                Action::Tell(event) => {
+                    context.trace("tell", &[], || format!("{event:?}"));
+                    if let Some((topic, text)) = narration::event(&event, &self.nodes) {
+                        context.narrate(topic, || text);
+                    }
+                }
+                Action::Ended(outcome) => {
+                    context.narrate(Topic::Protocol, || match &outcome {
+                        Outcome::Succeeded => "has published the output: the job is done".into(),
+                        Outcome::Failed(error) => format!("fails the job: {error}"),
+                    });
+                    self.outcome = Some(outcome);
+                }
             }
         }
     }

@@ -12,11 +12,14 @@ mod checks;
 mod coordinator;
 mod job;
 mod message;
+mod narration;
 mod node;
 mod run;
 mod scenario;
 mod store;
+mod swarm;
 mod worker;
 
-pub use run::{Summary, run, run_with};
+pub use run::{Summary, record, run, run_with};
 pub use scenario::{Crash, Scenario};
+pub use swarm::Swarm;

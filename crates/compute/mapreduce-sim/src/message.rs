@@ -130,6 +130,10 @@ impl sim::Message for Message {
         }
     }
 
+    fn describe(&self) -> String {
+        crate::narration::message(self)
+    }
+
     fn is_reply(&self) -> bool {
         matches!(
             self,

@@ -1,10 +1,12 @@
 //! One process of any kind, as the world runs it.
 
+use sim::replay::View;
 use sim::{Context, DiskError, Process, SyncId};
 use stdx::{Instant, NodeId};
 
 use crate::coordinator::Coordinator;
 use crate::message::Message;
+use crate::narration;
 use crate::scenario::Scenario;
 use crate::store::Store;
 use crate::worker::Worker;
@@ -70,6 +72,18 @@ impl Process for Node {
             Self::Store(_) => None,
             Self::Coordinator(coordinator) => Some(coordinator.wakes),
             Self::Worker(worker) => worker.timeout(),
+        }
+    }
+
+    fn name(id: NodeId, _: &Start) -> String {
+        narration::name(id)
+    }
+
+    fn view(&self) -> View {
+        match self {
+            Self::Store(store) => narration::store_view(store),
+            Self::Coordinator(it) => narration::coordinator_view(it.job.as_ref()),
+            Self::Worker(worker) => worker.view(),
         }
     }
 }

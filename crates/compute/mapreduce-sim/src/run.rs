@@ -4,13 +4,15 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use mapreduce_core::{Epoch, Outcome};
+use sim::scenario::catch;
 use sim::{
-    Delay, DiskOptions, Failure, NetworkOptions, Plan, Recording, Step, Violation, World,
+    Delay, DiskOptions, Failure, NetworkOptions, Plan, Recording, Run, Step, Violation, World,
     WorldOptions,
 };
 use stdx::{Instant, NodeId};
 
-use crate::checks::check;
+use crate::checks::{JOBS_SUCCEED, check};
+use crate::narration;
 use crate::node::{Kind, Node, Start};
 use crate::scenario::{COORDINATORS, DEADLINE, FAULTS_END, STORE, Scenario, worker_node};
 
@@ -62,7 +64,47 @@ pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
 ///
 /// When the core breaks an assertion of its own.
 pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
+    drive(scenario, &mut build(scenario), &mut None)
+}
+
+/// Runs a scenario and records it. The replay ends with the job, unless a later step violates an
+/// invariant.
+#[must_use]
+pub fn record(scenario: &Scenario) -> Run {
     let mut world = build(scenario);
+    world.record();
+    let mut job_ended = None;
+    let driven = catch(|| drive(scenario, &mut world, &mut job_ended).map_err(|it| it.violation));
+    let is_late = driven.as_ref().is_err_and(|it| it.property != JOBS_SUCCEED);
+    let ended = job_ended
+        .filter(|_| !is_late)
+        .unwrap_or_else(|| world.now());
+    let mut replay = world.take_replay();
+    replay.truncate(ended);
+    let verdict = driven.map(|summary| {
+        let seconds = ended.since(Instant::EPOCH);
+        if summary.succeeded {
+            format!(
+                "The job finished after {seconds:.1?}. Each task was committed once, and the \
+                 output was published once and passed its checks."
+            )
+        } else {
+            "A map function was not deterministic, so the job failed and published nothing.".into()
+        }
+    });
+    Run {
+        setup: narration::setup(scenario),
+        replay,
+        ended,
+        verdict,
+    }
+}
+
+fn drive(
+    scenario: &Scenario,
+    world: &mut World<Node, Task>,
+    job_ended: &mut Option<Instant>,
+) -> Result<Summary, Box<Failure>> {
     let mut outcome = None;
     let mut died = false;
     let mut reigns = BTreeMap::new();
@@ -70,11 +112,11 @@ pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
     let mut linger = None;
     while let Some(step) = world.step(linger.unwrap_or(end)) {
         match step {
-            Step::Task(task) => perform(&mut world, scenario, task),
+            Step::Task(task) => perform(world, scenario, task),
             Step::Stopped(node, why) => {
                 return fail(
                     scenario,
-                    &world,
+                    world,
                     Violation::new("no process gives up", format!("{node}: {why}")),
                 );
             }
@@ -83,21 +125,22 @@ pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
                     outcome = coordinator.outcome.clone().or(outcome);
                 }
                 if node == STORE {
-                    die_at_batch(&mut world, scenario, &mut died);
+                    die_at_batch(world, scenario, &mut died);
                 }
-                if let Err(violation) = check_reign(&world, node, &mut reigns) {
-                    return fail(scenario, &world, violation);
+                if let Err(violation) = check_reign(world, node, &mut reigns) {
+                    return fail(scenario, world, violation);
                 }
             }
             Step::Nothing => {}
         }
         if outcome.is_some() && linger.is_none() {
+            *job_ended = Some(world.now());
             // Zombies get time to do harm.
             let after = world.now().after(Duration::from_secs(30));
             linger = Some(after.max(Instant::EPOCH.after(FAULTS_END)).min(end));
         }
     }
-    conclude(scenario, &world, outcome.as_ref())
+    conclude(scenario, world, outcome.as_ref())
 }
 
 fn build(scenario: &Scenario) -> World<Node, Task> {

@@ -124,6 +124,31 @@ impl Scenario {
         scenario
     }
 
+    /// Six maps and two reduces of about a second each, without faults. One of three workers is
+    /// thirty times slower.
+    #[must_use]
+    pub fn with_straggler() -> Self {
+        let quiet = Self::quiet(0);
+        Self {
+            input: Input {
+                splits: (0..6).map(|map| (map..map + 10).collect()).collect(),
+                reduces: 2,
+                bad: Vec::new(),
+                unsteady: None,
+            },
+            config: Config {
+                audit_permille: 0,
+                ..Config::default()
+            },
+            workers: 3,
+            slots: 1,
+            slowness: vec![1, 1, 30],
+            task_time: Duration::from_secs(1),
+            ordered: true,
+            ..quiet
+        }
+    }
+
     pub(crate) fn is_deaf(&self, now: Instant) -> bool {
         self.deaf && now < Instant::EPOCH.after(FAULTS_END)
     }

@@ -8,11 +8,13 @@ use mapreduce_core::{
     Stage, TaskId, ToWorker, WorkerId,
 };
 use sim::Context;
+use sim::replay::View;
 use stdx::{Instant, NodeId};
 
 use crate::coordinator::file_name;
 use crate::job::{self, Counts, Word};
 use crate::message::Message;
+use crate::narration::task_cell;
 use crate::scenario::{COORDINATORS, STORE, Scenario};
 
 const HEARTBEAT: Duration = Duration::from_millis(300);
@@ -79,6 +81,23 @@ impl Worker {
             outputs: BTreeMap::new(),
             done: BTreeSet::new(),
             beat: context.now,
+        }
+    }
+
+    /// Its finished map outputs, then its running attempts.
+    pub(crate) fn view(&self) -> View {
+        let outputs = (self.outputs.values()).map(|(task, _)| task_cell(*task, true));
+        let running = self.running.values().map(|it| task_cell(it.task, false));
+        let role = if self.running.is_empty() {
+            "idle"
+        } else {
+            "busy"
+        };
+        View {
+            role,
+            facts: Vec::from_iter((self.slow > 1).then(|| format!("{}x slower", self.slow))),
+            lease_until: None,
+            cells: outputs.chain(running).collect(),
         }
     }
 

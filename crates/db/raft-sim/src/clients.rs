@@ -9,6 +9,7 @@ use bytes::Bytes;
 use group_core::ExecuteError;
 use raft::{Entry, Payload};
 use sim::linear::{Call, History, Operation, Outcome};
+use sim::replay::{self, Status};
 use sim::{Violation, World};
 use stdx::{Instant, LogIndex, NodeId, Prng};
 
@@ -73,12 +74,26 @@ impl fmt::Display for Served {
 #[derive(Clone, Debug)]
 struct Pending {
     number: u64,
+    target: NodeId,
     key: u8,
     operation: Operation,
     called: Instant,
     floor: LogIndex,
     /// The newest acknowledged write to this key.
     key_floor: LogIndex,
+}
+
+impl Pending {
+    fn describe(&self, client: usize, reply: &str, status: Status) -> replay::Operation {
+        replay::Operation {
+            client: format!("client {}", client + 1),
+            node: Some(self.target),
+            called: self.called,
+            request: self.operation.describe(&format!("k{}", self.key)),
+            reply: reply.to_owned(),
+            status,
+        }
+    }
 }
 
 /// All clients of a run.
@@ -175,6 +190,7 @@ impl Clients {
         let key = u8::try_from(clients.prng.below(u64::from(clients.keys))).expect("few keys");
         let pending = Pending {
             number,
+            target,
             key,
             operation: if client < clients.writers {
                 clients.draw_operation(number)
@@ -376,7 +392,9 @@ impl Clients {
     fn refuse(&mut self, world: &mut RaftWorld, number: u64) {
         self.served.refused += 1;
         if let Some(client) = self.client_of(number) {
-            self.pending[client] = None;
+            if let Some(pending) = self.pending[client].take() {
+                world.record_operation(|| pending.describe(client, "refused", Status::Failed));
+            }
             self.next(world, client);
         }
     }
@@ -390,6 +408,13 @@ impl Clients {
                 "{client} k{} {:?}: {outcome:?}",
                 pending.key, pending.operation
             )
+        });
+        world.record_operation(|| {
+            let status = match outcome {
+                Outcome::Unknown => Status::Unknown,
+                _ => Status::Ok,
+            };
+            pending.describe(client, &outcome.describe(), status)
         });
         if pending.operation == Operation::Get && outcome == Outcome::Unknown {
             // It had no effect and returned nothing.

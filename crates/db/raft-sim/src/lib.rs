@@ -2,7 +2,7 @@
 //!
 //! * [`RaftNode`] is a simulated machine around the `Group` that real nodes run.
 //! * [`Cluster`] is a world of them with clients and [`checkers`] that run after every step.
-//! * [`run_seed`] draws a run from a seed: what `cargo xtask sim raft` calls.
+//! * [`run_seed`] draws a run from a seed; [`Swarm`] offers such runs as a [`sim::Scenario`].
 //! * [`Users`] are users of the real database: `kv-core` on every node.
 //! * [`regions`] measures the lease policies across regions.
 //! * [`Scenario`] is for scripted tests.
@@ -25,6 +25,7 @@ mod run;
 mod scenario;
 mod snapshots;
 mod storage;
+mod swarm;
 mod users;
 mod wire;
 
@@ -41,5 +42,6 @@ pub use run::{RunOptions, Summary, draw_plan, run, run_dozing, run_plan, run_see
 pub use scenario::{ELECTION_TIMEOUT, Scenario};
 pub use snapshots::Snapshots;
 pub use storage::LogStore;
+pub use swarm::Swarm;
 pub use users::{Told, Users};
 pub use wire::Packet;

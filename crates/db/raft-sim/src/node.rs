@@ -6,6 +6,7 @@
 mod disk_space;
 mod heartbeat;
 mod host;
+mod narration;
 mod outputs;
 mod requests;
 mod trace;
@@ -349,6 +350,9 @@ impl RaftNode {
             context.trace("compact", &[index.get(), term.get()], || {
                 format!("{index} {term}")
             });
+            context.narrate(sim::replay::Topic::Detail, || {
+                format!("compacts its log up to index {}", index.get())
+            });
             self.batch.trims = true;
             self.batch.any = true;
         }
@@ -462,6 +466,10 @@ impl Process for RaftNode {
             .into_iter()
             .flatten()
             .min()
+    }
+
+    fn view(&self) -> sim::replay::View {
+        narration::view(self.raft())
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use raft::{LogBase, Membership, MembershipChange, ZoneChange};
+use sim::replay::Topic;
 use sim::{Fault, Liveness, PlanStep, Who};
 use stdx::{LogIndex, NodeId};
 
@@ -35,7 +36,10 @@ fn operate(cluster: &mut Cluster, leader: NodeId, kind: &str, draw: u64) {
                 .then(|| pick(&hosts(cluster), draw / 3))
                 .flatten();
             // A refusal is an answer like any other.
-            cluster.act(leader, |node, context| node.transfer(context, to));
+            if cluster.act(leader, |node, context| node.transfer(context, to)) == Some(true) {
+                let text = || "starts a leadership transfer".to_owned();
+                cluster.world.narrate(Topic::Protocol, Some(leader), text);
+            }
         }
         "lease" => {
             let options = cluster.options();
@@ -178,6 +182,8 @@ fn rot(cluster: &mut Cluster, who: Who, draw: u64, leader: Option<NodeId>) {
         return;
     }
     if cluster.act(id, |node, context| node.rot(context, draw)) == Some(true) {
+        let text = || "suffers a bit flip in its log on disk".to_owned();
+        cluster.world.narrate(Topic::Fault, Some(id), text);
         cluster.lose(id);
     }
 }

@@ -2,10 +2,10 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use raft::RoleKind;
+use sim::replay::Topic;
 use sim::{Failure, Liveness, Plan, Recording, Violation, shrink};
 use stdx::{Instant, NodeId, Prng};
 
@@ -14,6 +14,7 @@ use crate::clients::Served;
 use crate::cluster::{Cluster, Task, node_id};
 use crate::coverage::Coverage;
 use crate::options::Options;
+use crate::swarm::Swarm;
 use crate::users::Told;
 
 /// The most runs that shrinking may take.
@@ -74,17 +75,16 @@ pub struct RunOptions {
 ///
 /// The violation, with the command that replays it.
 pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failure>> {
-    let (system, mut options) = if run_options.leases {
-        ("leases", Options::draw_leases(seed))
+    let swarm = if run_options.leases {
+        Swarm::Leases
     } else if run_options.zones {
-        ("zones", Options::draw_zones(seed))
+        Swarm::Zones
     } else if run_options.database {
-        ("database", Options::draw_database(seed))
+        Swarm::Database
     } else {
-        ("raft", Options::draw(seed))
+        Swarm::Raft
     };
-    options.steps_max = run_options.steps_max;
-    run_and_shrink(system, seed, &options)
+    run_and_shrink(swarm, seed, run_options.steps_max)
 }
 
 /// The same for a group that quiesces whenever it can.
@@ -93,18 +93,16 @@ pub fn run_seed(seed: u64, run_options: RunOptions) -> Result<Summary, Box<Failu
 ///
 /// The violation, with the command that replays it.
 pub fn run_dozing(seed: u64, steps_max: Option<u64>) -> Result<Summary, Box<Failure>> {
-    let options = Options {
-        steps_max,
-        ..Options::draw_dozing(seed)
-    };
-    run_and_shrink("doze", seed, &options)
+    run_and_shrink(Swarm::Quiescence, seed, steps_max)
 }
 
-fn run_and_shrink(
-    system: &'static str,
+pub(crate) fn run_and_shrink(
+    swarm: Swarm,
     seed: u64,
-    options: &Options,
+    steps_max: Option<u64>,
 ) -> Result<Summary, Box<Failure>> {
+    let (system, drawn) = swarm.draw(seed);
+    let options = &Options { steps_max, ..drawn };
     let plan = draw_plan(seed, options);
     let failure = match run_plan(seed, options, &plan, Recording::Off) {
         Ok(summary) => return Ok(summary),
@@ -155,13 +153,8 @@ pub fn run_plan(
     recording: Recording,
 ) -> Result<Summary, Box<Failure>> {
     let mut cluster = Cluster::new(seed, options, recording);
-    for step in &plan.steps {
-        cluster.world.schedule(step.at, Task::Fault(*step));
-    }
-    // A failed assertion in the core is reported like any other violation.
-    let result = catch_unwind(AssertUnwindSafe(|| drive(&mut cluster)));
-    let violation = match result {
-        Ok(Ok(healed_in)) => {
+    let violation = match drive_plan(&mut cluster, plan) {
+        Ok(healed_in) => {
             return Ok(Summary {
                 hash: cluster.world.trace().hash(),
                 events: cluster.world.trace().events(),
@@ -172,8 +165,7 @@ pub fn run_plan(
                 healed_in,
             });
         }
-        Ok(Err(violation)) => violation,
-        Err(panic) => Violation::new("assertion", panic_text(panic.as_ref())),
+        Err(violation) => violation,
     };
     let arguments = options
         .steps_max
@@ -191,10 +183,12 @@ pub fn run_plan(
     }))
 }
 
-fn panic_text(panic: &(dyn core::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().cloned();
-    let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
-    text.unwrap_or_else(|| "a panic without a text".to_owned())
+/// Runs both phases, and returns the time that the healed cluster took to converge.
+pub(crate) fn drive_plan(cluster: &mut Cluster, plan: &Plan) -> Result<Duration, Violation> {
+    for step in &plan.steps {
+        cluster.world.schedule(step.at, Task::Fault(*step));
+    }
+    sim::scenario::catch(|| drive(cluster))
 }
 
 fn drive(cluster: &mut Cluster) -> Result<Duration, Violation> {
@@ -229,6 +223,10 @@ fn heal(cluster: &mut Cluster, options: &Options) -> Result<Duration, Violation>
             .filter(|id| !rotten.contains(id));
         left_out.extend(sound.take(usize::try_from(spare_failures).unwrap_or(0)));
     }
+    cluster.world.narrate(Topic::Story, None, || {
+        let text = "Fault injection ends. A quorum must now elect a leader and commit a new entry.";
+        text.to_owned()
+    });
     cluster.heal(|id| left_out.contains(&id));
     cluster.verdict()?;
     let start = cluster.world.now();

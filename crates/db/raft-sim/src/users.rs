@@ -13,9 +13,10 @@ mod watch;
 use core::fmt;
 use core::time::Duration;
 
-use kv_core::{Batch, Reply};
+use kv_core::{Batch, Reply, ReplyError};
+use sim::replay::{Operation, Status};
 use sim::{Liveness, Violation, World};
-use stdx::Prng;
+use stdx::{Instant, NodeId, Prng};
 
 use self::holder::{Counts, Holder};
 use self::session::Session;
@@ -90,6 +91,42 @@ struct User {
     number: u64,
     /// Whether its current request was already sent.
     asked: bool,
+    /// The time and the node of its latest request.
+    sent: (Instant, NodeId),
+}
+
+impl User {
+    /// Its current request with the reply, or with `None` if that was lost.
+    fn describe(&self, reply: Option<&Reply>) -> Operation {
+        let (client, request) = match &self.kind {
+            Kind::Session(session) => session.describe(),
+            Kind::Holder(holder) => holder.describe(),
+            Kind::Watch(_) => unreachable!("a watch sends no requests"),
+        };
+        let (reply, status) = match reply {
+            None => ("reply lost".to_owned(), Status::Unknown),
+            Some(Reply::Error(ReplyError::Fenced { .. })) => {
+                ("refused: stale fencing token".to_owned(), Status::Failed)
+            }
+            Some(Reply::Nil) => ("timed out in the queue".to_owned(), Status::Failed),
+            Some(Reply::Version(token)) => (format!("granted, token {token}"), Status::Ok),
+            Some(Reply::Value(value)) => (sim::linear::quote(value.as_ref()), Status::Ok),
+            Some(Reply::Transaction(_)) => ("committed".to_owned(), Status::Ok),
+            Some(Reply::Integer(_)) if request.starts_with("acquire") => {
+                ("queued".to_owned(), Status::Ok)
+            }
+            Some(_) => ("ok".to_owned(), Status::Ok),
+        };
+        let (called, node) = self.sent;
+        Operation {
+            client,
+            node: Some(node),
+            called,
+            request,
+            reply,
+            status,
+        }
+    }
 }
 
 /// All users of a run.
@@ -121,6 +158,7 @@ impl Users {
                     kind,
                     number: 0,
                     asked: false,
+                    sent: (Instant::EPOCH, NodeId::ZERO),
                 })
                 .collect(),
             counts: Counts::default(),
@@ -169,6 +207,7 @@ impl Users {
             return Ok(());
         }
         let batch = users.ask(at);
+        users.users[at].sent = (world.now(), target);
         let number = users.wake(world, at, users.patience);
         let is_taken = cluster.act(target, |node, context| node.submit(context, number, batch));
         let Cluster { world, users, .. } = cluster;
@@ -207,9 +246,11 @@ impl Users {
                 continue;
             };
             if self.prng.chance(1, 5) {
+                world.record_operation(|| self.users[at].describe(None));
                 continue;
             }
             let reply = replies.first().expect("each command has a reply");
+            world.record_operation(|| self.users[at].describe(Some(reply)));
             self.judge(at, reply)?;
             self.users[at].asked = false;
             self.think(world, at);

@@ -3,8 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::ClockReport;
-use raft::{Message, Pulse};
-use stdx::NodeId;
+use raft::{AppendOutcome, Message, Pulse};
+use stdx::{LogIndex, NodeId, Term};
 
 /// The label of a node heartbeat, which is not a message of the group.
 const HEARTBEAT: &str = "pulse";
@@ -80,6 +80,13 @@ impl sim::Message for Packet {
     fn words(&self) -> [u64; 3] {
         self.words
     }
+
+    fn describe(&self) -> String {
+        if self.label == HEARTBEAT {
+            return "NodeHeartbeat".to_owned();
+        }
+        in_words(&self.clone().decode())
+    }
 }
 
 /// Name, whether it is a reply, and the two numbers that tell most about it.
@@ -94,10 +101,10 @@ fn describe(message: &Message) -> (&'static str, bool, u64, u64) {
             ("append?", false, m.prev_index.get(), count)
         }
         Message::AppendEntriesReply(m) => match m.outcome {
-            raft::AppendOutcome::Accepted { matched, received } => {
+            AppendOutcome::Accepted { matched, received } => {
                 ("append", true, matched.get(), received.get())
             }
-            raft::AppendOutcome::Rejected {
+            AppendOutcome::Rejected {
                 prev_index,
                 hint_index,
                 ..
@@ -113,17 +120,52 @@ fn describe(message: &Message) -> (&'static str, bool, u64, u64) {
         Message::SnapshotOffer(m) => ("offer", false, m.source.get(), m.floor.get()),
         Message::PullSnapshot(m) => ("pull?", false, m.offset, m.floor.get()),
         Message::SnapshotPiece(m) => ("pull", true, m.base.index.get(), m.offset),
-        Message::ReadIndexReply(m) => (
-            "read",
-            true,
-            m.batch,
-            m.index.map_or(0, stdx::LogIndex::get),
-        ),
+        Message::ReadIndexReply(m) => ("read", true, m.batch, m.index.map_or(0, LogIndex::get)),
     }
 }
 
+/// A message's type and main fields, named as in the Raft paper.
+fn in_words(message: &Message) -> String {
+    let last = |index: LogIndex, term: Term| {
+        format!("lastLogIndex {}, lastLogTerm {}", index.get(), term.get())
+    };
+    let vote = |granted| (if granted { "granted" } else { "denied" }).to_owned();
+    let (name, fields) = match message {
+        Message::RequestPreVote(m) => ("PreVote", last(m.last_index, m.last_term)),
+        Message::RequestPreVoteReply(m) => ("PreVoteReply", vote(m.granted)),
+        Message::RequestVote(m) => ("RequestVote", last(m.last_index, m.last_term)),
+        Message::RequestVoteReply(m) => ("VoteReply", vote(m.granted)),
+        Message::AppendEntries(m) => {
+            let (previous, commit) = (m.prev_index.get(), m.commit.get());
+            let fields = format!("prevLogIndex {previous}, leaderCommit {commit}");
+            match m.entries.len() {
+                0 => ("Heartbeat", fields),
+                count => ("AppendEntries", format!("{fields}, entries {count}")),
+            }
+        }
+        Message::AppendEntriesReply(m) => match m.outcome {
+            AppendOutcome::Accepted { matched, .. } => {
+                ("Ack", format!("matchIndex {}", matched.get()))
+            }
+            AppendOutcome::Rejected { prev_index, .. } => {
+                ("Reject", format!("no match at {}", prev_index.get()))
+            }
+        },
+        Message::InstallSnapshot(m) => ("InstallSnapshot", format!("offset {}", m.offset)),
+        Message::InstallSnapshotReply(_) => ("SnapshotReply", String::new()),
+        Message::TimeoutNow(_) => ("TimeoutNow", String::new()),
+        Message::ReadIndex(_) => ("ReadIndex", String::new()),
+        Message::ReadIndexReply(_) => ("ReadIndexReply", String::new()),
+        Message::SnapshotOffer(m) => ("SnapshotOffer", format!("source {}", m.source)),
+        Message::PullSnapshot(m) => ("PullSnapshot", format!("offset {}", m.offset)),
+        Message::SnapshotPiece(m) => ("SnapshotChunk", format!("offset {}", m.offset)),
+    };
+    let separator = if fields.is_empty() { "" } else { ", " };
+    format!("{name} (term {}{separator}{fields})", message.term().get())
+}
+
 /// The candidate to which a message grants a vote, if any.
-pub(crate) fn granted_vote(to: NodeId, message: &Message) -> Option<(stdx::Term, NodeId)> {
+pub(crate) fn granted_vote(to: NodeId, message: &Message) -> Option<(Term, NodeId)> {
     match message {
         Message::RequestVoteReply(reply) if reply.granted => Some((reply.term, to)),
         _ => None,

@@ -2,6 +2,8 @@
 //!
 //! They are compiled only with the feature `planted`. Each is one condition beside the correct
 //! code. Without the feature, [`planted!`] is the constant `false` and is compiled out.
+//! Only tests enable the feature. `kontiki sim gallery` uses `raft-planted`, a second compilation
+//! of these sources.
 
 #[cfg(feature = "planted")]
 use stdx::Prng;
@@ -70,11 +72,14 @@ pub enum PlantedBug {
     VoidLeaseAnywhere,
     /// The core is not told that its clock jumped.
     ClockJumpUnnoticed,
+    /// Single-server membership changes as first published: both [`Self::JointNeedsOneSide`] and
+    /// [`Self::ChangeBeforeOwnTerm`].
+    SingleServerChanges,
 }
 
 #[cfg(feature = "planted")]
 impl PlantedBug {
-    /// Every bug, in the order above.
+    /// Every single bug, in the order above.
     pub const ALL: [Self; 30] = [
         Self::VoteBeforeDurable,
         Self::AckBeforeDurable,
@@ -108,6 +113,13 @@ impl PlantedBug {
         Self::ClockJumpUnnoticed,
     ];
 
+    /// Returns true if this is `bug`, or a combination with it.
+    pub(crate) fn includes(self, bug: Self) -> bool {
+        self == bug
+            || self == Self::SingleServerChanges
+                && matches!(bug, Self::JointNeedsOneSide | Self::ChangeBeforeOwnTerm)
+    }
+
     /// One of them.
     pub fn draw(prng: &mut Prng) -> Self {
         Self::ALL[prng.index(Self::ALL.len())]
@@ -118,7 +130,9 @@ impl PlantedBug {
 #[cfg(feature = "planted")]
 macro_rules! planted {
     ($config:expr, $bug:ident) => {
-        $config.planted == Some($crate::planted::PlantedBug::$bug)
+        $config
+            .planted
+            .is_some_and(|it| it.includes($crate::planted::PlantedBug::$bug))
     };
 }
 #[cfg(not(feature = "planted"))]

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use kv_core::shards::{Decision, HeldPart, Part, PartStep};
 use kv_core::{Batch, Command};
 use shard_core::{HELD_MAX, end_part};
+use sim::replay::Topic;
 
 use crate::coordinator::Router;
 use crate::group::Server;
 use crate::leader::PERIOD;
-use crate::{Planted, Shared, lock, request, rest};
+use crate::{Planted, Shared, lock, narration, request, rest};
 
 /// Checks for such parts while the server leads its group. Each is resolved independently of other
 /// parts and of migrations.
@@ -34,20 +35,29 @@ pub(crate) async fn end_abandoned(world: Shared, server: Server) {
     }
 }
 
+/// Aborts a prepared part, whatever was decided. Only planted bugs do this.
+pub(crate) fn abort(part: &HeldPart) -> Batch {
+    let step = PartStep::Finish {
+        slot: part.slot,
+        decision: Decision::Forget,
+        keep_ms: 0,
+    };
+    let mut batch = Batch::new();
+    batch.push(&Command::Part(Box::new(Part { id: &part.id, step })));
+    batch
+}
+
 /// One attempt. If it fails, the part is found again.
 async fn end(world: Shared, server: Server, router: Router, part: HeldPart) {
     let planted = lock(&world).settings.planted;
     match planted {
         Some(Planted::KeysHeldForEver) => {}
         Some(Planted::DecisionUnasked) => {
-            let step = PartStep::Finish {
-                slot: part.slot,
-                decision: Decision::Forget,
-                keep_ms: 0,
-            };
-            let mut batch = Batch::new();
-            batch.push(&Command::Part(Box::new(Part { id: &part.id, step })));
-            request(&world, server, server.group, &batch).await;
+            lock(&world).narrate(Topic::Story, server.group, || {
+                let name = narration::transaction(&part.id);
+                format!("times out on {name}, and aborts it without asking for the decision")
+            });
+            request(&world, server, server.group, &abort(&part)).await;
         }
         _ => drop(end_part(&router, server.group, &part).await),
     }

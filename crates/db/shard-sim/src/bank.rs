@@ -59,8 +59,14 @@ pub(crate) async fn transfer(world: Shared, client: usize) {
             let task = async move { drop(router.run(&batch).await) };
             lock(&world).background.push(Box::pin(task));
         }
+        let called = lock(&world).now;
         let reply = retry_until_reply(&world, &batch).await;
         let mut world = lock(&world);
+        world.record_operation(called, || {
+            let [(from, _), (to, _), _] = &amounts;
+            let request = format!("transfer {nth} from {from} to {to}");
+            [format!("teller {client}"), request, "ok".to_owned()]
+        });
         world.summary.writes += 1;
         for (key, by) in amounts {
             *world.sums.entry(key).or_default() += by;
@@ -85,16 +91,25 @@ pub(crate) async fn audit(world: Shared) {
     batch.push(&transaction(reads.collect()));
     lock(&world).busy += 1;
     while !lock(&world).is_calm {
+        let called = lock(&world).now;
         let reply = retry_until_reply(&world, &batch).await;
-        if total(&reply) != Some(0) {
-            lock(&world).violation = Some(format!("the accounts don't add up: {reply:?}"));
+        let found = balances(&reply);
+        let total = found.as_ref().map(|balances| balances.iter().sum::<i64>());
+        let seen = || match (&found, total) {
+            (Some(balances), Some(total)) => format!("{balances:?}, total {total}"),
+            _ => format!("{reply:?}"),
+        };
+        let describe = || ["auditor".to_owned(), "read all accounts".to_owned(), seen()];
+        lock(&world).record_operation(called, describe);
+        if total != Some(0) {
+            lock(&world).violation = Some(format!("the accounts must total 0, but are {}", seen()));
         }
         rest(&world, AUDIT_PAUSE).await;
     }
     lock(&world).busy -= 1;
 }
 
-fn total(reply: &Reply) -> Option<i64> {
+fn balances(reply: &Reply) -> Option<Vec<i64>> {
     let Reply::Transaction(done) = reply else {
         return None;
     };
@@ -103,5 +118,5 @@ fn total(reply: &Reply) -> Option<i64> {
         Reply::Value(Some(text)) => str::from_utf8(text).ok()?.parse::<i64>().ok(),
         _ => None,
     });
-    balances.sum()
+    balances.collect()
 }

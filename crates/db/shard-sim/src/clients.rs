@@ -45,13 +45,23 @@ pub(crate) async fn count(world: Shared, client: usize) {
             key: key.as_bytes(),
             by: 1,
         };
+        let called = lock(&world).now;
         let (reply, _) = ask(&world, hash_slot(key.as_bytes()), &once(name, command)).await;
         let mut world = lock(&world);
         world.summary.writes += 1;
         let expected = done + 1;
         world.sums.insert(key.clone(), expected);
+        let returned = || match &reply {
+            Reply::Integer(value) => value.to_string(),
+            other => format!("{other:?}"),
+        };
+        world.record_operation(called, || {
+            let request = format!("increment {key}");
+            [format!("client {}", client + 1), request, returned()]
+        });
         if reply != Reply::Integer(expected) {
-            world.violation = Some(format!("{key}: {reply:?} instead of {expected}"));
+            let returned = returned();
+            world.violation = Some(format!("increment {expected} of {key} returned {returned}"));
         }
     }
     lock(&world).busy -= 1;

@@ -11,12 +11,14 @@ use shard_core::{CONTROLLER, Known};
 use shard_core::{
     Configuration, Configurer, Handover, Hands, Leader, Outcome, configure, hand_over, lead,
 };
+use sim::replay::Topic;
 use stdx::{GroupId, Instant};
 
+use crate::abandoned::abort;
 use crate::change::read;
 use crate::group::{Replica, Server};
 use crate::world::HOME;
-use crate::{Lost, Planted, Shared, lock, queue, rest, turn};
+use crate::{Lost, Planted, Shared, lock, narration, queue, rest, turn};
 
 /// How often an idle leader checks for interrupted work.
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
@@ -81,6 +83,25 @@ impl Node {
         }
         let heard = Arc::clone(lock(&self.world).heard(self.server));
         lead(self, &heard.configuration, heard.givers.contains(&group)).await
+    }
+
+    /// [`Planted::LocksDiscarded`]: aborts the prepared parts that would delay a freeze.
+    fn discard_locks(&self, group: GroupId, commands: &Batch) {
+        let Some((Command::Shift(shift), _)) = commands.each().next() else {
+            return;
+        };
+        let ShiftStep::Freeze { slots } = &shift.step else {
+            return;
+        };
+        let parts = self.look(|it| it.machine.parts_since(u64::MAX));
+        let mut world = lock(&self.world);
+        for part in parts.iter().filter(|part| slots.contains(part.slot)) {
+            world.narrate(Topic::Story, group, || {
+                let name = narration::transaction(&part.id);
+                format!("does not wait for {name}: the slots will move without its locks")
+            });
+            world.ask(self.server, group, &abort(part));
+        }
     }
 
     /// The replies that a planted bug substitutes for a request, if any.
@@ -184,6 +205,9 @@ impl Hands for Node {
             queue(&self.world, group).await;
             if let Some(replies) = self.planted_replies(group, &commands) {
                 return Ok(replies);
+            }
+            if self.planted() == Some(Planted::LocksDiscarded) {
+                self.discard_locks(group, &commands);
             }
             let mut world = lock(&self.world);
             if let Some(replies) = world.ask(self.server, group, &commands) {

@@ -29,10 +29,12 @@ mod group;
 mod keyspace;
 mod leader;
 mod model;
+mod narration;
 mod pipelines;
 mod scale;
 mod settings;
 mod story;
+mod swarm;
 mod world;
 
 use core::ops::AddAssign;
@@ -48,6 +50,7 @@ pub use model::RoutingBug;
 pub use scale::Scale;
 pub use settings::{Network, Settings};
 pub use story::Story;
+pub use swarm::Swarm;
 
 use crate::world::World;
 
@@ -87,6 +90,8 @@ pub enum Planted {
     KeyspaceScattered,
     /// A cross-shard read skips its second round.
     ReadUnvalidated,
+    /// A migration discards the source's prepared parts instead of waiting for their decisions.
+    LocksDiscarded,
 }
 
 /// The counters of a run.
@@ -190,12 +195,7 @@ pub fn run(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
 ///
 /// The first violated invariant.
 pub fn run_bank(seed: u64, planted: Option<Planted>) -> Result<Summary, String> {
-    let settings = Settings {
-        counters: 0,
-        tellers: 3,
-        ..Settings::wild(planted)
-    };
-    let mut story = Story::new(seed, settings);
+    let mut story = Story::new(seed, bank_settings(planted));
     story.run(TRANSACTION_FAULT_DURATION)?;
     story.end()
 }
@@ -243,6 +243,14 @@ pub fn run_model(seed: u64, bug: Option<RoutingBug>) -> Result<Summary, String> 
     }
     story.run(MODEL_DURATION)?;
     story.end()
+}
+
+const fn bank_settings(planted: Option<Planted>) -> Settings {
+    Settings {
+        counters: 0,
+        tellers: 3,
+        ..Settings::wild(planted)
+    }
 }
 
 fn without_counters(seed: u64, planted: Option<Planted>) -> Story {

@@ -3,12 +3,15 @@
 use core::pin::Pin;
 use core::task::{Context, Waker};
 use core::time::Duration;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::future::join;
 use kv_core::{Batch, Command, Put, Reply, SlotSet, hash_slot};
 use shard_core::{CONTROLLER, Configuration};
+use sim::replay::Topic;
+use sim::scenario::catch;
+use sim::{Run, Violation};
 use stdx::{GroupId, Prng};
 
 use crate::abandoned::end_abandoned;
@@ -17,6 +20,7 @@ use crate::change::{administrate, command};
 use crate::clients::{ask, count, name, once, share};
 use crate::group::{Reach, Server};
 use crate::leader::tend;
+use crate::narration;
 use crate::settings::Settings;
 use crate::world::{World, nodes, servers_of};
 use crate::{Shared, Summary, lock, turn};
@@ -86,6 +90,46 @@ impl Story {
             story.add_client(administrate);
         }
         story
+    }
+
+    /// Records a script and then [`Self::end`]. A violated invariant is reported as `property`.
+    pub fn record(
+        mut self,
+        property: &'static str,
+        script: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Run {
+        self.world().record();
+        let setup = narration::setup(&self.world().settings);
+        let verdict = catch(|| {
+            let ended = script(&mut self).and_then(|()| {
+                self.say(
+                    "Faults end and clients stop. All migrations and transactions must finish.",
+                );
+                self.end()
+            });
+            ended.map_err(|detail| Violation::new(property, detail))
+        });
+        // A task that panicked has poisoned the lock.
+        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
+        Run {
+            setup,
+            replay: core::mem::take(&mut world.replay),
+            ended: world.now,
+            verdict: verdict.map(|summary| {
+                format!(
+                    "No slot ever had two owners, and all {} writes took effect exactly once and \
+                     atomically. Slot migrations: {}.",
+                    summary.writes, summary.handovers
+                )
+            }),
+        }
+    }
+
+    /// Adds commentary to the replay.
+    pub fn say(&mut self, text: &str) {
+        let mut world = self.world();
+        let now = world.now;
+        (world.replay).note(now, Topic::Story, None, || text.to_owned());
     }
 
     /// Has leaders abort prepared transactions early. See [`World::speedup`].

@@ -10,6 +10,7 @@ use kv_core::system::SHARDS;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, begin_payload};
 use shard_core::{CONTROLLER, Configuration, Known};
 use sim::linear::History;
+use sim::replay::Replay;
 use stdx::{GroupId, Instant, NodeId, Prng};
 
 use crate::Summary;
@@ -65,6 +66,7 @@ pub(crate) struct World {
     pub(crate) busy: usize,
     pub(crate) violation: Option<String>,
     pub(crate) summary: Summary,
+    pub(crate) replay: Replay,
 }
 
 impl World {
@@ -94,6 +96,7 @@ impl World {
             busy: 0,
             violation: None,
             summary: Summary::default(),
+            replay: Replay::default(),
         }
     }
 
@@ -109,6 +112,7 @@ impl World {
         let group = self.group(server.group);
         if (is_over || group.elects(now)) && group.lead(server.replica) {
             self.summary.leaders += 1;
+            self.record_leader(server);
         }
         if self.happens(turn, self.settings.trouble) {
             self.inject_fault(server);
@@ -153,9 +157,10 @@ impl World {
     /// Sets a server's connectivity.
     pub(crate) fn set_reach(&mut self, server: Server, reach: Reach) {
         let now = self.now;
-        let starts = self.replica(server).starts;
+        let (starts, before) = (self.replica(server).starts, self.replica(server).reach);
         self.group(server.group)
             .set_reach(now, server.replica, reach);
+        self.record_reach(server, before, reach);
         if self.replica(server).starts != starts {
             self.started.push(server);
             // It restarts with the configuration that was on its disk.
@@ -293,14 +298,18 @@ impl World {
         if !self.reaches(server, group) {
             return None;
         }
-        if self.is_lost() {
+        let is_lost = self.is_lost();
+        self.record_message((server, group), batch, None, is_lost);
+        if is_lost {
             if self.late.len() < LATE_MAX {
                 self.late.push((group, batch.clone()));
             }
             return None;
         }
         let replies = self.arrive(group, batch)?;
-        (!self.is_lost()).then_some(replies)
+        let is_lost = self.is_lost();
+        self.record_message((server, group), batch, Some(&replies), is_lost);
+        (!is_lost).then_some(replies)
     }
 
     /// Has a server read from the applied state of a group's leader, without a log entry.
@@ -311,9 +320,12 @@ impl World {
         batch: &Batch,
     ) -> Option<Vec<Reply>> {
         self.groups[&group].leader()?;
-        if !self.reaches(server, group) || self.is_lost() {
+        let is_lost = !self.reaches(server, group) || self.is_lost();
+        self.record_message((server, group), batch, None, is_lost);
+        if is_lost {
             return None;
         }
+        self.record_read(group, batch);
         let replies = batch.each().map(|(command, _)| {
             let Ok(reply) = kv_core::view::answer(self.groups[&group].led(), &command);
             reply
@@ -359,6 +371,7 @@ impl World {
             _ => false,
         };
         self.summary.refused += u64::from(is_refused);
+        self.record_entry(id, batch, &replies);
         Some(replies)
     }
 
@@ -373,7 +386,9 @@ impl World {
                 || Configuration::decode(&record.value).expect("it was encoded here"),
                 |(_, configuration)| configuration,
             );
-            self.latest = Arc::new(Known::new(record.version, configuration));
+            let known = Known::new(record.version, configuration);
+            self.record_configuration(&known.configuration);
+            self.latest = Arc::new(known);
         }
     }
 }

@@ -10,6 +10,7 @@ use stdx::{Instant, NodeId, Prng};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
+use crate::narration;
 use crate::node::{Node, WALL_START_MS, members};
 use crate::run::Task;
 use crate::scenario::Scenario;
@@ -157,6 +158,14 @@ impl Clients {
     ) -> Result<(), Violation> {
         if let Some(mut request) = self.all[number].waiting.take() {
             let polled = (request.attempt.as_mut()).map(|(since, it)| (*since, it.try_recv()));
+            if let Some((called, result)) = &polled
+                && (result.is_ok() || world.now().since(*called) >= TIMEOUT)
+            {
+                let (place, answers) = ((request.region, *called), result.as_ref().ok());
+                world.record_operation(|| {
+                    narration::operation(number, place, &request.operation, answers)
+                });
+            }
             match polled {
                 Some((since, Err(TryRecvError::Empty))) if world.now().since(since) < TIMEOUT => {
                     self.all[number].waiting = Some(request);

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use geo::actors::{Operation, QueryMessage};
 use geo_core::{Access, Session, Vector};
+use sim::replay::Topic;
 use sim::{PlanStep, World};
 use stdx::NodeId;
 
@@ -160,6 +161,10 @@ fn lose(world: &mut World<Node, Task>, clients: &mut Clients, victim: NodeId, lo
     }
     clients.on_loss(victim, &survives);
     world.crash(victim);
+    world.narrate(Topic::Fault, Some(victim), || match log {
+        [] => "loses its disk".to_owned(),
+        _ => "has its disk replaced by an old copy".to_owned(),
+    });
     world.config(victim).expect("it exists").proven_writer = None;
     let disk = world.disk(victim).expect("it exists");
     disk.wipe();
@@ -182,6 +187,8 @@ fn join_wrongly(world: &mut World<Node, Task>) -> bool {
         return false;
     }
     let joins = members(world);
+    let text = || "belongs to another store, and tries to join this one".to_owned();
+    world.narrate(Topic::Fault, Some(OTHER_STORE), text);
     world.crash(OTHER_STORE);
     world.config(OTHER_STORE).expect("it exists").joins = joins;
     world.schedule(Duration::from_millis(10), Task::Start(OTHER_STORE));
@@ -190,7 +197,11 @@ fn join_wrongly(world: &mut World<Node, Task>) -> bool {
 
 pub(crate) fn set_clock(world: &mut World<Node, Task>, node: NodeId, ahead_ms: i64) {
     if let Some(start) = world.config(node) {
-        start.ahead_ms = ahead_ms;
+        let before = core::mem::replace(&mut start.ahead_ms, ahead_ms);
+        if before != ahead_ms {
+            let text = || format!("has its wall clock set to an offset of {ahead_ms:+} ms");
+            world.narrate(Topic::Fault, Some(node), text);
+        }
     }
     // A region that is down or paused reads it when it continues.
     let _set = world.act(node, |process, _| process.set_clock(ahead_ms));

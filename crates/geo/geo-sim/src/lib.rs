@@ -13,10 +13,15 @@ mod aftermath;
 mod checks;
 mod clients;
 mod disasters;
+mod narration;
 mod node;
+mod resurrection;
 mod reunion;
 mod run;
 mod scenario;
+mod swarm;
 
+pub use resurrection::{Tombstones, delete_during_partition};
 pub use run::{Summary, run, run_with};
 pub use scenario::{Plant, Scenario};
+pub use swarm::Swarm;

@@ -12,11 +12,13 @@ use geo::actors::{
 };
 use geo_core::{Config, Identity, Life, Origin, Record, State, Table};
 use parking_lot::Mutex;
+use sim::replay::View;
 use sim::{Context, DiskError, Process, SyncId, World};
 use stdx::{Instant, NodeId};
 use tokio::sync::oneshot;
 
 use crate::disasters::OTHER_STORE;
+use crate::narration;
 use crate::run::Task;
 use crate::scenario::{Plant, Scenario};
 
@@ -97,6 +99,10 @@ impl sim::Message for Packet {
         "packet"
     }
 
+    fn describe(&self) -> String {
+        narration::packet(&self.0)
+    }
+
     fn is_reply(&self) -> bool {
         false
     }
@@ -162,6 +168,8 @@ pub(crate) struct Node {
     /// Records that wait for a sync, and their outcomes. A failure waits for earlier records, since
     /// the log's thread reports in order.
     syncing: VecDeque<(SyncId, Vec<Outcome>)>,
+    /// The contents of its log, if the run is recorded. Asking the actors would change the run.
+    logged: Option<State>,
 }
 
 /// The outcome of a log write.
@@ -176,6 +184,7 @@ impl Process for Node {
             return Err("the machine is destroyed".to_owned());
         }
         let state = recover(context)?;
+        let logged = context.is_recorded().then(|| state.clone());
         let life = Life::new(context.prng.next_u64());
         let writer = start.proven_writer.unwrap_or_else(|| life.raw() << 8);
         let (config, template) = start.config(context.id, life, writer);
@@ -236,6 +245,7 @@ impl Process for Node {
             wall_ms,
             ahead_ms: start.ahead_ms,
             syncing: VecDeque::new(),
+            logged,
         };
         node.go_on(context);
         Ok(node)
@@ -273,6 +283,15 @@ impl Process for Node {
     fn timeout(&self) -> Option<Instant> {
         self.stage.next()
     }
+
+    fn name(id: NodeId, _: &Start) -> String {
+        format!("region {}", id.get())
+    }
+
+    fn view(&self) -> View {
+        let view = |logged| narration::view(logged, self.ahead_ms);
+        self.logged.as_ref().map(view).unwrap_or_default()
+    }
 }
 
 impl Node {
@@ -288,14 +307,12 @@ impl Node {
             }
             let (mut receipts, mut has_written) = (Vec::new(), false);
             for (record, receipt) in records {
-                let mut frame = u32::try_from(record.len())
-                    .expect("short")
-                    .to_le_bytes()
-                    .to_vec();
-                frame.extend_from_slice(&record);
-                let outcome = match context.disk.append(LOG, &frame) {
+                let outcome = match context.disk.append(LOG, &frame(&record)) {
                     Ok(_) => {
                         has_written = true;
+                        if let Some(logged) = &mut self.logged {
+                            logged.apply(Record::decode(&record).expect("it was encoded here"));
+                        }
                         Ok(())
                     }
                     Err(error) => Err(error.to_string().into()),
@@ -378,23 +395,31 @@ fn wall(context: &Context<'_, Packet>, ahead_ms: i64) -> u64 {
     now_ms.saturating_add_signed(ahead_ms)
 }
 
-/// Reads the complete records. Anything after them was never acknowledged.
+/// A record with its length, as the log stores it.
+pub(crate) fn frame(record: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(record.len()).expect("short");
+    [&length.to_le_bytes()[..], record].concat()
+}
+
+/// The complete records of a log, and their length. Anything after them was never acknowledged.
+pub(crate) fn records(log: &[u8]) -> (Vec<Record>, usize) {
+    let (mut records, mut rest) = (Vec::new(), log);
+    while let Some((length, after)) = rest.split_first_chunk::<4>()
+        && let Some((record, after)) = after.split_at_checked(u32::from_le_bytes(*length) as usize)
+        && let Ok(record) = Record::decode(record)
+    {
+        records.push(record);
+        rest = after;
+    }
+    (records, log.len() - rest.len())
+}
+
 fn recover(context: &mut Context<'_, Packet>) -> Result<State, String> {
     let mut state = State::new(0);
     let (_, bytes) = context.disk.read(LOG);
-    let mut rest = bytes;
-    while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        let length = u32::from_le_bytes(*length) as usize;
-        let Some((record, after)) = after.split_at_checked(length) else {
-            break;
-        };
-        let Ok(record) = Record::decode(record) else {
-            break;
-        };
-        state.apply(record);
-        rest = after;
-    }
-    let whole = bytes[..bytes.len() - rest.len()].to_vec();
+    let (records, length) = records(bytes);
+    records.into_iter().for_each(|record| state.apply(record));
+    let whole = bytes[..length].to_vec();
     // Written again: after a sync that failed what is read may not be on the disk.
     context
         .disk

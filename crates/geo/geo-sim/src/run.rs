@@ -1,9 +1,9 @@
 //! One run: a phase with faults, a phase without, and the final checks.
 
-use core::any::Any;
 use core::time::Duration;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use sim::replay::Topic;
+use sim::scenario::catch;
 use sim::{
     Failure, Fault, FaultEnd, NetworkOptions, Plan, PlanStep, Recording, Step, Violation, World,
     WorldOptions, fault, shrink,
@@ -78,23 +78,11 @@ pub fn run(seed: u64) -> Result<Summary, Box<Failure>> {
 ///
 /// Returns the violated property.
 pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
-    let options = WorldOptions {
-        network: scenario.network,
-        disk: scenario.disk,
-        drift_ppm_max: 200,
-        recording: Recording::Last(60),
-    };
-    let mut run = Run {
-        world: World::new(scenario.seed, options),
-        clients: Clients::new(scenario),
-        scenario,
-        disasters: Disasters::default(),
-    };
-    // A failed assertion is a finding like any other.
-    let driven = catch_unwind(AssertUnwindSafe(|| run.drive()));
+    let mut run = Run::new(scenario);
+    let driven = catch(|| run.drive());
     let Run { world, clients, .. } = run;
     let violation = match driven {
-        Ok(Ok(agreed)) => {
+        Ok(agreed) => {
             return Ok(Summary {
                 answered: clients.answered,
                 unanswered: clients.unanswered,
@@ -102,8 +90,7 @@ pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
                 hash: world.trace().hash(),
             });
         }
-        Ok(Err(violation)) => violation,
-        Err(panic) => Violation::new("assertion", text_of(panic.as_ref())),
+        Err(violation) => violation,
     };
     Err(Box::new(Failure {
         system: "geo",
@@ -118,14 +105,23 @@ pub fn run_with(scenario: &Scenario) -> Result<Summary, Box<Failure>> {
     }))
 }
 
-fn text_of(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().cloned();
-    let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
-    text.unwrap_or_else(|| "a panic without a text".to_owned())
-}
+impl<'a> Run<'a> {
+    pub(crate) fn new(scenario: &'a Scenario) -> Self {
+        let options = WorldOptions {
+            network: scenario.network,
+            disk: scenario.disk,
+            drift_ppm_max: 200,
+            recording: Recording::Last(60),
+        };
+        Self {
+            world: World::new(scenario.seed, options),
+            clients: Clients::new(scenario),
+            scenario,
+            disasters: Disasters::default(),
+        }
+    }
 
-impl Run<'_> {
-    fn drive(&mut self) -> Result<Duration, Violation> {
+    pub(crate) fn add_regions(&mut self) {
         let (world, scenario) = (&mut self.world, self.scenario);
         let regions = (1..=scenario.regions).map(NodeId::new);
         for region in regions.clone() {
@@ -137,6 +133,12 @@ impl Run<'_> {
                 Task::Start(region),
             );
         }
+    }
+
+    /// Runs both phases, and returns the time that the regions took to converge.
+    pub(crate) fn drive(&mut self) -> Result<Duration, Violation> {
+        self.add_regions();
+        let (world, scenario) = (&mut self.world, self.scenario);
         for step in &scenario.plan.steps {
             world.schedule(step.at, Task::Fault(*step));
         }
@@ -161,6 +163,11 @@ impl Run<'_> {
         }
         judge(&mut self.world, &self.clients)?;
         let agreed = self.world.now().since(calm);
+        self.world.narrate(Topic::Story, None, || {
+            let text = "All regions hold the same data. Last checks: sessions continue, and \
+                        the whole balance can be spent.";
+            text.to_owned()
+        });
         self.check_aftermath()?;
         Ok(agreed)
     }
@@ -215,6 +222,8 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
 
 /// All nodes run, are connected, and have correct clocks.
 fn end_trouble(world: &mut World<Node, Task>) {
+    let text = "Fault injection ends and clients stop. All regions must now converge.";
+    world.narrate(Topic::Story, None, || text.to_owned());
     world.network_mut().heal();
     let usual = world.network().options();
     world.network_mut().set_options(NetworkOptions {

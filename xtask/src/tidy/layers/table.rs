@@ -27,6 +27,12 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "expect-test sim",
     },
     Layer {
+        // For `lab` alone: no server may link planted bugs.
+        name: "raft-planted",
+        uses: "bytes crc32c stdx thiserror",
+        tests_use: "",
+    },
+    Layer {
         name: "resp",
         uses: "bytes thiserror",
         tests_use: "expect-test stdx",
@@ -80,7 +86,12 @@ pub(super) const LAYERS: &[Layer] = &[
         // is encrypted: Noise's handshake, the cipher of the data phase, and the key stream
         // that randomness is drawn from.
         uses: "base64 bytes chacha20 chacha20poly1305 serde serde_json snow stdx thiserror",
-        tests_use: "expect-test sim",
+        tests_use: "expect-test lsp-sim sim",
+    },
+    Layer {
+        name: "lsp-sim",
+        uses: "base64 bytes lsp-core serde_json sim stdx",
+        tests_use: "",
     },
     Layer {
         name: "mapreduce-core",
@@ -256,6 +267,12 @@ pub(super) const LAYERS: &[Layer] = &[
         tests_use: "expect-test geo-core",
     },
     Layer {
+        name: "lab",
+        uses: "bytes clap crc32c geo-sim lsp-sim mapreduce-sim raft raft-planted raft-sim \
+            serde_json shard-sim sim stdx thiserror",
+        tests_use: "tempfile",
+    },
+    Layer {
         name: "mapreduce-data",
         // Text as people save it: in code pages (encoding_rs, chardetng) and packed (bzip2, ..).
         uses: "bytes bzip2 chardetng crc32c encoding_rs flate2 foldhash glob hashbrown \
@@ -310,8 +327,8 @@ pub(super) const LAYERS: &[Layer] = &[
     // Beside them: every decoder of bytes from outside, for the fuzzer.
     Layer {
         name: "fuzz-bodies",
-        uses: "backup bytes geo geo-core geo-redis kmeans kv kv-core kv-proto lsp-core \
-            mapreduce mapreduce-data miner-core prost raft resp stdx wal",
+        uses: "backup bytes geo geo-core geo-redis kmeans kv kv-core kv-proto lab \
+            lsp-core mapreduce mapreduce-data miner-core prost raft resp stdx wal",
         tests_use: "",
     },
     // The binary, and the tools beside it.
@@ -330,7 +347,7 @@ pub(super) const LAYERS: &[Layer] = &[
         name: "cli",
         uses: "allocator anyhow backup base64 bytes clap clap_complete engine files \
             futures-util geo hdrhistogram indicatif kmeans kv kv-core kv-proto launch \
-            listen lsp lsp-core mapreduce mapreduce-data market market-core market-proto \
+            lab listen lsp lsp-core mapreduce mapreduce-data market market-core market-proto \
             miner miner-core miner-kernels mud mud-core ratatui rcgen rustix serde \
             serde_json stdx tokio tokio-stream tokio-tungstenite toml tonic tracing \
             tracing-subscriber wal",

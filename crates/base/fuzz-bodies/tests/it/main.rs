@@ -117,6 +117,7 @@ targets! {
     geo_segments
     geo_requests
     geo_backup
+    lab_history
     miner_codec
     miner_header
     miner_pool

@@ -6,15 +6,34 @@ use bytes::{Bytes, BytesMut};
 
 use super::{Call, Operation, Outcome};
 
-pub(super) enum Found {
-    Order,
-    /// `stuck`: the calls that were not yet in the longest order found, by time of call.
-    NoOrder {
-        stuck: Vec<usize>,
-    },
-    GaveUp {
+/// The most bytes that are compared to find unknown appends that no read saw.
+const COMPARED_BYTES_MAX: usize = 200_000_000;
+
+/// The result of a [`search()`].
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Found {
+    /// The calls have a linearization.
+    Linearization,
+    /// They have none.
+    Counterexample(Counterexample),
+    /// The search reached a limit.
+    Undecided {
+        /// The number of states that it visited.
         states: u64,
     },
+}
+
+/// The point beyond which no linearization gets. Calls are named by their positions.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Counterexample {
+    /// A legal order of all calls that returned before `culprit` did, and of some concurrent ones.
+    pub order: Vec<usize>,
+    /// The value after that order.
+    pub value: Option<Bytes>,
+    /// The first call, by time of return, that no legal order explains.
+    pub culprit: usize,
+    /// The calls that are not in `order`, by time of call.
+    pub unplaced: Vec<usize>,
 }
 
 /// Values as small numbers, so that a state is one word.
@@ -23,6 +42,8 @@ struct Values {
     numbers: BTreeMap<Option<Bytes>, u32>,
     values: Vec<Option<Bytes>>,
     appended: BTreeMap<(u32, Bytes), u32>,
+    /// One unit per step, and one per byte that an append copies.
+    work: u64,
 }
 
 impl Values {
@@ -44,6 +65,7 @@ impl Values {
         let mut new = BytesMut::with_capacity(old.len() + bytes.len());
         new.extend_from_slice(&old);
         new.extend_from_slice(bytes);
+        self.work += new.len() as u64;
         let number = self.number(Some(new.freeze()));
         self.appended.insert((state, bytes.clone()), number);
         number
@@ -51,6 +73,7 @@ impl Values {
 
     /// The state after a call, or `None` if it can't have had its outcome in `state`.
     fn step(&mut self, state: u32, call: &Call) -> Option<u32> {
+        self.work += 1;
         match (&call.operation, &call.outcome) {
             (Operation::Get, Outcome::Found(value)) => {
                 (self.values[state as usize] == *value).then_some(state)
@@ -167,22 +190,11 @@ impl Events {
             self.events[next].previous = at;
         }
     }
-
-    fn waiting_calls(&self) -> Vec<usize> {
-        let mut waiting = Vec::new();
-        let mut at = self.head;
-        while at != NONE {
-            if !self.events[at].is_return {
-                waiting.push(self.events[at].call);
-            }
-            at = self.events[at].next;
-        }
-        waiting
-    }
 }
 
+type Runs = Box<[(u64, usize)]>;
+
 /// Which calls are in the order so far.
-#[derive(Clone, Eq, Ord, PartialEq, PartialOrd)]
 struct Bits(Box<[u64]>);
 
 impl Bits {
@@ -193,6 +205,12 @@ impl Bits {
         } else {
             self.0[at / 64] &= !mask;
         }
+    }
+
+    /// Run-length encodes the words. With calls in time order, all but a few are full or empty.
+    fn runs(&self) -> Runs {
+        let runs = self.0.chunk_by(|one, next| one == next);
+        runs.map(|run| (run[0], run.len())).collect()
     }
 }
 
@@ -212,14 +230,18 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
             _ => {}
         }
     }
-    let is_seen = |bytes: &Bytes| {
-        bytes.is_empty()
-            || seen
-                .iter()
-                .any(|value| value.windows(bytes.len()).any(|window| window == bytes))
-    };
     let unknown = calls.iter().enumerate();
     let unknown = unknown.filter(|(_, call)| call.outcome == Outcome::Unknown);
+    // Only appends make one value a part of another.
+    let has_appends = (calls.iter()).any(|call| matches!(call.operation, Operation::Append(_)));
+    let seen_bytes: usize = seen.iter().map(|value| value.len()).sum();
+    if has_appends && seen_bytes.saturating_mul(unknown.clone().count()) > COMPARED_BYTES_MAX {
+        return BTreeSet::new();
+    }
+    let is_seen = |bytes: &Bytes| {
+        let contains = |value: &&Bytes| value.windows(bytes.len()).any(|window| window == bytes);
+        bytes.is_empty() || seen.contains(bytes) || has_appends && seen.iter().any(contains)
+    };
     let unseen = unknown.filter(|(_, call)| match &call.operation {
         Operation::Put(bytes) | Operation::Append(bytes) => !is_seen(bytes),
         _ => false,
@@ -230,20 +252,24 @@ fn unseen_writes(calls: &[Call]) -> BTreeSet<usize> {
 /// The states that were tried: a set of placed calls and the value they led to.
 #[derive(Default)]
 struct Tried {
-    by_hash: BTreeMap<u64, Vec<(Bits, u32)>>,
+    by_hash: BTreeMap<u64, Vec<(Runs, u32)>>,
     count: u64,
+    /// One unit per 8 words that were encoded, and one per byte that is stored.
+    work: u64,
 }
 
 impl Tried {
     fn insert(&mut self, hash: u64, placed: &Bits, state: u32) -> bool {
+        let tried = (placed.runs(), state);
+        self.work += placed.0.len() as u64 / 8;
         let slot = self.by_hash.entry(hash ^ u64::from(state)).or_default();
-        if slot
-            .iter()
-            .any(|(bits, value)| *value == state && bits == placed)
-        {
+        if slot.contains(&tried) {
             return false;
         }
-        slot.push((placed.clone(), state));
+        self.work += size_of_val(&*tried.0) as u64;
+        // Hashes rarely collide, and a vector would start with room for four.
+        slot.reserve_exact(1);
+        slot.push(tried);
         self.count += 1;
         true
     }
@@ -355,24 +381,66 @@ impl<'a> Order<'a> {
     }
 }
 
-pub(super) fn search(calls: &[Call], states_max: u64) -> Found {
+/// The order that got furthest in time.
+#[derive(Default)]
+struct Furthest {
+    /// The return event that it could not pass.
+    blocked_at: Option<usize>,
+    order: Vec<usize>,
+    state: u32,
+    /// The length of the prefix that it shares with the present order, which need not be copied.
+    shared: usize,
+}
+
+impl Furthest {
+    fn offer(&mut self, order: &Order<'_>, blocked_at: usize) {
+        if self.blocked_at < Some(blocked_at) {
+            let added = order.stack[self.shared..].iter();
+            self.order.truncate(self.shared);
+            (self.order).extend(added.map(|placed| order.events.events[placed.at].call));
+            self.blocked_at = Some(blocked_at);
+            (self.state, self.shared) = (order.state, order.stack.len());
+        }
+    }
+
+    fn into_counterexample(self, order: &Order<'_>) -> Counterexample {
+        let events = &order.events.events;
+        let placed: BTreeSet<_> = self.order.iter().collect();
+        let unplaced = (events.iter()).filter(|it| !it.is_return && !placed.contains(&it.call));
+        Counterexample {
+            unplaced: unplaced.map(|event| event.call).collect(),
+            value: order.values.values[self.state as usize].clone(),
+            culprit: events[self.blocked_at.expect("a return was not passed")].call,
+            order: self.order,
+        }
+    }
+}
+
+/// Searches for a linearization of the calls on one key, which is absent at first.
+///
+/// The problem is NP-complete, so the search ends after `states_max` states or `work_max` units of
+/// work. A unit is a few nanoseconds, or a byte of memory.
+#[must_use]
+pub fn search(calls: &[Call], states_max: u64, work_max: u64) -> Found {
     let mut order = Order::new(calls);
     let mut tried = Tried::default();
-    let mut longest = 0;
-    let mut stuck = order.events.waiting_calls();
+    let mut furthest = Furthest::default();
     order.place_reads();
     let mut at = order.events.head;
     while order.missing > 0 {
+        if tried.count > states_max || tried.work + order.values.work > work_max {
+            return Found::Undecided {
+                states: tried.count,
+            };
+        }
         let event = order.events.events[at];
         if event.is_return {
             // The call that returned here must be placed before: undo the last choice.
-            if order.stack.len() > longest {
-                longest = order.stack.len();
-                stuck = order.events.waiting_calls();
-            }
+            furthest.offer(&order, at);
             let Some(last) = order.take_back() else {
-                return Found::NoOrder { stuck };
+                return Found::Counterexample(furthest.into_counterexample(&order));
             };
+            furthest.shared = furthest.shared.min(order.stack.len());
             at = order.events.events[last].next;
             continue;
         }
@@ -380,11 +448,6 @@ pub(super) fn search(calls: &[Call], states_max: u64) -> Found {
             order.placed.set(event.call, true);
             let new = tried.insert(order.hash ^ call_hash(event.call), &order.placed, next);
             order.placed.set(event.call, false);
-            if tried.count > states_max {
-                return Found::GaveUp {
-                    states: tried.count,
-                };
-            }
             if new {
                 order.place(at, next, false);
                 order.place_reads();
@@ -394,5 +457,5 @@ pub(super) fn search(calls: &[Call], states_max: u64) -> Found {
         }
         at = event.next;
     }
-    Found::Order
+    Found::Linearization
 }

@@ -50,5 +50,10 @@ impl RaftNode {
             self.group.raft.last_index().get(),
         ];
         context.trace(code, &words, || format!("{event:?}"));
+        if context.is_recorded()
+            && let Some((topic, text)) = super::narration::describe(self.raft(), event)
+        {
+            context.narrate(topic, || text);
+        }
     }
 }

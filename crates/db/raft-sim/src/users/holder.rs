@@ -67,6 +67,17 @@ impl Holder {
         }
     }
 
+    /// Its name and its current request in words.
+    pub(super) fn describe(&self) -> (String, String) {
+        let request = match self.phase {
+            Phase::Waits => "acquire the lock".to_owned(),
+            Phase::Reads { .. } => "get count".to_owned(),
+            Phase::Writes { token, count } => format!("put count {count} with token {token}"),
+            Phase::Leaves { token } => format!("release the lock with token {token}"),
+        };
+        (format!("locker {}", self.number), request)
+    }
+
     pub(super) fn hear(
         &mut self,
         reply: &Reply,

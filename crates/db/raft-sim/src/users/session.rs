@@ -71,6 +71,11 @@ impl Session {
         batch.push(&Command::Once(Box::new(Once { name, command })));
     }
 
+    /// Its name and its current request in words.
+    pub(super) fn describe(&self) -> (String, String) {
+        (self.name.clone(), format!("transaction {}", self.done + 1))
+    }
+
     pub(super) fn hear(&mut self, reply: &Reply, told: &mut Told) -> Result<(), Violation> {
         let name = &self.name;
         let count = self.done + 1;

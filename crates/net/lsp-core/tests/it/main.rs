@@ -8,8 +8,7 @@
     reason = "a test may panic, and says what it ran"
 )]
 
-mod net;
-mod wires;
+use lsp_sim::{net, wires};
 
 mod adaptive;
 mod basic;

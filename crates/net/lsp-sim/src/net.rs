@@ -14,36 +14,42 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use lsp_core::{Config, ConnId, Endpoint, Event, Handle, Message, ReadError, SeqNum, wire};
+use sim::replay::Replay;
 use stdx::{Fingerprint, Instant, Prng};
 
+use crate::narration;
 use crate::wires::{self, Direction, Link, Wires, World};
 
 /// The server's place among the nodes.
-pub(crate) const SERVER: usize = 0;
+pub const SERVER: usize = 0;
 
-/// What happens to datagrams on their way.
+/// What happens to datagrams in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// Percent of what the server and the clients write that is dropped.
-    pub(crate) server_drop: u64,
-    pub(crate) client_drop: u64,
+    pub server_drop: u64,
+    /// The same for the clients.
+    pub client_drop: u64,
     /// Percent that is delayed by 500 ms.
-    pub(crate) delay: u64,
+    pub delay: u64,
     /// Percent that arrives twice.
-    pub(crate) duplicate: u64,
+    pub duplicate: u64,
     /// Percent of Data whose payload is changed.
-    pub(crate) corrupt: u64,
-    pub(crate) shorten: bool,
-    pub(crate) lengthen: bool,
+    pub corrupt: u64,
+    /// Payloads are truncated.
+    pub shorten: bool,
+    /// Payloads get extra bytes.
+    pub lengthen: bool,
     /// One way, at least and at most.
-    pub(crate) latency: (Duration, Duration),
+    pub latency: (Duration, Duration),
     /// What each direction carries, if it has a limit.
-    pub(crate) link: Option<Link>,
+    pub link: Option<Link>,
 }
 
 impl Faults {
     /// A loopback interface.
-    pub(crate) fn none() -> Self {
+    #[must_use]
+    pub fn none() -> Self {
         Self {
             server_drop: 0,
             client_drop: 0,
@@ -60,29 +66,33 @@ impl Faults {
 
 /// What was written to the network, as the original's sniffer counts it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sniffed {
+pub struct Sniffed {
     /// Data messages that were sent and not dropped.
-    pub(crate) data: usize,
+    pub data: usize,
     /// All messages that were sent and not dropped, with their sender.
-    pub(crate) sent: Vec<(usize, Message)>,
+    pub sent: Vec<(usize, Message)>,
 }
 
 /// One program with one socket.
-pub(crate) struct Node {
-    pub(crate) endpoint: Endpoint,
-    pub(crate) address: SocketAddr,
+#[derive(Debug)]
+pub struct Node {
+    /// Its endpoint.
+    pub endpoint: Endpoint,
+    /// Its socket's address.
+    pub address: SocketAddr,
     /// Whether it runs; one that doesn't is as good as no program at all.
-    pub(crate) up: bool,
+    pub up: bool,
     /// Connections that have something to tell the reader.
     reader: VecDeque<Handle>,
     ids: BTreeMap<Handle, ConnId>,
-    pub(crate) events: Vec<(Instant, Handle, Event)>,
+    /// Its events so far.
+    pub events: Vec<(Instant, Handle, Event)>,
     /// When a datagram that could be read last arrived.
-    pub(crate) heard_at: Instant,
+    pub heard_at: Instant,
 }
 
 /// What a blocking read would have returned.
-pub(crate) type Read = (ConnId, Result<Bytes, ReadError>);
+pub type Read = (ConnId, Result<Bytes, ReadError>);
 
 struct Packet {
     from: usize,
@@ -94,23 +104,35 @@ type Middlebox = Box<dyn FnMut(&mut Message) -> bool>;
 type Observer = Box<dyn FnMut(Instant, Observed<'_>)>;
 
 /// What an observer is told.
-pub(crate) enum Observed<'a> {
+#[derive(Debug)]
+pub enum Observed<'a> {
     /// A node writes a message, whatever becomes of it.
     Written(usize, &'a Message),
     /// A node receives a message from another.
     Arrived(usize, usize, &'a Message),
 }
 
-pub(crate) struct Net {
-    pub(crate) now: Instant,
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) faults: Faults,
-    pub(crate) middlebox: Option<Middlebox>,
-    pub(crate) observer: Option<Observer>,
-    pub(crate) sniffed: Option<Sniffed>,
-    pub(crate) prng: Prng,
+/// A server, its clients and the network between them.
+#[expect(missing_debug_implementations, reason = "it holds closures")]
+pub struct Net {
+    /// The virtual time.
+    pub now: Instant,
+    /// The server, then the clients.
+    pub nodes: Vec<Node>,
+    /// The current faults.
+    pub faults: Faults,
+    /// Sees each message, and may change or drop it.
+    pub middlebox: Option<Middlebox>,
+    /// Sees each message without changing it.
+    pub observer: Option<Observer>,
+    /// The captured messages, while capturing is on.
+    pub sniffed: Option<Sniffed>,
+    /// The source of all randomness.
+    pub prng: Prng,
     /// Of all that was written, and when.
-    pub(crate) print: Fingerprint,
+    pub print: Fingerprint,
+    /// Records nothing unless it is switched on.
+    pub(crate) replay: Replay,
     config: Config,
     wires: Wires<Packet>,
     steps: u64,
@@ -118,10 +140,11 @@ pub(crate) struct Net {
 
 impl Net {
     /// A client's only connection.
-    pub(crate) const HANDLE: Handle = Handle::new(1);
+    pub const HANDLE: Handle = Handle::new(1);
 
     /// A server that runs, and no clients.
-    pub(crate) fn new(config: Config, seed: u64) -> Self {
+    #[must_use]
+    pub fn new(config: Config, seed: u64) -> Self {
         let mut net = Self {
             now: Instant::EPOCH,
             nodes: Vec::new(),
@@ -131,6 +154,7 @@ impl Net {
             sniffed: None,
             prng: Prng::from_seed(seed),
             print: Fingerprint::default(),
+            replay: Replay::default(),
             config: config.clone(),
             wires: Wires::new(),
             steps: 0,
@@ -157,12 +181,13 @@ impl Net {
     }
 
     /// Adds a client that asks for a connection.
-    pub(crate) fn dial(&mut self, isn: u64) -> (usize, Handle) {
+    pub fn dial(&mut self, isn: u64) -> (usize, Handle) {
         let config = self.config.clone();
         self.dial_with(config, isn)
     }
 
-    pub(crate) fn dial_with(&mut self, config: Config, isn: u64) -> (usize, Handle) {
+    /// Adds a client with its own configuration.
+    pub fn dial_with(&mut self, config: Config, isn: u64) -> (usize, Handle) {
         let node = self.add(Endpoint::client(config.validate().unwrap()));
         let server = self.nodes[SERVER].address;
         let handle = self.nodes[node]
@@ -174,7 +199,7 @@ impl Net {
     }
 
     /// Adds clients and waits until all are connected.
-    pub(crate) fn dial_all(&mut self, clients: usize, mut isn: impl FnMut(&mut Prng) -> u64) {
+    pub fn dial_all(&mut self, clients: usize, mut isn: impl FnMut(&mut Prng) -> u64) {
         let mut dialled = Vec::new();
         for _ in 0..clients {
             let isn = isn(&mut self.prng);
@@ -187,15 +212,20 @@ impl Net {
     }
 
     /// The clients' nodes.
-    pub(crate) fn clients(&self) -> core::ops::Range<usize> {
+    #[must_use]
+    pub fn clients(&self) -> core::ops::Range<usize> {
         1..self.nodes.len()
     }
 
-    pub(crate) fn is_connected(&self, node: usize) -> bool {
+    /// Returns true once the node has connected.
+    #[must_use]
+    pub fn is_connected(&self, node: usize) -> bool {
         self.has_event(node, Event::Connected)
     }
 
-    pub(crate) fn has_event(&self, node: usize, event: Event) -> bool {
+    /// Returns true if the node has had this event.
+    #[must_use]
+    pub fn has_event(&self, node: usize, event: Event) -> bool {
         self.nodes[node]
             .events
             .iter()
@@ -203,19 +233,22 @@ impl Net {
     }
 
     /// A client's connection id.
-    pub(crate) fn id(&self, client: usize) -> ConnId {
+    #[must_use]
+    pub fn id(&self, client: usize) -> ConnId {
         self.nodes[client].ids[&Self::HANDLE]
     }
 
     /// The server's handle of a connection.
-    pub(crate) fn server_handle(&self, id: ConnId) -> Option<Handle> {
+    #[must_use]
+    pub fn server_handle(&self, id: ConnId) -> Option<Handle> {
         let ids = &self.nodes[SERVER].ids;
         ids.iter()
             .find(|&(_, &other)| other == id)
             .map(|(&handle, _)| handle)
     }
 
-    pub(crate) fn client_write(&mut self, client: usize, text: impl Into<Bytes>) {
+    /// Writes a message at a client.
+    pub fn client_write(&mut self, client: usize, text: impl Into<Bytes>) {
         let handle = Self::HANDLE;
         self.nodes[client]
             .endpoint
@@ -224,7 +257,8 @@ impl Net {
         self.flush(client);
     }
 
-    pub(crate) fn server_write(&mut self, id: ConnId, text: impl Into<Bytes>) {
+    /// Writes a message at the server.
+    pub fn server_write(&mut self, id: ConnId, text: impl Into<Bytes>) {
         let handle = self.server_handle(id).expect("a known connection");
         self.nodes[SERVER]
             .endpoint
@@ -233,13 +267,14 @@ impl Net {
         self.flush(SERVER);
     }
 
-    pub(crate) fn close(&mut self, node: usize, handle: Handle) {
+    /// Closes a connection.
+    pub fn close(&mut self, node: usize, handle: Handle) {
         self.nodes[node].endpoint.close(self.now, handle).unwrap();
         self.flush(node);
     }
 
     /// What a blocking Read would return now, if it returned.
-    pub(crate) fn read(&mut self, node: usize) -> Option<Read> {
+    pub fn read(&mut self, node: usize) -> Option<Read> {
         loop {
             let here = &mut self.nodes[node];
             let &handle = here.reader.front()?;
@@ -266,28 +301,25 @@ impl Net {
     }
 
     /// Asks to be run again at a moment.
-    pub(crate) fn wish(&mut self, at: Instant) {
+    pub fn wish(&mut self, at: Instant) {
         self.wires.wish(at);
     }
 
     /// Lets time pass until the test is satisfied or the deadline is reached; whether it
     /// was satisfied. The test runs after everything that happens.
-    pub(crate) fn run(
-        &mut self,
-        deadline: Instant,
-        satisfied: impl FnMut(&mut Self) -> bool,
-    ) -> bool {
+    pub fn run(&mut self, deadline: Instant, satisfied: impl FnMut(&mut Self) -> bool) -> bool {
         wires::run(self, deadline, satisfied)
     }
 
     /// Lets time pass.
-    pub(crate) fn pass(&mut self, span: Duration) {
+    pub fn pass(&mut self, span: Duration) {
         let deadline = self.now.after(span);
         self.run(deadline, |_| false);
     }
 
-    /// Whether no datagram is under way.
-    pub(crate) fn is_quiet(&self) -> bool {
+    /// Whether no datagram is in flight.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
         self.wires.is_quiet()
     }
 
@@ -309,7 +341,7 @@ impl Net {
     }
 
     /// Carries away what a node wants to send, and notes its events.
-    pub(crate) fn flush(&mut self, node: usize) {
+    pub fn flush(&mut self, node: usize) {
         let mut buffer = Vec::new();
         loop {
             buffer.clear();
@@ -324,6 +356,7 @@ impl Net {
         let here = &mut self.nodes[node];
         while let Some((handle, event)) = here.endpoint.poll_event() {
             here.events.push((now, handle, event));
+            narration::event(&mut self.replay, now, node, event);
             if let Some(connection) = here.endpoint.connection(handle) {
                 here.ids.insert(handle, connection.id());
             }
@@ -331,6 +364,7 @@ impl Net {
                 here.reader.push_back(handle);
             }
         }
+        narration::view(&mut self.replay, now, node, &here.endpoint);
         self.steps += 1;
         if self.steps.is_multiple_of(8) {
             here.endpoint.check_invariants();
@@ -350,7 +384,9 @@ impl Net {
         } else {
             self.faults.client_drop
         };
+        let receiver = self.nodes.iter().position(|other| other.address == to);
         if self.chance(drop) {
+            narration::datagram(&mut self.replay, self.now, (node, receiver), bytes, None);
             return;
         }
         if let Some(sniffed) = &mut self.sniffed {
@@ -369,7 +405,7 @@ impl Net {
             self.damage(&mut datagram, payload);
         }
         let copies = 1 + usize::from(self.chance(self.faults.duplicate));
-        let Some(to) = self.nodes.iter().position(|other| other.address == to) else {
+        let Some(to) = receiver else {
             return;
         };
         for _ in 0..copies {
@@ -392,7 +428,15 @@ impl Net {
                 to,
                 bytes: datagram.clone(),
             };
-            self.wires.send(self.now.after(latency), packet);
+            let (now, arrives) = (self.now, self.now.after(latency));
+            narration::datagram(
+                &mut self.replay,
+                now,
+                (node, receiver),
+                &datagram,
+                Some(arrives),
+            );
+            self.wires.send(arrives, packet);
         }
     }
 
@@ -420,17 +464,17 @@ impl Net {
     }
 
     /// Drops everything that the server writes, or nothing.
-    pub(crate) fn mute_server(&mut self, muted: bool) {
+    pub fn mute_server(&mut self, muted: bool) {
         self.faults.server_drop = if muted { 100 } else { 0 };
     }
 
     /// Drops everything that clients write, or nothing.
-    pub(crate) fn mute_clients(&mut self, muted: bool) {
+    pub fn mute_clients(&mut self, muted: bool) {
         self.faults.client_drop = if muted { 100 } else { 0 };
     }
 
     /// Drops everything, or nothing.
-    pub(crate) fn cut(&mut self, cut: bool) {
+    pub fn cut(&mut self, cut: bool) {
         self.mute_server(cut);
         self.mute_clients(cut);
     }
@@ -471,7 +515,8 @@ impl World for Net {
 
 /// The original's five parameters: limit, epoch in milliseconds, window, most back-off,
 /// most unacknowledged.
-pub(crate) fn params(
+#[must_use]
+pub fn params(
     epoch_limit: u32,
     epoch_millis: u64,
     window_size: usize,
@@ -488,6 +533,8 @@ pub(crate) fn params(
     }
 }
 
-pub(crate) const fn ms(millis: u64) -> Duration {
+/// A duration in milliseconds.
+#[must_use]
+pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }

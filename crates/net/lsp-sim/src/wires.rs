@@ -1,4 +1,4 @@
-//! What the networks of both versions are made of: datagrams under way, a bottleneck with
+//! What the networks of both versions are made of: datagrams in flight, a bottleneck with
 //! a queue before it, and time that jumps from one thing that happens to the next.
 
 use core::time::Duration;
@@ -8,32 +8,44 @@ use stdx::Instant;
 
 /// A bottleneck with a queue before it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Link {
-    pub(crate) bytes_per_second: u64,
-    pub(crate) queue_bytes: u64,
+pub struct Link {
+    /// Its bandwidth.
+    pub bytes_per_second: u64,
+    /// The capacity of its queue.
+    pub queue_bytes: u64,
 }
 
 /// A direction of the bottleneck.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Direction {
+pub enum Direction {
+    /// From a client to the server.
     ToServer,
+    /// From the server to a client.
     FromServer,
 }
 
-/// Datagrams under way, and moments at which a test wants to be run again.
+/// Datagrams in flight, and moments at which a test wants to be run again.
 #[derive(Debug)]
-pub(crate) struct Wires<P> {
-    under_way: BTreeMap<(Instant, u64), P>,
+pub struct Wires<P> {
+    in_flight: BTreeMap<(Instant, u64), P>,
     wishes: BTreeSet<Instant>,
     /// When the bottleneck of each direction is free.
     free_at: [Instant; 2],
     datagrams: u64,
 }
 
+impl<P> Default for Wires<P> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl<P> Wires<P> {
-    pub(crate) const fn new() -> Self {
+    /// No datagram is in flight.
+    #[must_use]
+    pub const fn new() -> Self {
         Self {
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             wishes: BTreeSet::new(),
             free_at: [Instant::EPOCH; 2],
             datagrams: 0,
@@ -42,21 +54,21 @@ impl<P> Wires<P> {
 
     /// Lets a datagram arrive at a moment; of two that arrive together, the one that was
     /// sent first does so first.
-    pub(crate) fn send(&mut self, arrives_at: Instant, datagram: P) {
+    pub fn send(&mut self, arrives_at: Instant, datagram: P) {
         self.datagrams += 1;
-        self.under_way
+        self.in_flight
             .insert((arrives_at, self.datagrams), datagram);
     }
 
     /// A datagram that has arrived by now.
-    pub(crate) fn arrived(&mut self, now: Instant) -> Option<P> {
-        let first = self.under_way.first_entry()?;
+    pub fn arrived(&mut self, now: Instant) -> Option<P> {
+        let first = self.in_flight.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
 
     /// How long a datagram waits for the bottleneck and takes to pass it; `None` when its
     /// queue is full.
-    pub(crate) fn queue(
+    pub fn queue(
         &mut self,
         now: Instant,
         link: Option<Link>,
@@ -77,31 +89,34 @@ impl<P> Wires<P> {
     }
 
     /// Asks to be run again at a moment.
-    pub(crate) fn wish(&mut self, at: Instant) {
+    pub fn wish(&mut self, at: Instant) {
         self.wishes.insert(at);
     }
 
     /// Forgets the wishes that are fulfilled.
-    pub(crate) fn fulfil(&mut self, now: Instant) {
+    pub fn fulfil(&mut self, now: Instant) {
         let later = Instant::from_nanos(now.as_nanos() + 1);
         self.wishes = self.wishes.split_off(&later);
     }
 
     /// When a datagram arrives or a wish is due.
-    pub(crate) fn next_at(&self) -> Option<Instant> {
-        let arrival = self.under_way.keys().next().map(|&(at, _)| at);
+    #[must_use]
+    pub fn next_at(&self) -> Option<Instant> {
+        let arrival = self.in_flight.keys().next().map(|&(at, _)| at);
         let wish = self.wishes.first().copied();
         [arrival, wish].into_iter().flatten().min()
     }
 
-    /// Whether no datagram is under way.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.under_way.is_empty()
+    /// Whether no datagram is in flight.
+    #[must_use]
+    pub fn is_quiet(&self) -> bool {
+        self.in_flight.is_empty()
     }
 }
 
 /// A network whose time jumps.
-pub(crate) trait World {
+pub trait World {
+    /// The virtual time.
     fn now(&mut self) -> &mut Instant;
     /// When something happens next.
     fn next_at(&self) -> Option<Instant>;
@@ -111,7 +126,7 @@ pub(crate) trait World {
 
 /// Lets time pass until a test is satisfied or the deadline is reached; whether it was
 /// satisfied. The test is asked after everything that happens.
-pub(crate) fn run<W: World>(
+pub fn run<W: World>(
     world: &mut W,
     deadline: Instant,
     mut satisfied: impl FnMut(&mut W) -> bool,

@@ -1,0 +1,47 @@
+//! The fuzz target for history files.
+
+use crate::history::parse;
+use crate::page;
+
+/// Small enough that every input is checked quickly.
+const STATES_MAX: u64 = 500;
+
+/// Parses, checks and draws any bytes.
+///
+/// # Panics
+///
+/// When an error names no line of the file, or the input's control characters reach the output.
+pub fn history(bytes: &[u8]) {
+    let text = match parse(bytes) {
+        Ok(history) => {
+            let verdict = history.check(STATES_MAX);
+            assert!(!page::verdict(&verdict).contains("<script"));
+            verdict.text()
+        }
+        Err(error) => {
+            let breaks = bytes.iter().filter(|it| b"\r\n".contains(it)).count();
+            assert!((1..=breaks + 1).contains(&error.line), "{error}");
+            error.to_string()
+        }
+    };
+    assert!(!text.contains(|it: char| it.is_control() && it != '\n'));
+}
+
+/// A history of operations with a stale read, and one of Jepsen's events.
+#[must_use]
+pub fn history_samples() -> Vec<Vec<u8>> {
+    let operations = r#"{"process":"a","op":"put","key":"x","value":"1","start_ns":0,"end_ns":5,"outcome":"ok"}
+{"process":"b","op":"append","key":"x","value":"<script>","start_ns":6,"outcome":"unknown"}
+{"process":"a","op":"compare-and-set","key":"x","expected":"1","value":2,"start_ns":6,"end_ns":9,"outcome":"ok"}
+{"process":"c\u001b","op":"get","key":"x","value":"1","start_ns":10,"end_ns":10,"outcome":"ok"}
+{"process":"a","op":"delete","key":"y","start_ns":11,"end_ns":12,"outcome":"failed"}
+"#;
+    let events = r#"{"process":0,"type":"invoke","f":"write","value":1}
+{"process":1,"type":"invoke","f":"cas","value":[1,2]}
+{"process":0,"type":"ok","f":"write","value":1}
+{"process":1,"type":"info","f":"cas","value":[1,2]}
+{"process":0,"type":"invoke","f":"read","value":null}
+{"process":0,"type":"ok","f":"read","value":2}
+"#;
+    vec![operations.into(), events.into()]
+}

@@ -1,0 +1,138 @@
+//! The exhibits about sharding, MapReduce and the geo store.
+
+use core::time::Duration;
+
+use geo_sim::{Tombstones, delete_during_partition};
+use shard_sim::{Network, Planted, Settings, Story};
+use sim::Run;
+
+/// The most seeds that are tried for the interleaving that a sharding bug needs.
+const SEEDS_MAX: u64 = 500;
+
+/// The time limit of the job with a straggler.
+const JOB_DEADLINE: Duration = Duration::from_secs(12);
+
+/// One teller and an auditor on two shards.
+const BANK: Settings = Settings {
+    groups: 2,
+    tellers: 1,
+    ..Settings::QUIET
+};
+
+/// A sharding exhibit.
+struct Search {
+    bug: Planted,
+    settings: Settings,
+    /// The invariant, and a part of its violation's text.
+    property: (&'static str, &'static str),
+    /// A seed that fails early. The search continues from it, so that a change of the protocol's
+    /// timing costs only a few more runs.
+    first_seed: u64,
+    script: fn(&mut Story) -> Result<(), String>,
+}
+
+impl Search {
+    /// Finds a seed that the bug breaks, and runs the same seed without the bug.
+    fn run(&self) -> [Run; 2] {
+        let (property, symptom) = self.property;
+        let record = |seed, planted| {
+            let settings = Settings {
+                planted,
+                ..self.settings
+            };
+            Story::new(seed, settings).record(property, self.script)
+        };
+        let mut seed = self.first_seed;
+        loop {
+            let without = record(seed, Some(self.bug));
+            let is_found = (without.verdict.as_ref()).is_err_and(|it| it.detail.contains(symptom));
+            if is_found || seed == self.first_seed + SEEDS_MAX {
+                return [without, record(seed, None)];
+            }
+            seed += 1;
+        }
+    }
+}
+
+const TOTAL: &str = "must total 0";
+
+fn spread(story: &mut Story) -> Result<(), String> {
+    story.say("Shard 2 joins, and half of the slots migrate to it.");
+    story.join([2])?;
+    story.run(Duration::from_millis(400))
+}
+
+pub(super) fn moving_slot() -> [Run; 2] {
+    let search = Search {
+        bug: Planted::LocksDiscarded,
+        settings: BANK,
+        property: ("atomicity", TOTAL),
+        first_seed: 96,
+        script: |story| {
+            story.say("Shard 2 joins, so that transfers need two-phase commit.");
+            story.join([2])?;
+            story.run(Duration::from_millis(50))?;
+            story.say("Shard 2 leaves again. Its slots migrate while transfers continue.");
+            story.leave([2])?;
+            story.run(Duration::from_millis(100))
+        },
+    };
+    search.run()
+}
+
+const LOSSY_BANK: Settings = Settings {
+    network: Network::Unreliable,
+    ..BANK
+};
+
+pub(super) fn unilateral_abort() -> [Run; 2] {
+    let search = Search {
+        bug: Planted::DecisionUnasked,
+        settings: LOSSY_BANK,
+        property: ("atomicity", TOTAL),
+        first_seed: 110,
+        script: spread,
+    };
+    search.run()
+}
+
+pub(super) fn read_skew() -> [Run; 2] {
+    let search = Search {
+        bug: Planted::ReadUnvalidated,
+        settings: LOSSY_BANK,
+        property: ("snapshot reads", TOTAL),
+        first_seed: 81,
+        script: spread,
+    };
+    search.run()
+}
+
+pub(super) fn double_execution() -> [Run; 2] {
+    let search = Search {
+        bug: Planted::SessionsStay,
+        settings: Settings {
+            counters: 1,
+            tellers: 0,
+            ..LOSSY_BANK
+        },
+        property: ("exactly-once execution", "increment"),
+        first_seed: 82,
+        script: spread,
+    };
+    search.run()
+}
+
+pub(super) fn straggler() -> [Run; 2] {
+    [0, 1].map(|backup_copies_max| {
+        let mut job = mapreduce_sim::Scenario::with_straggler();
+        job.config.backup_copies_max = backup_copies_max;
+        job.config.deadline = Some(JOB_DEADLINE);
+        let mut run = mapreduce_sim::record(&job);
+        run.setup += &format!(" The job's deadline is {JOB_DEADLINE:?}.");
+        run
+    })
+}
+
+pub(super) fn zombie_delete() -> [Run; 2] {
+    [Tombstones::Purged, Tombstones::Kept].map(delete_during_partition)
+}

@@ -1,0 +1,207 @@
+//! Self-contained HTML pages: the replay of runs, and the verdict on a history.
+//!
+//! A replay page embeds its runs as JSON, which `page/replay.js` draws. Times are in microseconds.
+//! Texts and cells repeat often, so each is stored once in a table and named by its position.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use sim::replay::{Event, Status, Topic, View};
+use sim::{Liveness, Run};
+use stdx::{Instant, NodeId};
+
+use crate::history::{Drawing, Row, Verdict};
+use crate::narration::sentence;
+
+const STYLE: &str = include_str!("page/style.css");
+const BODY: &str = include_str!("page/replay.html");
+const SCRIPT: &str = include_str!("page/replay.js");
+
+/// One run, or the two runs of an exhibit: without its safeguard, then with it.
+pub(crate) struct Chapter<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) title: &'a str,
+    pub(crate) about: &'a str,
+    pub(crate) safeguard: &'a str,
+    pub(crate) runs: Vec<Run>,
+}
+
+/// A page that replays runs.
+pub(crate) fn replay(chapters: &[Chapter<'_>]) -> String {
+    let chapters = chapters.iter().map(|chapter| {
+        json!({
+            "name": chapter.name,
+            "title": chapter.title,
+            "about": chapter.about,
+            "safeguard": chapter.safeguard,
+            "runs": Value::from_iter(chapter.runs.iter().map(encode)),
+        })
+    });
+    // `<` occurs only inside JSON strings, where it could otherwise end the script element.
+    let data = Value::from_iter(chapters).to_string();
+    let data = data.replace('<', "\\u003c");
+    let body = format!(
+        "{BODY}<script type=\"application/json\" id=\"data\">{data}</script>\n\
+         <script>\n{SCRIPT}</script>"
+    );
+    document("Kontiki laboratory", &body)
+}
+
+/// A page with the verdict on a history. It has no script.
+pub(crate) fn verdict(verdict: &Verdict) -> String {
+    let (class, figure) = match verdict {
+        Verdict::Linearizable { .. } => ("good", String::new()),
+        Verdict::Violated(drawing) => ("bad", figure(drawing)),
+        Verdict::Undecided { .. } => ("", String::new()),
+    };
+    let headline = verdict.headline();
+    let body = format!(
+        "<header><h1>{}</h1></header>\n<main><p class=\"verdict {class}\">{}</p>\n{figure}</main>",
+        escape(&headline),
+        escape(&verdict.explanation())
+    );
+    document(&headline, &body)
+}
+
+fn document(title: &str, body: &str) -> String {
+    format!(
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+         <meta http-equiv=\"Content-Security-Policy\" \
+         content=\"default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'\">\n\
+         <title>{}</title>\n<style>\n{STYLE}</style>\n{body}\n</html>\n",
+        escape(title)
+    )
+}
+
+fn escape(text: &str) -> String {
+    let text = text.replace('&', "&amp;").replace('"', "&quot;");
+    text.replace('<', "&lt;").replace('>', "&gt;")
+}
+
+fn figure(drawing: &Drawing) -> String {
+    let percent = |step: usize| step * 100 / drawing.steps;
+    let row = |row: &Row| {
+        let class = match (row.returned, row.position) {
+            _ if row.is_culprit => "culprit",
+            (None, _) => "open",
+            (_, Some(_)) => "ordered",
+            (_, None) => "",
+        };
+        let left = percent(row.called);
+        let width = percent(row.returned.unwrap_or(drawing.steps)) - left;
+        format!(
+            "<tr><td>{}<td>{}<td><code>{}</code><td class=\"axis\"><div class=\"bar {class}\" \
+             style=\"margin-left:{left}%;width:{width}%\">{}</div>\n",
+            row.line,
+            escape(&row.process),
+            escape(&row.text),
+            row.note()
+        )
+    };
+    format!(
+        "<section><table class=\"history\">\n<tr><th>Line<th>Process<th>Operation<th>Time &rarr;\n\
+         {}</table>\n<p class=\"hint\">Each bar runs from a call to its return; a dashed one never \
+         returned. An operation must take effect at one instant inside its bar. The axis shows \
+         order, not duration.</p></section>\n",
+        drawing.rows.iter().map(row).collect::<String>()
+    )
+}
+
+/// Values that are stored once.
+#[derive(Default)]
+struct Table {
+    positions: BTreeMap<String, usize>,
+    values: Vec<Value>,
+}
+
+impl Table {
+    fn intern(&mut self, value: impl Into<Value>) -> usize {
+        let value = value.into();
+        let position = self.positions.entry(value.to_string());
+        *position.or_insert_with(|| {
+            self.values.push(value);
+            self.values.len() - 1
+        })
+    }
+
+    /// The role, the facts and the cells.
+    fn view(&mut self, view: &View) -> [usize; 3] {
+        let cells = view.cells.iter();
+        let cells = cells.map(|it| self.intern(json!([it.index, it.shade, it.text, it.is_final])));
+        let cells: Vec<_> = cells.collect();
+        [
+            self.intern(view.role),
+            self.intern(&view.facts[..]),
+            self.intern(cells),
+        ]
+    }
+}
+
+const fn micros(at: Instant) -> u64 {
+    at.as_nanos() / 1_000
+}
+
+fn encode(run: &Run) -> Value {
+    let replay = &run.replay;
+    let place = |node: NodeId| replay.names().keys().position(|it| *it == node);
+    let mut table = Table::default();
+    let events = replay.events().iter().map(|(at, event)| {
+        let at = micros(*at);
+        match event {
+            Event::Note(topic, node, note) => {
+                let topic = match topic {
+                    Topic::Story => "story",
+                    Topic::Fault => "fault",
+                    Topic::Protocol => "protocol",
+                    Topic::Detail => "detail",
+                };
+                let text = table.intern(sentence(replay, *node, note));
+                json!(["n", at, topic, node.and_then(place), text])
+            }
+            Event::Message(it) => {
+                let (from, to, text) = (place(it.from), place(it.to), table.intern(&*it.text));
+                let delay = it.arrives.map(|arrives| micros(arrives) - at);
+                json!(["m", at, from, to, delay, u8::from(it.is_lost), text])
+            }
+            Event::View(node, view) => {
+                let lease = view.lease_until.map_or(0, micros);
+                json!(["v", at, place(*node), lease, table.view(view)])
+            }
+            Event::Liveness(node, liveness) => {
+                let liveness = match liveness {
+                    Liveness::Up => "up",
+                    Liveness::Paused => "paused",
+                    Liveness::Down => "down",
+                };
+                json!(["l", at, place(*node), liveness])
+            }
+            Event::Cuts(cuts) => {
+                let cuts = cuts.iter().map(|(from, to)| [place(*from), place(*to)]);
+                json!(["c", at, cuts.collect::<Vec<_>>()])
+            }
+            Event::Operation(it) => {
+                let status = match it.status {
+                    Status::Ok => "ok",
+                    Status::Failed => "failed",
+                    Status::Unknown => "unknown",
+                };
+                let texts = [&it.client, &it.request, &it.reply].map(|it| table.intern(&**it));
+                let node = it.node.and_then(place);
+                json!(["o", at, micros(it.called), node, status, texts])
+            }
+        }
+    });
+    let events = Value::from_iter(events);
+    let mut encoded = json!({
+        "setup": run.setup,
+        "end": micros(run.ended),
+        "held": run.verdict.as_ref().ok(),
+        "violation": run.verdict.as_ref().err().map(|it| [it.property, &it.detail]),
+        "isTruncated": replay.is_full(),
+        "nodes": Value::from_iter(replay.names().values().map(String::as_str)),
+    });
+    // `json!` would copy these.
+    (encoded["events"], encoded["table"]) = (events, table.values.into());
+    encoded
+}
