@@ -20,6 +20,7 @@ const DOCUMENTED: &[&str] = &[
     "kv-line",
     "kv-node",
     "kv-resp",
+    "lab",
     "listen",
     "wal",
 ];

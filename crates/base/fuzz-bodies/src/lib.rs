@@ -171,6 +171,11 @@ pub const TARGETS: [Target; 34] = [
         samples: geo::backup::fuzz::samples,
     },
     Target {
+        name: "lab_history",
+        run: lab::fuzz::history,
+        samples: lab::fuzz::history_samples,
+    },
+    Target {
         name: "miner_codec",
         run: miner_core::fuzz::codec,
         samples: miner_core::fuzz::codec_samples,
