@@ -107,7 +107,11 @@ impl Port {
     where
         Io: AsyncRead + AsyncWrite + Identified<ConnectInfo = Peer> + Send + Unpin + 'static,
     {
-        let router = Router::new().fallback(get(answer));
+        // Other paths get 404 for any method, by which a gRPC client recognizes the wrong port.
+        let mut router = Router::new();
+        for path in ["/", "/healthz", "/readyz", "/metrics", "/console/{name}"] {
+            router = router.route(path, get(answer));
+        }
         let router = router.with_state((service, self.entrance.reach));
         let incoming = Incoming(Arrivals::new(self.listener, self.entrance), Box::new(wrap));
         let routes = router.into_make_service_with_connect_info::<Client>();
