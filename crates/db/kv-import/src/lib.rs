@@ -3,8 +3,8 @@
 //! The importer is a RESP client of both sides.
 //!
 //! ```text
-//! source ─ replica ─┬─ dump file ─ convert ───┬─ target ─ cluster
-//!                   └─ spool ───── translate ─┘
+//! source - replica -+- dump file - convert ---+- target - cluster
+//!                   +- spool ----- translate -+
 //! ```
 //!
 //! `convert`, `translate` and `deadlines` are pure: they decide which commands the cluster gets.
