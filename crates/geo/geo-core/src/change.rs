@@ -1,11 +1,13 @@
 //! Last-writer-wins registers: keys, entries and the merge order.
 
+use core::fmt;
 use core::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::stamp::{Stamp, Time};
+use crate::table::{Block, Place, Row, prefetch};
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 64 << 10;
@@ -92,8 +94,15 @@ impl Entry {
 
 /// A key and its entry. Clones share one allocation, so a process holds each write once, however
 /// many actors have it.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Change(Arc<Write>);
+#[derive(Clone)]
+pub struct Change(Storage);
+
+#[derive(Clone)]
+enum Storage {
+    Own(Arc<Write>),
+    /// See [`WriteBuffer`](crate::WriteBuffer).
+    Block(Arc<Block>, Place),
+}
 
 /// The contents of a [`Change`].
 #[derive(Debug, Eq, PartialEq)]
@@ -108,30 +117,73 @@ impl Change {
     /// Pairs a key with its entry.
     #[must_use]
     pub fn new(key: Key, entry: Entry) -> Self {
-        Self(Arc::new(Write { key, entry }))
+        Self(Storage::Own(Arc::new(Write { key, entry })))
+    }
+
+    pub(crate) const fn in_block(block: Arc<Block>, place: Place) -> Self {
+        Self(Storage::Block(block, place))
+    }
+
+    /// Its key and entry. Unlike dereferencing, this never allocates.
+    #[must_use]
+    #[inline(always)]
+    pub fn row(&self) -> Row<'_> {
+        match &self.0 {
+            Storage::Own(write) => Row::of_write(write, self),
+            Storage::Block(block, place) => block.row_of(*place, self),
+        }
+    }
+
+    /// Starts to load it into the cache.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        match &self.0 {
+            Storage::Own(write) => prefetch(Arc::as_ptr(write)),
+            Storage::Block(block, place) => block.prefetch(*place),
+        }
     }
 
     /// Applies a correction to a copy of the entry, and keeps the copy if it returns true.
     pub(crate) fn mend(&mut self, put_right: impl FnOnce(&mut Entry) -> bool) -> bool {
-        let mut entry = self.entry.clone();
+        let mut entry = self.row().to_entry();
         let was_wrong = put_right(&mut entry);
         if was_wrong {
-            *self = Self::new(self.key.clone(), entry);
+            *self = Self::new(self.row().to_key(), entry);
         }
         was_wrong
     }
 
     /// Its approximate encoded size.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
-        self.key.name.len() + self.entry.value.as_ref().map_or(0, Bytes::len) + 16
+        self.row().bytes()
     }
 }
 
 impl Deref for Change {
     type Target = Write;
 
+    #[inline]
     fn deref(&self) -> &Write {
-        &self.0
+        match &self.0 {
+            Storage::Own(write) => write,
+            Storage::Block(block, place) => block.unpack(*place),
+        }
+    }
+}
+
+impl PartialEq for Change {
+    fn eq(&self, other: &Self) -> bool {
+        let (left, right) = (self.row(), other.row());
+        (left.space, left.name) == (right.space, right.name) && left.has_entry_of(&right)
+    }
+}
+
+impl Eq for Change {}
+
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Change").field(&**self).finish()
     }
 }

@@ -103,8 +103,9 @@ impl Writer {
         let mut origins: Vec<Origin> = Vec::new();
         let place = |origins: &[Origin], origin| origins.iter().rposition(|known| *known == origin);
         for change in changes {
-            if place(&origins, change.entry.stamp.origin).is_none() {
-                origins.push(change.entry.stamp.origin);
+            let origin = change.row().stamp.origin;
+            if place(&origins, origin).is_none() {
+                origins.push(origin);
             }
         }
         self.number(origins.len() as u64);
@@ -113,21 +114,21 @@ impl Writer {
         }
         let mut last = 0_u64;
         for change in changes {
-            let (key, entry) = (&change.key, &change.entry);
-            let flags = (key.space.number() as u64) << 1 | u64::from(entry.value.is_none());
+            let row = change.row();
+            let flags = (row.space.number() as u64) << 1 | u64::from(row.value.is_none());
             self.number(flags);
-            let time = entry.stamp.time.raw();
+            let time = row.stamp.time.raw();
             self.signed(time.wrapping_sub(last).cast_signed());
             last = time;
-            self.number(place(&origins, entry.stamp.origin).unwrap_or_default() as u64);
+            self.number(place(&origins, row.stamp.origin).unwrap_or_default() as u64);
             // 0: nothing was seen.
-            let age = match entry.seen.raw() {
+            let age = match row.seen.raw() {
                 0 => 0,
                 seen => time.saturating_sub(seen) + 1,
             };
             self.number(age);
-            self.bytes(&key.name);
-            if let Some(value) = &entry.value {
+            self.bytes(row.name);
+            if let Some(value) = row.value {
                 self.bytes(value);
             }
         }

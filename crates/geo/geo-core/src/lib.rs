@@ -51,5 +51,5 @@ pub use share::Share;
 pub use shift::Shift;
 pub use stamp::{Clock, Life, Origin, Stamp, Time};
 pub use state::State;
-pub use table::{Applied, Row, Table};
+pub use table::{Applied, Row, Table, WriteBuffer};
 pub use vector::Vector;

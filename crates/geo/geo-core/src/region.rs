@@ -437,9 +437,11 @@ impl Region {
         let mut changes = up.changes.into_iter();
         while !changes.as_slice().is_empty() {
             self.table.fetch_changes(changes.as_slice());
-            for change in changes.by_ref().take(TOGETHER) {
+            for change in changes.as_mut_slice().iter_mut().take(TOGETHER) {
                 self.take_own(change);
             }
+            // Dropping one is an atomic operation, which would wait for the stores of its merge.
+            changes.nth(TOGETHER - 1);
         }
         // The feed has gained only the actor's own writes, so nothing in it is new to the actor.
         if is_current && self.shifts.is_empty() && !up.joins {
@@ -448,14 +450,14 @@ impl Region {
     }
 
     /// Applies a change of one of the region's actors.
-    fn take_own(&mut self, mut change: Change) {
-        let said = change.entry.stamp;
+    fn take_own(&mut self, change: &mut Change) {
+        let said = change.row().stamp;
         for shift in &self.shifts {
             change.mend(|entry| shift.apply_late(entry));
         }
-        let stamp = change.entry.stamp;
-        self.settle_claim(&change);
-        self.take_in(&change);
+        let stamp = change.row().stamp;
+        self.settle_claim(change);
+        self.take_in(change);
         // Sessions may have seen it as it was.
         self.known.raise(said.origin, said.time);
         if stamp != said {
@@ -465,7 +467,8 @@ impl Region {
 
     /// Applies a change, and updates everything that is derived from the table.
     fn take_in(&mut self, change: &Change) {
-        let stamp = change.entry.stamp;
+        let row = change.row();
+        let (space, name, stamp) = (row.space, row.name, row.stamp);
         self.clocks.see(stamp.time);
         let is_own = stamp.origin.life() == self.config.life;
         if is_own {
@@ -473,22 +476,18 @@ impl Region {
             self.exposed.raise(stamp.origin, stamp.time);
         }
         // After a jump, `Clocks` limits a correction to the size of the jump.
-        let (tracks, seen) = (!self.clocks.has_jumped(), change.entry.seen);
+        let (tracks, seen) = (!self.clocks.has_jumped(), row.seen);
         let mark = self.table.position() + 1;
-        let note = match self
-            .table
-            .merge(change, mark, |row| Replaced::of(change, row))
-        {
+        let note = match self.table.merge(&row, mark, |it| Replaced::of(&row, it)) {
             Ok(before) => {
-                let key = &change.key;
-                let hash = hash_of(key.space, &key.name);
-                if change.entry.value.is_some() {
+                let hash = hash_of(space, name);
+                if row.value.is_some() {
                     self.tree.toggle(hash, stamp);
-                    if is_idempotency_record(key.space, &key.name) {
-                        self.receipts.push_back((self.upkept, change.clone()));
+                    if is_idempotency_record(space, name) {
+                        self.receipts.push_back((self.upkept, row.to_change()));
                     }
-                } else if key.space != Space::Region {
-                    self.tombstones.push_back(change.clone());
+                } else if space != Space::Region {
+                    self.tombstones.push_back(row.to_change());
                 }
                 if let Some(before) = &before {
                     let hidden = before.stamp;
@@ -496,8 +495,11 @@ impl Region {
                         self.tree.toggle(hash, hidden);
                     }
                     if hidden.origin.life() != stamp.origin.life() {
-                        let all = self.hidden.entry(key.clone()).or_default();
-                        all.raise(hidden.origin, hidden.time);
+                        // Without peers, the next round of upkeep would forget it anyway.
+                        if !self.peers.is_empty() {
+                            let all = self.hidden.entry(row.to_key()).or_default();
+                            all.raise(hidden.origin, hidden.time);
+                        }
                         if is_own && tracks {
                             self.exposed.raise(hidden.origin, hidden.time);
                         }
@@ -508,11 +510,10 @@ impl Region {
                     self.followed = self.followed.max(seen);
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
-                if key.space == Space::Region {
-                    let name = key.name.clone();
-                    self.meet_member(&name);
-                } else if key.space == Space::Account {
-                    self.estates.on_account(&key.name);
+                if space == Space::Region {
+                    self.meet_member(&change.key.name);
+                } else if space == Space::Account {
+                    self.estates.on_account(&change.key.name);
                 }
                 note
             }
@@ -521,8 +522,8 @@ impl Region {
                 if tracks && !is_own {
                     self.exposed.raise(stamp.origin, stamp.time);
                 }
-                let winner = self.table.row(change.key.space, &change.key.name);
-                winner.and_then(|winner| judge(&winner.to_change(), change))
+                let winner = self.table.row(space, name);
+                winner.and_then(|winner| judge(&winner.to_change(), &row.to_change()))
             }
             Err(_) => None,
         };
@@ -642,11 +643,11 @@ struct Replaced {
 }
 
 impl Replaced {
-    fn of(winner: &Change, row: Option<Row<'_>>) -> Option<Self> {
+    #[inline]
+    fn of(winner: &Row<'_>, row: Option<Row<'_>>) -> Option<Self> {
         let row = row?;
-        let is_concurrent =
-            winner.entry.seen < row.stamp.time && winner.entry.stamp.origin != row.stamp.origin;
-        let conflict = is_concurrent.then(|| judge(winner, &row.to_change()));
+        let is_concurrent = winner.seen < row.stamp.time && winner.stamp.origin != row.stamp.origin;
+        let conflict = is_concurrent.then(|| judge(&winner.to_change(), &row.to_change()));
         Some(Self {
             stamp: row.stamp,
             is_live: row.value.is_some(),

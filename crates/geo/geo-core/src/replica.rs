@@ -17,7 +17,7 @@ use crate::region::{AHEAD_MAX_MS, Correction, LOST_WRITERS_MAX, LostWrites, Mome
 use crate::share::Share;
 use crate::shift::Shift;
 use crate::stamp::{Clock, Origin, Stamp, Time};
-use crate::table::{Adoption, Applied, Row, TOGETHER, Table};
+use crate::table::{Adoption, Applied, Row, TOGETHER, Table, WriteBuffer};
 use crate::vector::Vector;
 
 mod account;
@@ -177,6 +177,27 @@ impl Replica {
 
     /// Stamps a write. `after` is the latest time that the client's session has seen.
     pub fn write(&mut self, wall_ms: u64, key: Key, value: Option<Bytes>, after: Time) -> Change {
+        let (stamp, seen) = self.stamp(wall_ms, key.space, &key.name, after);
+        Change::new(key, Entry { stamp, seen, value })
+    }
+
+    /// As [`write`](Self::write), for a value of a client without a session. The change is appended
+    /// to `buffer`. Returns its [size](Change::bytes).
+    pub fn put(
+        &mut self,
+        wall_ms: u64,
+        name: &[u8],
+        value: &[u8],
+        buffer: &mut WriteBuffer,
+    ) -> usize {
+        let (stamp, seen) = self.stamp(wall_ms, Space::Value, name, Time::ZERO);
+        let row = Row::of_value(name, stamp, seen, value);
+        buffer.copy(&row);
+        row.bytes()
+    }
+
+    /// The stamp of a write, and the time that it has seen.
+    fn stamp(&mut self, wall_ms: u64, space: Space, name: &[u8], after: Time) -> (Stamp, Time) {
         // A time far in the future came from a wrong clock. Those writes have been corrected and
         // are here: see `can_follow`.
         let after = if self.can_follow(wall_ms, after) {
@@ -185,7 +206,7 @@ impl Replica {
             Time::ZERO
         };
         let wall_ms = self.reference_ms(wall_ms);
-        let before = self.table.row(key.space, &key.name);
+        let before = self.table.row(space, name);
         let seen = before.map_or(Time::ZERO, |row| row.stamp.time).max(after);
         if !planted!(self.identity, WallClockOnly) {
             self.clock.observe(seen);
@@ -194,7 +215,7 @@ impl Replica {
             time: self.clock.tick(wall_ms),
             origin: self.identity.origin,
         };
-        Change::new(key, Entry { stamp, seen, value })
+        (stamp, seen)
     }
 
     /// Whether a write can be stamped after this time. If not, the session's writes must arrive
@@ -210,11 +231,11 @@ impl Replica {
         for shift in &self.shifts {
             change.mend(|entry| shift.apply_late(entry));
         }
-        self.clock.observe(change.entry.stamp.time);
+        self.clock.observe(change.row().stamp.time);
         if self.overruled.is_empty() {
             return self.table.apply(change, 0);
         }
-        let key = change.key.clone();
+        let key = change.row().to_key();
         let applied = self.table.apply(change, 0);
         self.overruled
             .settle(&key, !matches!(applied, Applied::Lost(_)));
@@ -223,11 +244,19 @@ impl Replica {
 
     /// As [`commit`](Self::commit), without copying the replaced value for the result.
     pub fn commit_blind(&mut self, change: Change) {
-        if self.shifts.is_empty() && self.overruled.is_empty() {
-            self.clock.observe(change.entry.stamp.time);
-            let _has_lost = self.table.merge(&change, 0, |_| ()).is_err();
-        } else {
-            self.commit(change);
+        self.commit_all(&[change]);
+    }
+
+    /// As [`commit_blind`](Self::commit_blind), for several writes in their order.
+    pub fn commit_all(&mut self, changes: &[Change]) {
+        for change in changes {
+            if self.shifts.is_empty() && self.overruled.is_empty() {
+                let row = change.row();
+                self.clock.observe(row.stamp.time);
+                let _has_lost = self.table.merge(&row, 0, |_| ()).is_err();
+            } else {
+                self.commit(change.clone());
+            }
         }
     }
 
@@ -288,7 +317,7 @@ impl Replica {
                     let before = before.filter(|_| self.identity.owns(&change.key));
                     before.map(|row| row.to_change())
                 };
-                if let Ok(before) = self.table.merge(&change, 0, own_part) {
+                if let Ok(before) = self.table.merge(&change.row(), 0, own_part) {
                     // Until then, peers may have newer parts of this region.
                     if let Some(before) = before
                         && self.confirmed
@@ -383,13 +412,14 @@ impl Replica {
     pub fn clear_before<'a>(&self, writes: impl IntoIterator<Item = &'a Change>) -> Time {
         let mut first = self.clock.last().next();
         for write in writes {
-            let mut entry = write.entry.clone();
+            let row = write.row();
+            let mut entry = row.to_entry();
             for shift in &self.shifts {
                 shift.apply_late(&mut entry);
             }
             first = first.min(entry.stamp.time);
             // Writes that await a correction need not be in stamp order.
-            if write.entry.stamp.origin == self.identity.origin {
+            if row.stamp.origin == self.identity.origin {
                 break;
             }
         }

@@ -87,7 +87,7 @@ impl State {
     }
 
     fn merge(&mut self, change: &Change) {
-        let _has_lost = self.table.merge(change, 0, |_| ()).is_err();
+        let _has_lost = self.table.merge(&change.row(), 0, |_| ()).is_err();
     }
 
     /// Packs during recovery, so that it needs no more memory than the running region.

@@ -3,18 +3,19 @@
 //! Each space is partitioned by key range. A partition is an immutable, packed segment, which the
 //! replicas of a process share, and a private delta of the changes made since it was packed.
 
+mod block;
 mod delta;
 mod feed;
+mod index;
 mod packing;
 mod partition;
+mod prefetch;
 mod record;
 mod row;
 mod segment;
 #[cfg(test)]
 mod tests;
 
-use core::hash::BuildHasher as _;
-use core::hint::black_box;
 use core::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -24,8 +25,11 @@ use crate::change::{Change, Entry, Key, Space};
 use crate::shift::Shift;
 use crate::stamp::{Stamp, Time};
 
+pub use block::WriteBuffer;
+pub(crate) use block::{Block, Place};
 pub(crate) use packing::{Adoption, Segments};
 use partition::Partition;
+pub(crate) use prefetch::prefetch;
 pub use row::Row;
 
 /// Keys that are prefetched together: somewhat more than the cache misses that a CPU overlaps.
@@ -93,7 +97,7 @@ impl Table {
     #[inline]
     pub fn row(&self, space: Space, name: &[u8]) -> Option<Row<'_>> {
         let partition = self.spaces[space.number()].partition(name);
-        partition.row(self.hasher.hash_one(name), name)
+        partition.row(self.hash(name), name)
     }
 
     /// As [`row`](Self::row), but unpacks the key's segment.
@@ -105,48 +109,58 @@ impl Table {
     /// Prefetches up to [`TOGETHER`] keys. A lookup is a chain of dependent cache misses; taking
     /// each step for all keys before the next lets the CPU overlap them.
     pub(crate) fn fetch<'a>(&self, keys: impl Iterator<Item = (Space, &'a [u8])>) {
-        let mut places = [None; TOGETHER];
+        let (mut places, mut count) = ([None; TOGETHER], 0);
         for (place, (space, name)) in places.iter_mut().zip(keys) {
-            let partition = self.spaces[space.number()].partition(name);
-            *place = Some((partition, self.hasher.hash_one(name)));
+            let (partition, hash) = (self.spaces[space.number()].partition(name), self.hash(name));
+            partition.prefetch_indexes(hash);
+            (*place, count) = (Some((partition, hash)), count + 1);
         }
-        let found = places.map(|place| place.and_then(|(it, hash)| it.probe(hash)));
-        let touched = found.into_iter().flatten().map(row::Source::touch);
-        black_box(touched.fold(0, |all, word| all ^ word));
+        let mut found = [None; TOGETHER];
+        for (source, (partition, hash)) in found.iter_mut().zip(places[..count].iter().flatten()) {
+            *source = partition.probe(*hash);
+        }
+        (found[..count].iter().flatten()).for_each(|source| source.prefetch());
     }
 
-    /// Prefetches the keys of the first changes.
+    /// Prefetches the keys of the first changes, and the changes that follow them.
     pub(crate) fn fetch_changes(&self, changes: &[Change]) {
-        self.fetch(changes.iter().map(|it| (it.key.space, &it.key.name[..])));
+        let mut later = changes.iter().skip(TOGETHER);
+        self.fetch(changes.iter().map(|change| {
+            if let Some(later) = later.next() {
+                later.prefetch();
+            }
+            let row = change.row();
+            (row.space, row.name)
+        }));
     }
 
     /// Applies a change if it is newer than the key's entry. `mark` is its position in the change
     /// feed, or 0 for none.
     pub fn apply(&mut self, change: Change, mark: u64) -> Applied {
-        match self.merge(&change, mark, |before| before.map(|row| row.to_change())) {
+        match self.merge(&change.row(), mark, |before| {
+            before.map(|row| row.to_change())
+        }) {
             Ok(before) => Applied::Won(before),
-            Err(winner) if winner == change.entry.stamp => Applied::Same,
+            Err(winner) if winner == change.row().stamp => Applied::Same,
             Err(_) => Applied::Lost(change),
         }
     }
 
-    /// As [`apply`](Self::apply), without copying the replaced row. If the change wins, returns the
-    /// result of `inspect` for that row, and otherwise the row's stamp.
+    /// As [`apply`](Self::apply), without copying the replaced row. If `row` wins, returns the
+    /// result of `inspect` for the replaced row, and otherwise the stamp of the key's entry.
     #[inline]
     pub(crate) fn merge<T>(
         &mut self,
-        change: &Change,
+        row: &Row<'_>,
         mark: u64,
         inspect: impl FnOnce(Option<Row<'_>>) -> T,
     ) -> Result<T, Stamp> {
-        let (keys, name) = (
-            &mut self.spaces[change.key.space.number()],
-            &change.key.name[..],
-        );
-        let (at, hash) = (keys.locate(name), self.hasher.hash_one(name));
-        keys.partitions[at].store(hash, change, (mark, false), |before| {
+        let hash = self.hash(row.name);
+        let keys = &mut self.spaces[row.space.number()];
+        let at = keys.locate(row.name);
+        keys.partitions[at].store(hash, row, (mark, false), |before| {
             keys.count += usize::from(before.is_none());
-            keys.deleted += usize::from(change.entry.value.is_none());
+            keys.deleted += usize::from(row.value.is_none());
             keys.deleted -= usize::from(before.is_some_and(|row| row.value.is_none()));
             self.position = self.position.max(mark);
             inspect(before)
@@ -175,10 +189,11 @@ impl Table {
 
     /// Stores a change whatever its timestamp, and leaves the counts as they are.
     fn put(&mut self, change: &Change, mark: u64) {
-        let keys = &mut self.spaces[change.key.space.number()];
-        let at = keys.locate(&change.key.name);
-        let hash = self.hasher.hash_one(&change.key.name[..]);
-        let stored = keys.partitions[at].store(hash, change, (mark, true), |_| ());
+        let row = change.row();
+        let hash = self.hash(row.name);
+        let keys = &mut self.spaces[row.space.number()];
+        let at = keys.locate(row.name);
+        let stored = keys.partitions[at].store(hash, &row, (mark, true), |_| ());
         stored.expect("a forced change is always stored");
     }
 
@@ -188,9 +203,10 @@ impl Table {
         if !row.is_some_and(|row| row.stamp == stamp && row.value.is_none()) {
             return false;
         }
+        let hash = self.hash(&key.name);
         let keys = &mut self.spaces[key.space.number()];
         let at = keys.locate(&key.name);
-        keys.partitions[at].remove(self.hasher.hash_one(&key.name[..]), &key.name);
+        keys.partitions[at].remove(hash, &key.name);
         keys.count -= 1;
         keys.deleted -= 1;
         true
@@ -285,6 +301,11 @@ impl Table {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    #[inline]
+    fn hash(&self, name: &[u8]) -> u32 {
+        index::hash(&self.hasher, name)
     }
 
     fn partitions(&self) -> impl Iterator<Item = &Partition> {

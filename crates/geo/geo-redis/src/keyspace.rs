@@ -1,7 +1,7 @@
 //! Writes to the Redis keyspace. They are stamped here; the actor logs and commits them.
 
 use bytes::Bytes;
-use geo_core::{Change, CounterPart, Key, Replica, Space, Time, member};
+use geo_core::{Change, CounterPart, Key, Replica, Space, Time, WriteBuffer, member};
 
 use crate::renewal::{Renewal, renewal_name};
 use crate::scan::Cursors;
@@ -21,7 +21,9 @@ pub struct Keyspace<'a> {
     pub(crate) cursors: &'a mut Cursors,
     staged: &'a mut Staged,
     wall_ms: u64,
-    changes: Vec<Change>,
+    changes: WriteBuffer,
+    /// The changes that `staged` has. The others are values.
+    staged_count: usize,
     bytes: usize,
 }
 
@@ -42,19 +44,22 @@ impl<'a> Keyspace<'a> {
             cursors,
             staged,
             wall_ms,
-            changes: Vec::new(),
+            changes: WriteBuffer::new(),
+            staged_count: 0,
             bytes: 0,
         }
     }
 
     /// The writes of this batch, in order.
     #[must_use]
-    pub fn into_changes(self) -> Vec<Change> {
-        self.changes
+    pub fn into_changes(mut self) -> Vec<Change> {
+        self.stage_all();
+        self.changes.into_changes()
     }
 
     /// Read access, including all staged writes.
     pub fn view(&mut self) -> View<'_> {
+        self.stage_all();
         self.staged.index();
         self.view_without_values()
     }
@@ -97,7 +102,7 @@ impl<'a> Keyspace<'a> {
     }
 
     pub(crate) const fn has_written(&self) -> bool {
-        !self.changes.is_empty()
+        self.bytes > 0
     }
 
     /// Replaces a key of any type with a string that has no expiry.
@@ -105,8 +110,7 @@ impl<'a> Keyspace<'a> {
         self.clear_collections(key)?;
         // Before the value: a concurrent `SET .. EX` that beats the value then keeps its expiry.
         self.persist(key);
-        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-        self.write(Space::Value, key, Some(value));
+        self.bytes += (self.replica).put(self.wall_ms, key, value, &mut self.changes);
         Ok(())
     }
 
@@ -209,7 +213,15 @@ impl<'a> Keyspace<'a> {
 
     pub(crate) fn stage(&mut self, change: Change) {
         self.bytes += change.bytes();
-        self.staged.push(change.clone());
         self.changes.push(change);
+        self.stage_all();
+    }
+
+    #[inline]
+    fn stage_all(&mut self) {
+        for change in &self.changes.changes()[self.staged_count..] {
+            self.staged.push(change.clone());
+            self.staged_count += 1;
+        }
     }
 }

@@ -41,7 +41,7 @@ impl Staged {
 
     /// Adds a write. It replaces earlier ones to its key.
     pub fn push(&mut self, change: Change) {
-        match change.key.space {
+        match change.row().space {
             Space::Value => self.unindexed.push(change),
             space => drop(self.by_name[space.number()].insert(change.key.name.clone(), change)),
         }

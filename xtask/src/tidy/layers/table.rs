@@ -96,7 +96,7 @@ pub(super) const LAYERS: &[Layer] = &[
     Layer {
         name: "geo-core",
         // Keys are found by hash: without a random seed, and never listed in its order.
-        uses: "bytes crc32c foldhash hashbrown stdx thiserror",
+        uses: "bytes crc32c foldhash stdx thiserror",
         tests_use: "",
     },
     Layer {

@@ -2,14 +2,17 @@
 //!
 //! Small rows are copied into one buffer. Keeping each as a shared [`Change`] costs three
 //! allocations that are read and freed in random order, and so about ten cache misses per write.
+//!
+//! Slots are in the order of their marks, so they are also the delta's part of the change feed. A
+//! row that gets a new mark moves to the end and leaves a vacant slot.
 
-use core::hint::black_box;
+use core::ops::Range;
 use std::sync::OnceLock;
 
-use hashbrown::HashTable;
-
 use crate::change::{Change, Space};
-use crate::table::record::{self, CACHE_LINE_BYTES, record_bytes};
+use crate::table::index::Index;
+use crate::table::prefetch::{prefetch, prefetch_record};
+use crate::table::record::{self, record_bytes};
 use crate::table::row::{Row, Source};
 
 /// The buffer is compacted when more than this, and more than half of it, is garbage.
@@ -18,13 +21,21 @@ const GARBAGE_BYTES_MIN: usize = 4 << 10;
 /// Keeps offsets within 32 bits in a table that is never packed. Further rows stay shared.
 const RECORDS_BYTES_MAX: usize = 1 << 30;
 
+/// The capacity of the first index.
+const SLOTS_MIN: usize = 10;
+
 /// The ordinal of a row that supersedes no record.
 const ADDED: u16 = u16::MAX;
 
 #[derive(Clone, Debug)]
 pub(super) struct Delta {
     space: Space,
-    slots: HashTable<Slot>,
+    /// At most as many as the index has room for.
+    slots: Vec<Slot>,
+    vacant: usize,
+    /// The position of the last slot that was added.
+    position: u64,
+    index: Index,
     records: Vec<u8>,
     /// The bytes of `records` that no slot refers to.
     garbage: usize,
@@ -32,60 +43,96 @@ pub(super) struct Delta {
 
 #[derive(Clone, Debug)]
 pub(super) struct Slot {
-    pub(super) hash: u64,
-    pub(super) mark: u64,
+    pub(super) hash: u32,
+    state: State,
+    /// At least that of the previous slot.
+    position: u64,
     ordinal: u16,
     /// The row's record. With a length of 0 it has none, and `change` is set.
     offset: u32,
     length: u16,
     /// The row as a change, if it is large or has been unpacked.
-    pub(super) change: OnceLock<Change>,
+    pub(super) change: OnceLock<Box<Change>>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum State {
+    /// The slot's position is its row's mark.
+    Marked,
+    Unmarked,
+    Vacant,
 }
 
 impl Delta {
-    pub(super) const fn new(space: Space) -> Self {
+    pub(super) fn new(space: Space) -> Self {
         Self {
             space,
-            slots: HashTable::new(),
+            slots: Vec::new(),
+            vacant: 0,
+            position: 0,
+            index: Index::default(),
             records: Vec::new(),
             garbage: 0,
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.slots.len()
+        self.slots.len() - self.vacant
     }
 
-    /// All slots, in no particular order, after bringing their records into the cache.
     pub(super) fn slots(&self) -> impl Iterator<Item = &Slot> {
-        let lines = self.records.iter().step_by(CACHE_LINE_BYTES);
-        black_box(lines.fold(0, |all, byte| all ^ byte));
-        self.slots.iter()
+        self.slots.iter().filter(|it| it.state != State::Vacant)
     }
 
     #[inline]
-    pub(super) fn find(&self, hash: u64, name: &[u8]) -> Option<&Slot> {
-        (self.slots).find(hash, |slot| slot.has(&self.records, hash, name))
+    pub(super) fn slot(&self, number: usize) -> &Slot {
+        &self.slots[number]
     }
 
-    /// The slot that has a position in the feed, unless its row has changed since.
-    pub(super) fn marked(&self, mark: u64, hash: u64) -> Option<&Slot> {
-        self.slots.find(hash, |slot| slot.mark == mark)
+    /// The number of a name's slot.
+    #[inline(always)]
+    pub(super) fn find(&self, hash: u32, name: &[u8]) -> Option<usize> {
+        (self.index).find(hash, |number| self.slots[number].has(&self.records, name))
     }
 
-    /// The row that probably has this hash, without reading it.
+    /// The slots whose marks are in a range, in order.
+    pub(super) fn marked(&self, range: Range<u64>) -> impl Iterator<Item = &Slot> {
+        let first = self.slots.partition_point(|it| it.position < range.start);
+        let slots = self.slots[first..].iter();
+        let slots = slots.take_while(move |slot| slot.position < range.end);
+        slots.filter(|slot| slot.state == State::Marked)
+    }
+
+    /// An upper bound for the number of rows whose marks are after a position.
+    pub(super) fn count_after(&self, position: u64) -> usize {
+        let before = self.slots.partition_point(|it| it.position <= position);
+        self.len().min(self.slots.len() - before)
+    }
+
     #[inline]
-    pub(super) fn probe(&self, hash: u64) -> Option<Source<'_>> {
-        let slot = self.slots.find(hash, |slot| slot.hash == hash)?;
+    pub(super) fn prefetch_index(&self, hash: u32) {
+        self.index.prefetch(hash);
+    }
+
+    /// The row that probably has this hash. Prefetches its slot.
+    #[inline]
+    pub(super) fn probe(&self, hash: u32) -> Option<Source<'_>> {
+        let slot = &self.slots[self.index.find(hash, |_| true)?];
+        prefetch(slot);
         Some(Source::Delta(self, slot))
     }
 
     #[inline]
+    pub(super) fn prefetch(&self, slot: &Slot) {
+        prefetch_record(&self.records, slot.offset as usize);
+    }
+
+    #[inline(always)]
     pub(super) fn row<'a>(&'a self, slot: &'a Slot) -> Row<'a> {
         match self.record(slot) {
             Some(bytes) => record::read(self.space, bytes, Source::Delta(self, slot))
                 .expect("a delta has no placeholders"),
-            None => slot.shared().into(),
+            None => slot.shared().row(),
         }
     }
 
@@ -95,54 +142,103 @@ impl Delta {
         (slot.length > 0).then(|| &self.records[slot.extent()])
     }
 
-    /// Brings a slot's record into the cache.
-    #[inline]
-    pub(super) fn touch(&self, slot: &Slot) -> u64 {
-        record::touch(&self.records, slot.offset)
-    }
-
     /// Adds a row whose name has no slot. `ordinal` is that of the record that it supersedes.
     #[inline]
-    pub(super) fn insert(&mut self, hash: u64, row: &Row<'_>, ordinal: Option<u16>, mark: u64) {
+    pub(super) fn insert(&mut self, hash: u32, row: &Row<'_>, ordinal: Option<u16>, mark: u64) {
         let mut slot = Slot {
             hash,
-            mark,
+            state: State::of(mark),
+            position: mark.max(self.position),
             ordinal: ordinal.unwrap_or(ADDED),
             offset: 0,
             length: 0,
             change: OnceLock::new(),
         };
         slot.append(&mut self.records, row);
-        self.slots.insert_unique(hash, slot, |slot| slot.hash);
+        self.push(slot, None);
+        // The next row is written there. Hundreds of deltas are too many streams for the CPU's own
+        // prefetcher.
+        prefetch_record(&self.records, self.records.len());
+        prefetch(self.slots.as_ptr_range().end.wrapping_add(1));
     }
 
-    /// Replaces the row of a name that has a slot.
+    /// Replaces the row of a slot.
     #[inline]
-    pub(super) fn replace(&mut self, hash: u64, row: &Row<'_>, mark: u64) {
-        let is_wanted = |slot: &Slot| slot.has(&self.records, hash, row.name);
-        let slot = self.slots.find_mut(hash, is_wanted).expect("it has a slot");
-        (slot.mark, slot.change) = (mark, OnceLock::new());
+    pub(super) fn replace(&mut self, number: usize, row: &Row<'_>, mark: u64) {
+        let (slot, mut garbage) = (&mut self.slots[number], 0);
+        (slot.state, slot.change) = (State::of(mark), OnceLock::new());
         if record::is_inline(row) && usize::from(slot.length) == record_bytes(row) {
-            return record::overwrite(&mut self.records[slot.extent()], row);
+            record::overwrite(&mut self.records[slot.extent()], row);
+        } else {
+            garbage = slot.length;
+            slot.append(&mut self.records, row);
         }
-        let garbage = slot.length;
-        slot.append(&mut self.records, row);
+        if mark > 0 {
+            let mut moved = self.vacate(number);
+            moved.position = mark;
+            self.push(moved, Some(number));
+        }
         self.discard(garbage);
     }
 
-    pub(super) fn remove(&mut self, hash: u64, name: &[u8]) {
-        let is_wanted = |slot: &Slot| slot.has(&self.records, hash, name);
-        if let Ok(entry) = self.slots.find_entry(hash, is_wanted) {
-            let (slot, _) = entry.remove();
+    pub(super) fn remove(&mut self, hash: u32, name: &[u8]) {
+        if let Some(number) = self.find(hash, name) {
+            let slot = self.vacate(number);
             self.discard(slot.length);
         }
     }
 
+    #[inline]
+    fn vacate(&mut self, number: usize) -> Slot {
+        self.vacant += 1;
+        let slot = &mut self.slots[number];
+        let vacant = Slot {
+            state: State::Vacant,
+            offset: 0,
+            length: 0,
+            change: OnceLock::new(),
+            ..*slot
+        };
+        core::mem::replace(slot, vacant)
+    }
+
+    /// Appends a slot. `former` is the number that it has vacated.
+    #[inline]
+    fn push(&mut self, slot: Slot, mut former: Option<usize>) {
+        if self.slots.len() == self.index.capacity() {
+            self.rebuild();
+            former = None;
+        }
+        match former {
+            Some(former) => self.index.renumber(slot.hash, former, self.slots.len()),
+            None => self.index.insert(slot.hash, self.slots.len()),
+        }
+        self.position = slot.position;
+        self.slots.push(slot);
+    }
+
+    /// Drops the vacant slots, and makes room for as many again as remain.
+    #[cold]
+    fn rebuild(&mut self) {
+        self.slots.retain(|slot| slot.state != State::Vacant);
+        self.vacant = 0;
+        self.index = Index::with_capacity(SLOTS_MIN.max(2 * self.slots.len()));
+        (self.slots).reserve_exact(self.index.capacity() - self.slots.len());
+        for (number, slot) in self.slots.iter().enumerate() {
+            self.index.insert(slot.hash, number);
+        }
+    }
+
+    #[inline]
     fn discard(&mut self, length: u16) {
         self.garbage += usize::from(length);
-        if self.garbage <= GARBAGE_BYTES_MIN.max(self.records.len() / 2) {
-            return;
+        if self.garbage > GARBAGE_BYTES_MIN.max(self.records.len() / 2) {
+            self.compact();
         }
+    }
+
+    #[cold]
+    fn compact(&mut self) {
         let mut records = Vec::with_capacity(self.records.len() - self.garbage);
         for slot in &mut self.slots {
             let offset = u32::try_from(records.len()).expect("the buffer shrinks");
@@ -159,8 +255,15 @@ impl Slot {
         Some(self.ordinal).filter(|ordinal| *ordinal != ADDED)
     }
 
+    pub(super) fn mark(&self) -> u64 {
+        if self.state == State::Marked {
+            return self.position;
+        }
+        0
+    }
+
     #[inline]
-    fn extent(&self) -> core::ops::Range<usize> {
+    fn extent(&self) -> Range<usize> {
         self.offset as usize..self.offset as usize + usize::from(self.length)
     }
 
@@ -169,10 +272,9 @@ impl Slot {
     }
 
     #[inline]
-    fn has(&self, records: &[u8], hash: u64, name: &[u8]) -> bool {
+    fn has(&self, records: &[u8], name: &[u8]) -> bool {
         match self.length {
-            _ if self.hash != hash => false,
-            0 => self.shared().key.name == name,
+            0 => self.state != State::Vacant && self.shared().key.name == name,
             _ => record::name(&records[self.extent()]) == name,
         }
     }
@@ -185,7 +287,16 @@ impl Slot {
             record::append(records, row);
         } else {
             (self.offset, self.length) = (0, 0);
-            self.change = row.to_change().into();
+            self.change = Box::new(row.to_change()).into();
+        }
+    }
+}
+
+impl State {
+    const fn of(mark: u64) -> Self {
+        match mark {
+            0 => Self::Unmarked,
+            _ => Self::Marked,
         }
     }
 }

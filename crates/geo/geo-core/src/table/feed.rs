@@ -3,8 +3,6 @@
 //! Each row is marked with its position. A key that changes again moves to the end, so a reader
 //! never gets a superseded value, and the feed takes 8 bytes per key however many writes there are.
 
-use core::hash::BuildHasher as _;
-use core::hint::black_box;
 use std::sync::Arc;
 
 use crate::change::{Change, Key};
@@ -24,7 +22,7 @@ impl Table {
     /// A key's position in the feed.
     pub(crate) fn position_of(&self, key: &Key) -> Option<u64> {
         let partition = self.spaces[key.space.number()].partition(&key.name);
-        partition.mark(self.hasher.hash_one(&key.name[..]), &key.name)
+        partition.mark(self.hash(&key.name), &key.name)
     }
 
     /// At least the number of keys that changed after a position.
@@ -61,7 +59,7 @@ impl Table {
             }
             if chunk.len().is_multiple_of(TOGETHER) {
                 let next = chunk.as_slice().iter().take(TOGETHER);
-                black_box(next.fold(0, |all, (_, source)| all ^ Source::touch(*source)));
+                next.for_each(|(_, source)| source.prefetch());
             }
             chunk.next().map(|(mark, source)| (mark, source.row()))
         })
@@ -77,7 +75,7 @@ impl Table {
                 found.truncate(CHUNK_ROWS);
             }
         }
-        // The stable sort merges the runs of the partitions' logs.
+        // The stable sort merges the runs of the partitions' deltas.
         found.sort_by_key(|(mark, _)| *mark);
         (found, range.end)
     }

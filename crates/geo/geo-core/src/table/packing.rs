@@ -14,16 +14,17 @@ use crate::table::record::record_bytes;
 use crate::table::row::Row;
 use crate::table::segment::Segment;
 
-/// The size of a segment. This many rows fill a hash table of 4,096 buckets.
-const SEGMENT_ROWS_MAX: usize = if cfg!(test) { 16 } else { 3_584 };
-const SEGMENT_BYTES_MAX: usize = 512 << 10;
+/// The size of a segment. Half of it, which a split leaves, is still above the 512 KiB up to which
+/// mimalloc puts several allocations in one page. Such pages stay resident while one is in use.
+const SEGMENT_ROWS_MAX: usize = if cfg!(test) { 16 } else { 16_384 };
+const SEGMENT_BYTES_MAX: usize = 1_280 << 10;
 /// A segment below this fraction of both limits is joined with the next one.
 const SMALL_DIVISOR: usize = 8;
 
-/// Busy partitions are packed once the table wastes this much, and a quarter of its packed size.
+/// Busy partitions are packed once the table wastes this much, and half of its packed size.
 /// Below that, frequently written keys stay unpacked, where a write is cheapest.
 const WASTE_BYTES_MIN: usize = if cfg!(test) { 8 << 10 } else { 32 << 20 };
-const BUSY_DIVISOR: usize = 4;
+const BUSY_DIVISOR: usize = 2;
 
 /// A partition that was idle for a second is packed if it wastes this fraction of its size.
 const IDLE_TICKS: u32 = 9;
@@ -136,10 +137,7 @@ impl Table {
         let keys = &mut self.spaces[space.number()];
         let segment = &keys.partitions[at].segment;
         let count = usize::from(segment.len());
-        if !is_small(count, segment.bytes)
-            && let Some(patched) = keys.partitions[at].patched()
-        {
-            keys.partitions[at] = patched;
+        if !is_small(count, segment.bytes) && keys.partitions[at].patch().is_some() {
             return count / PATCH_DIVISOR;
         }
         let (mut rows, mut marks, mut bytes, mut end) = (Vec::new(), Vec::new(), 0, at);
@@ -209,7 +207,7 @@ impl Table {
             for segment in new {
                 let mut partition = Partition::new(Arc::clone(segment), &[]);
                 for ordinal in 0..segment.len() {
-                    let record = segment.row_at(ordinal);
+                    let record = segment.row(ordinal);
                     while let Some(row) = old.next_if(|row| row.name < record.name) {
                         differences.push(row.to_change());
                     }

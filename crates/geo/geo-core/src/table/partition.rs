@@ -1,33 +1,33 @@
 //! One key range of a table: a shared segment, and the private changes made since it was packed.
 
 use core::cmp::Ordering;
-use core::hash::BuildHasher as _;
-use core::hint::black_box;
 use core::ops::{Bound, Range};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
-use crate::change::{Change, Space};
+use crate::change::Space;
 use crate::names::Names;
 use crate::stamp::Stamp;
 use crate::table::delta::{Delta, Slot};
+use crate::table::index;
+use crate::table::prefetch::prefetch_item;
 use crate::table::row::{Row, Source};
-use crate::table::segment::{Location, Segment};
+use crate::table::segment::Segment;
 
 /// The approximate memory that a changed key takes in the hub and one actor, beyond one copy of
 /// its name and value.
 const CHANGE_OVERHEAD_BYTES: usize = 192;
 
-/// The log is trimmed when it has this many items for each key in the delta.
-const LOG_ITEMS_PER_KEY: usize = 4;
+/// While rows are compared with a new segment, the record of the row this far ahead is prefetched.
+const LOOKAHEAD_ROWS: usize = 16;
 
 /// A mark is a row's position in the change feed, or 0. Only a hub's table has marks.
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
     pub(super) segment: Arc<Segment>,
-    /// The marks of the segment's records, if they have any, and the largest.
+    /// The marks of the segment's records, if they have any, and an upper bound for them.
     marks: Arc<[u64]>,
     mark_max: u64,
     /// The ordinals of records whose keys were dropped.
@@ -38,8 +38,6 @@ pub(super) struct Partition {
     delta: Delta,
     /// The names in the delta that have no record, or a removed one.
     added: Names,
-    /// Marks given to the delta, ascending, with their keys' hashes. Some are superseded.
-    log: Vec<(u64, u64)>,
     /// An estimate of the bytes that packing would free. 0 if nothing has changed.
     pub(super) waste: usize,
     /// Ticks since the last change.
@@ -61,57 +59,64 @@ impl Partition {
             removed: BTreeSet::new(),
             superseded: Vec::new(),
             added: Names::default(),
-            log: Vec::new(),
             waste: 0,
             idle_ticks: 0,
         }
     }
 
-    #[inline]
-    pub(super) fn row(&self, hash: u64, name: &[u8]) -> Option<Row<'_>> {
+    #[inline(always)]
+    pub(super) fn row(&self, hash: u32, name: &[u8]) -> Option<Row<'_>> {
         match self.delta.find(hash, name) {
-            Some(slot) => Some(self.delta.row(slot)),
+            Some(number) => Some(self.delta.row(self.delta.slot(number))),
             None => Some(self.segment.row(self.record(hash, name)?)),
         }
     }
 
-    pub(super) fn mark(&self, hash: u64, name: &[u8]) -> Option<u64> {
+    pub(super) fn mark(&self, hash: u32, name: &[u8]) -> Option<u64> {
         match self.delta.find(hash, name) {
-            Some(slot) => Some(slot.mark),
-            None => Some(self.record_mark(self.record(hash, name)?.ordinal())),
+            Some(number) => Some(self.delta.slot(number).mark()),
+            None => Some(self.record_mark(self.record(hash, name)?)),
         }
+    }
+
+    #[inline]
+    pub(super) fn prefetch_indexes(&self, hash: u32) {
+        self.delta.prefetch_index(hash);
+        self.segment.prefetch_index(hash);
     }
 
     /// The row that probably has this hash, without reading it.
     #[inline]
-    pub(super) fn probe(&self, hash: u64) -> Option<Source<'_>> {
-        self.delta.probe(hash).or_else(|| self.segment.probe(hash))
+    pub(super) fn probe(&self, hash: u32) -> Option<Source<'_>> {
+        self.delta.probe(hash).or_else(|| {
+            let ordinal = self.segment.probe(hash)?;
+            if !self.superseded.is_empty() {
+                prefetch_item(&self.superseded, usize::from(ordinal / 64));
+            }
+            Some(Source::Packed(&self.segment, ordinal))
+        })
     }
 
-    /// Stores a change if it beats the key's entry, or if that is forced, and returns the result of
+    /// Stores a row if it beats the key's entry, or if that is forced, and returns the result of
     /// `inspect` for the row that it replaced. Otherwise returns the stamp of the key's entry.
     #[inline]
     pub(super) fn store<T>(
         &mut self,
-        hash: u64,
-        change: &Change,
+        hash: u32,
+        row: &Row<'_>,
         (mark, is_forced): (u64, bool),
         inspect: impl FnOnce(Option<Row<'_>>) -> T,
     ) -> Result<T, Stamp> {
-        if self.log.len() > self.delta.len() * LOG_ITEMS_PER_KEY {
-            (self.log).retain(|&(mark, hash)| self.delta.marked(mark, hash).is_some());
-        }
-        let row = Row::from(change);
-        let slot = self.delta.find(hash, row.name);
-        let (before, location) = if let Some(slot) = slot {
-            (Some(self.delta.row(slot)), None)
+        let number = self.delta.find(hash, row.name);
+        let (before, ordinal) = if let Some(number) = number {
+            (Some(self.delta.row(self.delta.slot(number))), None)
         } else {
-            let location = self.record(hash, row.name);
-            (location.map(|it| self.segment.row(it)), location)
+            let ordinal = self.record(hash, row.name);
+            (ordinal.map(|it| self.segment.row(it)), ordinal)
         };
         // Equal stamps are rare, and only they need the values.
         let wins = |before: &Row<'_>| match row.stamp.cmp(&before.stamp) {
-            Ordering::Equal => change.entry.beats(&before.to_entry()),
+            Ordering::Equal => row.to_entry().beats(&before.to_entry()),
             order => order.is_gt(),
         };
         if let Some(before) = before.as_ref().filter(|it| !is_forced && !wins(it)) {
@@ -119,26 +124,23 @@ impl Partition {
         }
         let freed = before.as_ref().map_or(0, Row::bytes);
         let inspected = inspect(before);
-        if slot.is_some() {
-            self.delta.replace(hash, &row, mark);
+        if let Some(number) = number {
+            self.delta.replace(number, row, mark);
         } else {
-            if location.is_none() {
+            if ordinal.is_none() {
                 self.added.insert(row.name);
             }
             self.waste += freed.saturating_sub(row.bytes());
-            self.insert(hash, &row, location.map(Location::ordinal), mark);
-        }
-        if mark > 0 {
-            self.log.push((mark, hash));
+            self.insert(hash, row, ordinal, mark);
         }
         self.idle_ticks = 0;
         Ok(inspected)
     }
 
-    pub(super) fn remove(&mut self, hash: u64, name: &[u8]) {
+    pub(super) fn remove(&mut self, hash: u32, name: &[u8]) {
         self.delta.remove(hash, name);
         match self.record(hash, name) {
-            Some(location) => self.remove_record(location.ordinal()),
+            Some(ordinal) => self.remove_record(ordinal),
             None => self.added.remove(name),
         }
     }
@@ -151,21 +153,26 @@ impl Partition {
 
     /// Packs the delta by patching the segment. Returns `None` if that is not possible, which
     /// includes keys that were added or dropped.
-    pub(super) fn patched(&self) -> Option<Self> {
+    pub(super) fn patch(&mut self) -> Option<()> {
         if !self.removed.is_empty() {
             return None;
         }
-        let mut marks = self.marks.to_vec();
-        marks.resize(self.segment.len().into(), 0);
         let mut patches = Vec::with_capacity(self.delta.len());
         for slot in self.delta.slots() {
-            let ordinal = slot.ordinal()?;
-            patches.push((ordinal, self.delta.record(slot)?));
-            marks[usize::from(ordinal)] = slot.mark;
+            patches.push((slot.ordinal()?, self.delta.record(slot)?));
         }
-        patches.sort_unstable_by_key(|(ordinal, _)| *ordinal);
-        let segment = self.segment.patch(&patches)?;
-        Some(Self::new(Arc::new(segment), &marks))
+        let segment = self.segment.patch(&mut patches)?;
+        let old = core::mem::replace(self, Self::new(Arc::new(segment), &[]));
+        (self.marks, self.mark_max) = (old.marks, old.mark_max);
+        if self.marks.is_empty() {
+            self.marks = vec![0; self.segment.len().into()].into();
+        }
+        let marks = Arc::make_mut(&mut self.marks);
+        for slot in old.delta.slots() {
+            marks[usize::from(slot.ordinal().expect("it was patched"))] = slot.mark();
+            self.mark_max = self.mark_max.max(slot.mark());
+        }
+        Some(())
     }
 
     /// The same rows on a segment that was recently patched from this one, and the number of rows
@@ -175,22 +182,21 @@ impl Partition {
         let mut next = Self::new(Arc::clone(new), &[]);
         (self.removed.iter()).for_each(|ordinal| next.remove_record(*ordinal));
         next.added = self.added.clone();
-        let slots: Vec<&Slot> = self.delta.slots().collect();
-        let locations = slots
-            .iter()
-            .filter_map(|it| Some(new.location(it.ordinal()?)));
-        black_box(locations.fold(0, |all, location| all ^ new.touch(location)));
-        let mut count = slots.len();
-        for slot in slots {
+        let mut ahead = self.delta.slots().skip(LOOKAHEAD_ROWS).map(Slot::ordinal);
+        let mut count = self.delta.len();
+        for slot in self.delta.slots() {
+            if let Some(Some(ordinal)) = ahead.next() {
+                new.prefetch(ordinal);
+            }
             let row = self.delta.row(slot);
-            if !(slot.ordinal()).is_some_and(|it| row.has_entry_of(&new.row_at(it))) {
+            if !(slot.ordinal()).is_some_and(|it| row.has_entry_of(&new.row(it))) {
                 next.insert(slot.hash, &row, slot.ordinal(), 0);
             }
         }
         for ordinal in patched {
             if self.is_current(ordinal) && next.is_current(ordinal) {
-                let row = self.segment.row_at(ordinal);
-                next.insert(hasher.hash_one(row.name), &row, Some(ordinal), 0);
+                let row = self.segment.row(ordinal);
+                next.insert(index::hash(hasher, row.name), &row, Some(ordinal), 0);
                 count += 1;
             }
         }
@@ -207,7 +213,7 @@ impl Partition {
         let mut ordinals = ordinals.filter(|it| !self.removed.contains(it)).peekable();
         let mut added = self.added.listed(start).peekable();
         core::iter::from_fn(move || {
-            let record = ordinals.peek().map(|it| (*it, self.segment.row_at(*it)));
+            let record = ordinals.peek().map(|it| (*it, self.segment.row(*it)));
             let next = added.peek().copied();
             let name = match record.filter(|(_, row)| next.is_none_or(|next| row.name < next)) {
                 Some((ordinal, row)) => {
@@ -219,21 +225,20 @@ impl Partition {
                 }
                 None => added.next()?,
             };
-            let slot = self.delta.find(hasher.hash_one(name), name);
-            let slot = slot.expect("the delta has superseding and added rows");
-            Some((self.delta.row(slot), slot.mark))
+            let number = self.delta.find(index::hash(hasher, name), name);
+            let slot = (self.delta).slot(number.expect("the delta has superseding and added rows"));
+            Some((self.delta.row(slot), slot.mark()))
         })
     }
 
     /// An upper bound for the number of rows whose marks are after a position.
     pub(super) fn count_after(&self, position: u64) -> usize {
-        let logged = self.log.len() - self.log.partition_point(|(mark, _)| *mark <= position);
         let marks = Some(&self.marks[..]).filter(|_| self.mark_max > position);
         let packed = marks
             .unwrap_or_default()
             .iter()
             .filter(|it| **it > position);
-        logged.min(self.delta.len()) + packed.count()
+        self.delta.count_after(position) + packed.count()
     }
 
     /// Appends the rows whose marks are in a range.
@@ -241,23 +246,17 @@ impl Partition {
         if self.mark_max >= range.start {
             for (&mark, ordinal) in self.marks.iter().zip(0..) {
                 if range.contains(&mark) && self.is_current(ordinal) {
-                    let location = self.segment.location(ordinal);
-                    found.push((mark, Source::Packed(&self.segment, location)));
+                    found.push((mark, Source::Packed(&self.segment, ordinal)));
                 }
             }
         }
-        let first = self.log.partition_point(|(mark, _)| *mark < range.start);
-        let items = self.log[first..].iter();
-        let items = items.take_while(|(mark, _)| *mark < range.end);
-        found.extend(items.filter_map(|&(mark, hash)| {
-            let slot = self.delta.marked(mark, hash)?;
-            Some((mark, Source::Delta(&self.delta, slot)))
-        }));
+        let slots = self.delta.marked(range.clone());
+        found.extend(slots.map(|slot| (slot.mark(), Source::Delta(&self.delta, slot))));
     }
 
     /// Adds a row to the delta, which has none of its name.
     #[inline]
-    fn insert(&mut self, hash: u64, row: &Row<'_>, ordinal: Option<u16>, mark: u64) {
+    fn insert(&mut self, hash: u32, row: &Row<'_>, ordinal: Option<u16>, mark: u64) {
         if let Some(ordinal) = ordinal {
             if self.superseded.is_empty() {
                 self.superseded = vec![0; self.segment.len().div_ceil(64).into()];
@@ -279,10 +278,11 @@ impl Partition {
         !self.is_superseded(ordinal) && !self.removed.contains(&ordinal)
     }
 
-    #[inline]
-    fn record(&self, hash: u64, name: &[u8]) -> Option<Location> {
-        let location = self.segment.find(hash, name);
-        location.filter(|it| !self.removed.contains(&it.ordinal()))
+    /// The ordinal of a name's record, unless its key was dropped.
+    #[inline(always)]
+    fn record(&self, hash: u32, name: &[u8]) -> Option<u16> {
+        let ordinal = self.segment.find(hash, name);
+        ordinal.filter(|it| !self.removed.contains(it))
     }
 
     fn record_mark(&self, ordinal: u16) -> u64 {

@@ -1,4 +1,4 @@
-//! The in-memory layout of a small row, in segments and in deltas. It is never stored or sent.
+//! The in-memory layout of a small row in segments, deltas and blocks. It is never stored or sent.
 //!
 //! A record has the lengths of name and value (16 bits each), the stamp's time and origin and the
 //! time seen (64 bits each), then the name and the value.
@@ -8,7 +8,6 @@ use crate::stamp::{Origin, Stamp, Time};
 use crate::table::row::{Row, Source};
 
 const HEADER_BYTES: usize = 28;
-pub(super) const CACHE_LINE_BYTES: usize = 64;
 
 /// A larger row stays a shared [`Change`](crate::Change): copying it would cost more than it saves.
 const INLINE_BYTES_MAX: usize = 2 << 10;
@@ -51,13 +50,13 @@ pub(super) fn append_placeholder(records: &mut Vec<u8>, index: usize) {
 }
 
 /// The row at the start of `records`, or the index that a placeholder holds.
-#[inline]
+#[inline(always)]
 pub(super) fn read<'a>(
     space: Space,
     records: &'a [u8],
     source: Source<'a>,
 ) -> Result<Row<'a>, usize> {
-    let (header, rest) = records.split_at(HEADER_BYTES);
+    let (header, rest) = (records.split_first_chunk::<HEADER_BYTES>()).expect("a whole record");
     let length = |at: usize| u16::from_le_bytes([header[at], header[at + 1]]);
     let word = |at: usize| u64::from_le_bytes(*header[at..].first_chunk().expect("8 bytes"));
     let (name, rest) = rest.split_at(length(0).into());
@@ -83,15 +82,6 @@ pub(super) fn read<'a>(
 #[inline]
 pub(super) fn name(record: &[u8]) -> &[u8] {
     &record[HEADER_BYTES..][..u16::from_le_bytes([record[0], record[1]]).into()]
-}
-
-/// Reads the first three cache lines from an offset on.
-#[inline]
-pub(super) fn touch(records: &[u8], offset: u32) -> u64 {
-    let byte = |line: usize| records.get(offset as usize + line * CACHE_LINE_BYTES);
-    (0..3)
-        .filter_map(byte)
-        .fold(0, |all, it| all ^ u64::from(*it))
 }
 
 #[inline]

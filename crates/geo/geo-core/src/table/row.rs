@@ -4,12 +4,12 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use crate::change::{Change, Entry, Key, Space};
+use crate::change::{Change, Entry, Key, Space, Write};
 use crate::stamp::{Stamp, Time};
 use crate::table::delta::{Delta, Slot};
-use crate::table::segment::{Location, Segment};
+use crate::table::segment::Segment;
 
-/// A key and its entry, borrowed from a [`Table`](crate::Table).
+/// A key and its entry, borrowed from a [`Table`](crate::Table) or a [`Change`].
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
     /// The key's space.
@@ -28,19 +28,56 @@ pub struct Row<'a> {
 /// The location of a row.
 #[derive(Clone, Copy)]
 pub(super) enum Source<'a> {
+    /// A change with an allocation of its own.
     Change(&'a Change),
-    Packed(&'a Segment, Location),
+    /// A change in a block.
+    Block(&'a Change),
+    /// A segment's record, by its ordinal.
+    Packed(&'a Segment, u16),
     Delta(&'a Delta, &'a Slot),
+    /// The row is about to be copied, and is never unpacked.
+    Borrowed,
 }
 
 impl<'a> Row<'a> {
+    /// The row of a value that is being written.
+    #[inline]
+    pub(crate) const fn of_value(
+        name: &'a [u8],
+        stamp: Stamp,
+        seen: Time,
+        value: &'a [u8],
+    ) -> Self {
+        Self {
+            space: Space::Value,
+            name,
+            stamp,
+            seen,
+            value: Some(value),
+            source: Source::Borrowed,
+        }
+    }
+
+    /// The row of a change that has an allocation of its own.
+    #[inline]
+    pub(crate) fn of_write(write: &'a Write, change: &'a Change) -> Self {
+        Self {
+            space: write.key.space,
+            name: &write.key.name,
+            stamp: write.entry.stamp,
+            seen: write.entry.seen,
+            value: write.entry.value.as_deref(),
+            source: Source::Change(change),
+        }
+    }
+
     /// The name, shared if possible and copied otherwise.
     #[must_use]
     pub fn to_name(&self) -> Bytes {
         match self.source {
             Source::Change(change) => change.key.name.clone(),
             // A slice would keep the whole segment in memory.
-            Source::Packed(..) | Source::Delta(..) => Bytes::copy_from_slice(self.name),
+            _ => Bytes::copy_from_slice(self.name),
         }
     }
 
@@ -50,7 +87,7 @@ impl<'a> Row<'a> {
     pub fn to_value(&self) -> Option<Bytes> {
         match self.source {
             Source::Change(change) => change.entry.value.clone(),
-            Source::Packed(..) | Source::Delta(..) => self.value.map(Bytes::copy_from_slice),
+            _ => self.value.map(Bytes::copy_from_slice),
         }
     }
 
@@ -78,7 +115,7 @@ impl<'a> Row<'a> {
     pub fn to_change(&self) -> Change {
         match self.source {
             Source::Change(change) => change.clone(),
-            Source::Packed(..) | Source::Delta(..) => Change::new(self.to_key(), self.to_entry()),
+            _ => Change::new(self.to_key(), self.to_entry()),
         }
     }
 
@@ -92,9 +129,10 @@ impl<'a> Row<'a> {
     /// The change, which stays in memory as long as its segment, or its row in the delta.
     pub(crate) fn unpack(self) -> &'a Change {
         match self.source {
-            Source::Change(change) => change,
-            Source::Packed(segment, location) => segment.unpack(location),
-            Source::Delta(_, slot) => slot.change.get_or_init(|| self.to_change()),
+            Source::Change(change) | Source::Block(change) => change,
+            Source::Packed(segment, ordinal) => segment.unpack(ordinal),
+            Source::Delta(_, slot) => slot.change.get_or_init(|| Box::new(self.to_change())),
+            Source::Borrowed => unreachable!("no table has such a row"),
         }
     }
 
@@ -109,14 +147,7 @@ impl<'a> Row<'a> {
 impl<'a> From<&'a Change> for Row<'a> {
     #[inline]
     fn from(change: &'a Change) -> Self {
-        Self {
-            space: change.key.space,
-            name: &change.key.name,
-            stamp: change.entry.stamp,
-            seen: change.entry.seen,
-            value: change.entry.value.as_deref(),
-            source: Source::Change(change),
-        }
+        change.row()
     }
 }
 
@@ -124,22 +155,20 @@ impl<'a> Source<'a> {
     #[inline]
     pub(super) fn row(self) -> Row<'a> {
         match self {
-            Self::Change(change) => change.into(),
-            Self::Packed(segment, location) => segment.row(location),
+            Self::Change(change) | Self::Block(change) => change.row(),
+            Self::Packed(segment, ordinal) => segment.row(ordinal),
             Self::Delta(delta, slot) => delta.row(slot),
+            Self::Borrowed => unreachable!("no table has such a row"),
         }
     }
 
-    /// Reads enough of the row to bring it into the cache.
+    /// Starts to load a table's record into the cache.
     #[inline]
-    pub(super) fn touch(self) -> u64 {
+    pub(super) fn prefetch(self) {
         match self {
-            Self::Change(change) => {
-                let first = change.key.name.first().copied().unwrap_or_default();
-                u64::from(first) ^ change.entry.stamp.time.raw()
-            }
-            Self::Packed(segment, location) => segment.touch(location),
-            Self::Delta(delta, slot) => delta.touch(slot),
+            Self::Packed(segment, ordinal) => segment.prefetch(ordinal),
+            Self::Delta(delta, slot) => delta.prefetch(slot),
+            Self::Change(_) | Self::Block(_) | Self::Borrowed => {}
         }
     }
 }
@@ -148,8 +177,10 @@ impl fmt::Debug for Source<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Change(_) => "unpacked",
+            Self::Block(_) => "block",
             Self::Packed(..) => "packed",
             Self::Delta(..) => "delta",
+            Self::Borrowed => "borrowed",
         })
     }
 }

@@ -1,25 +1,22 @@
 //! An immutable, sorted run of rows in one allocation, with a hash index.
 //!
 //! A row's *ordinal* is its position in the segment. A segment whose keys have only been
-//! overwritten is *patched*: the new one has the same ordinals, so it is made by copying runs of
-//! records, and an actor adopts it by comparing only the patched rows.
+//! overwritten is *patched*: the new one has the same ordinals, so it is made by copying the
+//! records and the index, and an actor adopts it by comparing only the patched rows.
 
-use core::hash::BuildHasher as _;
 use core::ops::{Bound, Range};
 use std::sync::{Arc, OnceLock, Weak};
 
 use foldhash::fast::FixedState;
-use hashbrown::HashTable;
 
 use crate::change::{Change, Space};
+use crate::table::index::{self, Index};
+use crate::table::prefetch::{prefetch_item, prefetch_record};
 use crate::table::record::{self, record_bytes};
 use crate::table::row::{Row, Source};
 
-/// The bits of a [`Location`] that hold the offset. The other 12 hold the ordinal.
-const OFFSET_BITS: u32 = 20;
-
 /// A segment that would grow beyond this is split instead of patched.
-const PATCHED_BYTES_MAX: usize = 768 << 10;
+const PATCHED_BYTES_MAX: usize = 2 << 20;
 
 /// An actor that has missed more patches of a segment compares all its rows.
 const ANCESTORS_MAX: usize = 4;
@@ -32,7 +29,8 @@ pub(super) struct Segment {
     records: Box<[u8]>,
     /// The offset of each record, in key order.
     offsets: Box<[u32]>,
-    index: HashTable<Location>,
+    /// Finds ordinals.
+    index: Index,
     large: Vec<Change>,
     /// The size of all rows, including large ones.
     pub(super) bytes: usize,
@@ -41,24 +39,16 @@ pub(super) struct Segment {
     unpacked: OnceLock<Box<[Change]>>,
 }
 
-/// A record's ordinal and offset. With both in the index, a lookup has one cache miss less.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Location(u32);
-
 impl Segment {
     /// Packs rows that are in key order.
     pub(super) fn new(hasher: &FixedState, space: Space, start: &[u8], rows: &[Row<'_>]) -> Self {
         let mut records = Vec::with_capacity(rows.iter().map(record_bytes).sum());
         let mut offsets = Vec::with_capacity(rows.len());
-        let mut index = HashTable::with_capacity(rows.len());
+        let mut index = Index::with_capacity(rows.len());
         let mut large = Vec::new();
-        for (row, ordinal) in rows.iter().zip(0..) {
-            let offset = end_of(&records);
-            offsets.push(offset);
-            let location = Location::new(ordinal, offset);
-            index.insert_unique(hasher.hash_one(row.name), location, |_| {
-                unreachable!("the index has room for every row")
-            });
+        for (ordinal, row) in rows.iter().enumerate() {
+            offsets.push(end_of(&records));
+            index.insert(index::hash(hasher, row.name), ordinal);
             if record::is_inline(row) {
                 record::append(&mut records, row);
             } else {
@@ -79,33 +69,26 @@ impl Segment {
         }
     }
 
-    /// A copy with some records replaced, given in the order of their ordinals. Returns `None` if
-    /// one of them was a large row, or if the copy would be too large.
-    pub(super) fn patch(self: &Arc<Self>, patches: &[(u16, &[u8])]) -> Option<Self> {
-        let mut length = self.records.len();
-        for &(ordinal, record) in patches {
-            if !self.large.is_empty() && !record::is_inline(&self.row_at(ordinal)) {
+    /// A copy with the records of some ordinals replaced. Returns `None` if one of them was a large
+    /// row, or if the copy would be too large.
+    pub(super) fn patch(self: &Arc<Self>, patches: &mut [(u16, &[u8])]) -> Option<Self> {
+        let (mut length, mut keeps_offsets) = (self.records.len(), true);
+        for &(ordinal, record) in &*patches {
+            if !self.large.is_empty() && !record::is_inline(&self.row(ordinal)) {
                 return None;
             }
-            length = length + record.len() - self.extent(ordinal..ordinal + 1).len();
+            let before = self.extent(ordinal..ordinal + 1).len();
+            length = length + record.len() - before;
+            keeps_offsets &= record.len() == before;
         }
         if length > PATCHED_BYTES_MAX {
             return None;
         }
-        let mut records = Vec::with_capacity(length);
-        let (mut offsets, mut next) = (Vec::with_capacity(self.offsets.len()), 0);
-        for &(ordinal, record) in patches {
-            self.copy_run(next..ordinal, &mut records, &mut offsets);
-            offsets.push(end_of(&records));
-            records.extend_from_slice(record);
-            next = ordinal + 1;
-        }
-        self.copy_run(next..self.len(), &mut records, &mut offsets);
-        let mut index = self.index.clone();
-        for location in &mut index {
-            let ordinal = location.ordinal();
-            *location = Location::new(ordinal, offsets[usize::from(ordinal)]);
-        }
+        let (records, offsets) = if keeps_offsets {
+            (self.overwritten(patches), self.offsets.to_vec())
+        } else {
+            self.spliced(patches, length)
+        };
         let ordinals = patches.iter().map(|(ordinal, _)| *ordinal);
         let mut ancestors = vec![(Arc::downgrade(self), ordinals.collect())];
         ancestors.extend(self.ancestors.iter().take(ANCESTORS_MAX - 1).cloned());
@@ -115,7 +98,7 @@ impl Segment {
             bytes: self.bytes + length - self.records.len(),
             records: records.into(),
             offsets: offsets.into(),
-            index,
+            index: self.index.clone(),
             large: self.large.clone(),
             ancestors,
             unpacked: OnceLock::new(),
@@ -131,49 +114,43 @@ impl Segment {
 
     /// The number of rows.
     pub(super) fn len(&self) -> u16 {
-        u16::try_from(self.offsets.len()).expect("a segment has a few thousand rows")
+        ordinal_of(self.offsets.len())
+    }
+
+    #[inline(always)]
+    pub(super) fn row(&self, ordinal: u16) -> Row<'_> {
+        self.row_from(self.offsets[usize::from(ordinal)], ordinal)
+    }
+
+    /// The ordinal of a name's record.
+    #[inline(always)]
+    pub(super) fn find(&self, hash: u32, name: &[u8]) -> Option<u16> {
+        let is_wanted = |number| self.row(ordinal_of(number)).name == name;
+        self.index.find(hash, is_wanted).map(ordinal_of)
     }
 
     #[inline]
-    pub(super) fn location(&self, ordinal: u16) -> Location {
-        Location::new(ordinal, self.offsets[usize::from(ordinal)])
+    pub(super) fn prefetch_index(&self, hash: u32) {
+        self.index.prefetch(hash);
+    }
+
+    /// The ordinal that probably has this hash. Prefetches its offset.
+    #[inline]
+    pub(super) fn probe(&self, hash: u32) -> Option<u16> {
+        let number = self.index.find(hash, |_| true)?;
+        prefetch_item(&self.offsets, number);
+        Some(ordinal_of(number))
     }
 
     #[inline]
-    pub(super) fn row(&self, location: Location) -> Row<'_> {
-        let records = &self.records[location.offset() as usize..];
-        let row = record::read(self.space, records, Source::Packed(self, location));
-        row.unwrap_or_else(|index| (&self.large[index]).into())
-    }
-
-    #[inline]
-    pub(super) fn row_at(&self, ordinal: u16) -> Row<'_> {
-        self.row(self.location(ordinal))
-    }
-
-    #[inline]
-    pub(super) fn find(&self, hash: u64, name: &[u8]) -> Option<Location> {
-        let is_wanted = |location: &Location| self.row(*location).name == name;
-        self.index.find(hash, is_wanted).copied()
-    }
-
-    /// The record that probably has this hash, without reading it.
-    #[inline]
-    pub(super) fn probe(&self, hash: u64) -> Option<Source<'_>> {
-        let location = self.index.find(hash, |_| true)?;
-        Some(Source::Packed(self, *location))
-    }
-
-    /// Brings a record into the cache.
-    #[inline]
-    pub(super) fn touch(&self, location: Location) -> u64 {
-        record::touch(&self.records, location.offset())
+    pub(super) fn prefetch(&self, ordinal: u16) {
+        prefetch_record(&self.records, self.offsets[usize::from(ordinal)] as usize);
     }
 
     /// The number of records before a bound.
     pub(super) fn rank(&self, start: Bound<&[u8]>) -> u16 {
         // Only the name is used, so the ordinal does not matter.
-        let name = |offset: &u32| self.row(Location::new(0, *offset)).name;
+        let name = |offset: &u32| self.row_from(*offset, 0).name;
         let rank = match start {
             Bound::Included(start) => self.offsets.partition_point(|it| name(it) < start),
             Bound::Excluded(start) => self.offsets.partition_point(|it| name(it) <= start),
@@ -182,9 +159,47 @@ impl Segment {
         u16::try_from(rank).expect("it is at most the number of rows")
     }
 
-    pub(super) fn unpack(&self, location: Location) -> &Change {
-        let changes = (0..self.len()).map(|it| self.row_at(it).to_change());
-        &self.unpacked.get_or_init(|| changes.collect())[usize::from(location.ordinal())]
+    pub(super) fn unpack(&self, ordinal: u16) -> &Change {
+        let changes = (0..self.len()).map(|it| self.row(it).to_change());
+        &self.unpacked.get_or_init(|| changes.collect())[usize::from(ordinal)]
+    }
+
+    #[inline(always)]
+    fn row_from(&self, offset: u32, ordinal: u16) -> Row<'_> {
+        let records = &self.records[offset as usize..];
+        match record::read(self.space, records, Source::Packed(self, ordinal)) {
+            Ok(row) => row,
+            Err(index) => self.large_row(index),
+        }
+    }
+
+    #[cold]
+    fn large_row(&self, index: usize) -> Row<'_> {
+        self.large[index].row()
+    }
+
+    /// The records after patches that keep their sizes. One long copy is faster than many runs.
+    fn overwritten(&self, patches: &[(u16, &[u8])]) -> Vec<u8> {
+        let mut records = self.records.to_vec();
+        for &(ordinal, record) in patches {
+            records[self.extent(ordinal..ordinal + 1)].copy_from_slice(record);
+        }
+        records
+    }
+
+    /// The records and offsets after any patches. `length` is the size of the records.
+    fn spliced(&self, patches: &mut [(u16, &[u8])], length: usize) -> (Vec<u8>, Vec<u32>) {
+        patches.sort_unstable_by_key(|(ordinal, _)| *ordinal);
+        let mut records = Vec::with_capacity(length);
+        let (mut offsets, mut next) = (Vec::with_capacity(self.offsets.len()), 0);
+        for &(ordinal, record) in &*patches {
+            self.copy_run(next..ordinal, &mut records, &mut offsets);
+            offsets.push(end_of(&records));
+            records.extend_from_slice(record);
+            next = ordinal + 1;
+        }
+        self.copy_run(next..self.len(), &mut records, &mut offsets);
+        (records, offsets)
     }
 
     /// The bytes of some consecutive records.
@@ -206,24 +221,11 @@ impl Segment {
     }
 }
 
-impl Location {
-    #[inline]
-    fn new(ordinal: u16, offset: u32) -> Self {
-        assert!(ordinal >> (u32::BITS - OFFSET_BITS) == 0 && offset >> OFFSET_BITS == 0);
-        Self(u32::from(ordinal) << OFFSET_BITS | offset)
-    }
-
-    #[inline]
-    pub(super) const fn ordinal(self) -> u16 {
-        (self.0 >> OFFSET_BITS) as u16
-    }
-
-    #[inline]
-    const fn offset(self) -> u32 {
-        self.0 & ((1 << OFFSET_BITS) - 1)
-    }
+#[inline]
+fn ordinal_of(number: usize) -> u16 {
+    u16::try_from(number).expect("a segment has at most 16,384 rows")
 }
 
 fn end_of(records: &[u8]) -> u32 {
-    u32::try_from(records.len()).expect("a segment is below 1 MiB")
+    u32::try_from(records.len()).expect("a segment is below 4 GiB")
 }

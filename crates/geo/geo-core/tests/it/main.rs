@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod actors;
+mod buffers;
 mod clocks;
 mod copies;
 mod drawn;

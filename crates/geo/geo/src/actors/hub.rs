@@ -8,8 +8,8 @@ use actors::remote::Wire;
 use actors::{Actor, ActorRef, Context, Failure, Reply, TellError, Work};
 use bytes::Bytes;
 use geo_core::{
-    Access, Change, Config, Down, GAP, Moment, Note, Record, Region, Share, Space, State, Status,
-    Up, Vector, Warning,
+    Access, Config, Down, GAP, Moment, Note, Record, Region, Share, Space, State, Status, Up,
+    Vector, Warning, WriteBuffer,
 };
 
 use crate::actors::{Journal, Net, QueryMessage, Wall};
@@ -255,15 +255,16 @@ impl Hub {
             }
             Checkpoint::Writes(space, after) => {
                 let rows = (self.region.table()).rows(*space, b"", after.as_deref());
-                let entries = rows.map(|row| row.to_change());
-                let mut bytes = 0;
-                let fits = |change: &Change| {
-                    let is_first = bytes == 0;
-                    bytes += change.bytes();
-                    is_first || bytes <= STEP_BYTES
-                };
-                let changes: Vec<Change> = entries.take(STEP_KEYS).take_while(fits).collect();
-                if let Some(last) = changes.last().map(|change| change.key.name.clone()) {
+                let (mut buffer, mut bytes) = (WriteBuffer::new(), 0);
+                for row in rows.take(STEP_KEYS) {
+                    if bytes > 0 && bytes + row.bytes() > STEP_BYTES {
+                        break;
+                    }
+                    bytes += row.bytes();
+                    buffer.copy(&row);
+                }
+                let changes = buffer.into_changes();
+                if let Some(last) = changes.last().map(|change| change.row().to_name()) {
                     let record = Record {
                         changes,
                         ..Record::default()

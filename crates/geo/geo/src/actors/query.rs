@@ -127,6 +127,8 @@ struct Pending {
 enum Step {
     /// One or two changes, and the answer once they are committed.
     Write(Change, Option<Change>, Answer),
+    /// The changes of a transaction. They have no answers.
+    Transaction(Vec<Change>),
     Read(Operation),
 }
 
@@ -333,7 +335,7 @@ impl Query {
             if is_cold && answers.len().is_multiple_of(Replica::TOGETHER) {
                 let next = steps.as_slice().iter().take(Replica::TOGETHER);
                 let changes = next.flat_map(Step::changes);
-                self.replica.fetch(changes.map(|it| &it.key.name[..]));
+                self.replica.fetch(changes.map(|it| it.row().name));
             }
             answers.push(match step {
                 Step::Write(change, other, answer) => {
@@ -343,6 +345,10 @@ impl Query {
                         self.commit(change);
                     }
                     answer
+                }
+                Step::Transaction(changes) => {
+                    self.commit_all(&changes, is_cold);
+                    continue;
                 }
                 Step::Read(operation) => self.read_unexpired(operation, &mut session),
             });
@@ -356,11 +362,24 @@ impl Query {
         }
     }
 
+    fn commit_all(&mut self, changes: &[Change], is_cold: bool) {
+        for changes in changes.chunks(Replica::TOGETHER) {
+            if is_cold {
+                self.replica.fetch(changes.iter().map(|it| it.row().name));
+            }
+            if self.watchers.is_empty() {
+                self.replica.commit_all(changes);
+            } else {
+                changes.iter().for_each(|it| self.commit(it.clone()));
+            }
+        }
+    }
+
     fn commit(&mut self, change: Change) {
         if self.watchers.is_empty() {
             return self.replica.commit_blind(change);
         }
-        let key = change.key.clone();
+        let key = change.row().to_key();
         let is_news = matches!(self.replica.commit(change), Applied::Won(_));
         // The key's current value, whichever write produced it.
         let row = self.replica.table().row(key.space, &key.name);
@@ -385,7 +404,7 @@ impl Query {
         }
         let steps = self.queued.iter().flat_map(|pending| &pending.steps);
         let changes: Vec<Change> = steps.flat_map(Step::changes).cloned().collect();
-        let stamps = changes.iter().map(|change| change.entry.stamp);
+        let stamps = changes.iter().map(|change| change.row().stamp);
         let record = Record {
             known: stamps.map(|stamp| (stamp.origin, stamp.time)).collect(),
             changes,
@@ -620,11 +639,12 @@ impl Pending {
 
 impl Step {
     fn changes(&self) -> impl Iterator<Item = &Change> {
-        let (change, other) = match self {
-            Self::Write(change, other, _) => (Some(change), other.as_ref()),
-            Self::Read(_) => (None, None),
+        let (changes, other) = match self {
+            Self::Write(change, other, _) => (core::slice::from_ref(change), other.as_ref()),
+            Self::Transaction(changes) => (&changes[..], None),
+            Self::Read(_) => (&[][..], None),
         };
-        change.into_iter().chain(other)
+        changes.iter().chain(other)
     }
 
     fn bytes(&self) -> usize {

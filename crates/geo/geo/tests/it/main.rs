@@ -15,6 +15,7 @@ mod one_actor;
 mod redis;
 mod redis_clients;
 mod redis_differential;
+mod redis_pipelines;
 mod regions;
 mod remote_sync;
 mod requests;

@@ -105,14 +105,14 @@ impl Query {
         changes: Vec<Change>,
         reply: Option<Reply<Answers>>,
     ) {
-        let step = |change| Step::Write(change, None, Answer::Done);
+        let has_writes = !changes.is_empty();
         let pending = Pending {
-            steps: changes.into_iter().map(step).collect(),
+            steps: vec![Step::Transaction(changes)],
             session: Session::default(),
             reply,
             idempotency_key: None,
         };
-        if pending.steps.is_empty() {
+        if !has_writes {
             // It may have read staged writes, so it waits behind them.
             return self.queued.push(pending);
         }
