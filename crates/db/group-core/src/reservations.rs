@@ -4,6 +4,9 @@
 //! Reservations only order proposals. They are not replicated, and correctness never depends on
 //! them: the transaction still compares versions. Waiting batches proceed in arrival order, so
 //! neither a reservation nor a plain write can starve.
+//!
+//! The prepare step of two-phase commit is refused instead of delayed. Its coordinator may hold
+//! locks in other groups, and the owner of the reservation may be waiting for those.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,22 +38,33 @@ struct Needs {
     keys: Vec<Key>,
     reserves_for: Option<Duration>,
     releases: Vec<Key>,
+    prepares: bool,
+    /// Its sender holds reservations, so it is neither delayed nor refused.
+    has_priority: bool,
 }
 
 impl Needs {
     fn add(&mut self, command: &Command<'_>) {
         match command {
+            Command::Optimistic(OptimisticCommand::Reserve { keys, .. }) if keys.is_empty() => {
+                self.has_priority = true;
+            }
             Command::Optimistic(OptimisticCommand::Reserve { keys, for_ms }) => {
                 self.keys.extend(keys.iter().map(|key| Key::from(*key)));
                 self.reserves_for = Some(Duration::from_millis(*for_ms).min(RESERVATION_MAX));
             }
+            // The coordinator releases them once the locks are gone. A write that proceeded now
+            // would find its key locked, and lose its place to the next reservation.
+            Command::Optimistic(OptimisticCommand::Release { .. }) if self.prepares => {}
             Command::Optimistic(OptimisticCommand::Release { key }) => {
                 self.releases.push(Key::from(*key));
+                self.has_priority = true;
             }
             Command::Transaction(transaction) => transaction.commands().for_each(|it| self.add(it)),
             // Later steps of two-phase commit are never delayed: they release locks.
             Command::Part(step) => {
                 if let PartStep::Hold { part, .. } | PartStep::Prepare { part, .. } = &step.step {
+                    self.prepares = true;
                     part.commands().for_each(|it| self.add(it));
                 }
             }
@@ -92,30 +106,40 @@ impl<W> Reservations<W> {
     }
 
     /// Takes a batch, and passes those that may now be proposed to `ready`, in order.
+    ///
+    /// # Errors
+    ///
+    /// Returns the batch if it would prepare a write to a reserved key.
     pub fn submit(
         &mut self,
         now: Instant,
         (writer, batch): (W, Batch),
         ready: &mut dyn FnMut(W, Batch),
-    ) {
+    ) -> Result<(), (W, Batch)> {
         let mut needs = Needs::default();
         batch.each().for_each(|(command, _)| needs.add(&command));
-        if !needs.releases.is_empty() {
+        if needs.has_priority {
             for key in &needs.releases {
                 self.reserved.remove(key);
             }
             ready(writer, batch);
-            return self.advance(now, ready);
+            self.advance(now, ready);
+            return Ok(());
         }
         let is_reservation = needs.reserves_for.is_some();
         if !is_reservation && !self.is_any_reserved(&needs.keys) {
-            return ready(writer, batch);
+            ready(writer, batch);
+            return Ok(());
+        }
+        if needs.prepares {
+            return Err((writer, batch));
         }
         self.waiting_bytes += batch.bytes().len();
         self.waiting.push_back((writer, batch, needs));
         if is_reservation {
             self.advance(now, ready);
         }
+        Ok(())
     }
 
     /// Ends the reservations whose time is over.
@@ -161,14 +185,32 @@ impl<W> Reservations<W> {
 
 #[cfg(test)]
 mod tests {
+    use kv_core::Transaction;
+    use kv_core::shards::Part;
+
     use super::*;
 
-    /// Submits `reserve a b`, `release a` or `put a`, and returns the batches that may proceed.
+    fn prepare(key: &[u8]) -> Command<'_> {
+        let release = Command::Optimistic(OptimisticCommand::Release { key });
+        let part = Box::new(Transaction {
+            then: vec![release, Command::Delete { keys: vec![key] }],
+            ..Transaction::default()
+        });
+        let step = PartStep::Hold { decider: 0, part };
+        Command::Part(Box::new(Part { id: b"id", step }))
+    }
+
+    /// Submits a batch such as `reserve a b` or `put a`, and returns those that may proceed.
     fn submit(all: &mut Reservations<&'static str>, text: &'static str) -> Vec<&'static str> {
         let words: Vec<_> = text.split(' ').map(str::as_bytes).collect();
         let (mut batch, key, keys) = (Batch::new(), words[1], words[1..].to_vec());
         match words[0] {
             b"put" => batch.put(key, b""),
+            b"prepare" => batch.push(&prepare(key)),
+            b"prepare-with-priority" => {
+                batch.push(&OptimisticCommand::priority());
+                batch.push(&prepare(key));
+            }
             b"release" => batch.push(&Command::Optimistic(OptimisticCommand::Release { key })),
             _ => {
                 let for_ms = u64::MAX;
@@ -180,8 +222,22 @@ mod tests {
             return vec![text];
         }
         let mut ready = Vec::new();
-        all.submit(Instant::EPOCH, (text, batch), &mut |it, _| ready.push(it));
-        ready
+        match all.submit(Instant::EPOCH, (text, batch), &mut |it, _| ready.push(it)) {
+            Ok(()) => ready,
+            Err(_) => vec!["refused"],
+        }
+    }
+
+    #[test]
+    fn a_prepare_never_waits_and_ends_no_reservation() {
+        let all = &mut Reservations::default();
+        submit(all, "reserve a");
+        assert!(submit(all, "put a").is_empty());
+        assert_eq!(submit(all, "prepare a"), ["refused"]);
+        for passes in ["prepare b", "prepare-with-priority a"] {
+            assert_eq!(submit(all, passes), [passes]);
+        }
+        assert_eq!(submit(all, "release a"), ["release a", "put a"]);
     }
 
     #[test]

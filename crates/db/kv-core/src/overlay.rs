@@ -27,7 +27,7 @@ use crate::events::EventFilter;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::machine::StateMachine;
 use crate::options::{Deadline, Expiry};
-use crate::reply::{Reply, Seen};
+use crate::reply::{Reply, ReplyError, Seen};
 use crate::slot::hash_slot;
 use crate::time::ClusterTime;
 pub use crate::types::optimistic::{OptimisticCommand, Stored};
@@ -35,6 +35,9 @@ use crate::value::Meta;
 
 /// The bytes of all records that an overlay holds.
 pub const OVERLAY_BYTES_MAX: usize = 256 << 20;
+
+/// The reply to a cross-shard transaction that met changed or reserved keys. Nothing was written.
+pub const CONFLICT: Reply = Reply::Error(ReplyError::VersionMismatch { current: 0 });
 
 /// A bound on the encoding of one compare or write, besides its keys and value.
 const FRAMING_BYTES: usize = 48;

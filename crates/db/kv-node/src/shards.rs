@@ -33,7 +33,7 @@ mod members;
 mod migration;
 mod migration_source;
 mod pace;
-mod parts;
+pub(crate) mod parts;
 mod progress;
 mod requests;
 mod restore;

@@ -67,6 +67,7 @@ impl Frontend {
             work,
             done,
             contended: Vec::new(),
+            conflicts: 0,
             retried_since: None,
             took: Duration::ZERO,
         };

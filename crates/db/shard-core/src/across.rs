@@ -9,10 +9,14 @@
 //! group. The step that records the decision also checks and writes that reply, so the request
 //! runs once however its keys move between attempts.
 //!
+//! A transaction that meets reserved keys releases its locks and queues for reservations of its
+//! own: see [`reservations`].
+//!
 //! Read-only commands skip all of this: see [`snapshot`].
 
 mod attempt;
 mod locks;
+mod reservations;
 mod rewrite;
 mod shares;
 mod snapshot;
@@ -31,6 +35,7 @@ use stdx::GroupId;
 
 use self::attempt::Attempt;
 use self::locks::Abort;
+pub use self::reservations::{release_keys, reserve_keys};
 use self::rewrite::{Rewrite, holds_collection, needs_rewrite, remaining};
 pub use self::shares::merge;
 use crate::configuration::HOME;
@@ -44,6 +49,9 @@ const UNSUPPORTED: Reply = Reply::Error(ReplyError::AcrossGroups);
 
 /// A prepared part that has held its locks this long is resolved by its group.
 pub const HELD_MAX: Duration = Duration::from_secs(2);
+
+/// The longest time for which a refused transaction reserves its keys.
+const RESERVATION: Duration = Duration::from_secs(1);
 
 /// How long a group saves the reply of its part, for the coordinator to collect.
 const KEPT_MS: u64 = 60_000;
@@ -98,6 +106,15 @@ struct Request<'a> {
     fence: Option<Fence<'a>>,
     transaction: Transaction<'a>,
     shape: Shape<'a>,
+}
+
+impl Request<'_> {
+    /// Returns true if an optimistic executor built it, and builds it again after a conflict.
+    fn is_optimistic(&self) -> bool {
+        let mut commands = self.transaction.then.iter();
+        matches!(self.shape, Shape::Optimistic(_))
+            || commands.any(|it| matches!(it, Command::Optimistic(_)))
+    }
 }
 
 /// How the command's reply follows from the transaction's.
@@ -239,13 +256,29 @@ async fn commit<C: Coordinator>(
         return Ok(UNSUPPORTED);
     }
     let scope = shares::scope_of(transaction);
-    let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt) else {
-        return Ok(RETRY);
+    let mut reserved = reservations::held_for(transaction);
+    let outcome = loop {
+        let Some(placement) = shares::locate(coordinator, transaction, scope.as_ref(), attempt)
+        else {
+            break Ok(RETRY);
+        };
+        let Some(next) = Attempt::new(coordinator, request, coordinator.unique(), placement) else {
+            break Ok(UNSUPPORTED);
+        };
+        if let Some(outcome) = next.run(!reserved.is_empty()).await {
+            break outcome;
+        }
+        if !reserved.is_empty() {
+            break Ok(RETRY);
+        }
+        reserved = reservations::needed_by(transaction);
+        let reserving = reserve_keys(coordinator, &reserved, RESERVATION);
+        if reserved.is_empty() || reserving.await.is_err() {
+            break Ok(RETRY);
+        }
     };
-    match Attempt::new(coordinator, request, coordinator.unique(), placement) {
-        Some(attempt) => attempt.run().await,
-        None => Ok(UNSUPPORTED),
-    }
+    release_keys(coordinator, &reserved).await;
+    outcome
 }
 
 /// Answers a read-only command from one snapshot.

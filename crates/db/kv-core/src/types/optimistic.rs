@@ -62,6 +62,17 @@ opcodes! {
     }
 }
 
+impl OptimisticCommand<'_> {
+    /// Begins a batch whose sender holds reservations. No reservation delays or refuses that batch.
+    #[must_use]
+    pub const fn priority() -> Command<'static> {
+        Command::Optimistic(OptimisticCommand::Reserve {
+            keys: Vec::new(),
+            for_ms: 0,
+        })
+    }
+}
+
 impl<'a> Command<'a> {
     /// The reply of a transaction with [`OptimisticCommand::Foreseen`], also under tokens.
     #[must_use]

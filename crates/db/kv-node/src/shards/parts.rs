@@ -21,7 +21,7 @@ use crate::shards::backoff::{Backoff, PERIOD};
 const ENDING_MAX: usize = 1_024;
 
 /// A node that runs a command in several groups.
-pub(super) struct Across<'h>(pub(super) &'h ReplicaHandle);
+pub(crate) struct Across<'h>(pub(crate) &'h ReplicaHandle);
 
 impl Coordinator for Across<'_> {
     type Error = ExecuteError;

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
 use kv_core::{Batch, Reply, ReplyError, RequestName, hash_slot};
 use kv_node::accounts::Caller;
-use kv_node::node::ExecuteError;
 use kv_node::push::Waiting;
 use push_core::{BlockingCommand, Wanted};
 use resp::{Decoder, Encoder};
@@ -23,13 +22,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::auth::{allows, explain};
 use super::{Connection, PopSession, listing};
 use crate::clients::Client;
-use crate::error::{CommandError, FromNode as _};
+use crate::error::CommandError;
 use crate::pushes::Unblock;
 use crate::session::Frontend;
 use crate::{limits, random};
 
-/// The pause before a failed attempt is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The backoff between failed attempts. The first retry is immediate: after a leader change it
+/// waits in the node until there is a new leader. Only refusals, such as overload, come at once.
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// The time for which the reply of a pop is saved. It must exceed [`limits::BLOCKED_OUTAGE_MAX`]
 /// and the last attempt.
@@ -137,6 +138,7 @@ impl Wait {
         let (sender, mut unblocked) = oneshot::channel();
         self.client.pushes.lock().unblock = Some(sender);
         let mut failing_since = has_failed.then(Instant::now);
+        let mut backoff = Duration::ZERO;
         loop {
             let may_end = self.in_doubt.is_none();
             tokio::select! {
@@ -149,7 +151,9 @@ impl Wait {
                 },
                 // A null reply says that the keys were empty, which a failed attempt has not shown.
                 () = until(deadline), if failing_since.is_none() => return Ok(None),
-                () = sleep(RETRY_PAUSE), if failing_since.is_some() => {}
+                () = sleep(backoff), if failing_since.is_some() => {
+                    backoff = (backoff * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+                }
                 () = self.waiting.woken() => {}
             }
             // Lets the runtime poll the socket, so that a disconnection is seen before the pop.
@@ -158,7 +162,7 @@ impl Wait {
                 self.check_permission()?;
             }
             match self.attempt().await {
-                Ok(None) => failing_since = None,
+                Ok(None) => (failing_since, backoff) = (None, Duration::ZERO),
                 Ok(served) => return Ok(served),
                 Err(error) => {
                     let since = failing_since.get_or_insert_with(Instant::now);
@@ -205,36 +209,29 @@ impl Wait {
         }
         let (take, mut plain) = (self.blocking.take(chosen), Batch::new());
         plain.push(&take);
-        let reply = if take.is_read() {
-            settled(listing::read(database, &take, None).await?)?
-        } else {
+        if !take.is_read() {
             let named = self.session.name(&plain, take.first_key());
             drop(take);
-            self.pop(named, false).await?
-        };
-        if reply != Reply::Error(ReplyError::AcrossGroups) {
-            return Ok(Some(reply));
+            return self.pop(named, false).await.map(Some);
         }
-        // A cross-shard transaction has no idempotency key here, so it is never repeated.
-        Ok(Some(match frontend.execute_alone(plain).await {
-            Ok(mut replies) => settled(replies.pop().ok_or(CommandError::NO_REPLY)?)?,
-            Err(error) if error == CommandError::UNKNOWN => Reply::Error(ReplyError::Undecided),
-            Err(error) => return Err(error),
-        }))
+        let mut reply = listing::read(database, &take, None).await?;
+        if reply == Reply::Error(ReplyError::AcrossGroups) {
+            let mut replies = frontend.execute_alone(plain).await?;
+            reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
+        }
+        settled(reply).map(Some)
     }
 
     /// Sends an idempotent pop. If its outcome stays unknown, it is kept for the next attempt.
     async fn pop(&mut self, batch: Batch, was_in_doubt: bool) -> Result<Reply, CommandError> {
-        let database = self.frontend.handle.database();
-        let refusal = match database.execute(batch.clone()).await.map(|mut it| it.pop()) {
-            Ok(None | Some(Reply::Error(ReplyError::Undecided))) | Err(ExecuteError::Unknown) => {
-                None
-            }
+        let replies = self.frontend.execute_alone(batch.clone()).await;
+        let refusal = match replies.map(|mut it| it.pop()) {
+            Ok(None | Some(Reply::Error(ReplyError::Undecided))) => None,
             Ok(Some(reply)) => match settled(reply) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => Some(error),
             },
-            Err(error) => Some(CommandError::of_execute(error)),
+            Err(error) => Some(error).filter(|it| *it != CommandError::UNKNOWN),
         };
         Err(refusal.filter(|_| !was_in_doubt).unwrap_or_else(|| {
             self.in_doubt = Some(batch);

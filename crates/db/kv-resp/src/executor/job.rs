@@ -59,6 +59,7 @@ pub(super) struct Job {
     pub(super) done: oneshot::Sender<Result<Outcome, CommandError>>,
     /// The keys of the attempts that lost a conflict.
     pub(super) contended: Vec<Bytes>,
+    pub(super) conflicts: u32,
     /// The time of its first conflict.
     pub(super) retried_since: Option<Instant>,
     /// The duration of its last attempt.

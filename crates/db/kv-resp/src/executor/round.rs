@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::{join, join_all};
 use kv_commands::{Control, Handler, Lookup};
 use kv_core::database::qualify;
-use kv_core::overlay::{Commit, OptimisticCommand, Overlay};
-use kv_core::{Batch, Command, Reply, ReplyError};
+use kv_core::overlay::{Commit, Overlay};
+use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
@@ -109,8 +109,14 @@ impl Rounds {
         let mut ran = Vec::new();
         // A token must cover its job's writes, and no others.
         let is_alone = self.jobs[0].with_tokens().is_some();
+        // A new job brings keys that are not reserved, and a conflict on them fails all that share
+        // its transaction. That must not happen to a job again and again.
+        let excludes_new = self.jobs[0].conflicts > 1;
+        let may_join = |next: &Job| {
+            !is_alone && next.with_tokens().is_none() && (next.conflicts > 0 || !excludes_new)
+        };
         while let Some(next) = self.jobs.front()
-            && (ran.is_empty() || !(is_alone || next.with_tokens().is_some() || self.is_full()))
+            && (ran.is_empty() || may_join(next) && !self.is_full())
             && let Some(mut job) = self.jobs.pop_front()
         {
             let began = Instant::now();
@@ -131,7 +137,8 @@ impl Rounds {
             commits[0].wrap(original, &outcome.replies[0]);
         }
         let committing = commits.into_iter().map(|it| commit(database, it));
-        let both = join(join_all(committing), release(database, reserved));
+        let unused: Vec<_> = reserved.iter().map(|key| &key[..]).collect();
+        let both = join(join_all(committing), database.release(&unused));
         let (committed, ()) = self.runtime.block_on(both);
         for (commit, verdict) in committed {
             let stop = match (verdict, &mut ran[0].1) {
@@ -165,6 +172,7 @@ impl Rounds {
                 Err(Stop::Conflict) => {
                     let since = job.retried_since.get_or_insert_with(Instant::now);
                     if since.elapsed() < RETRY_TIME_MAX {
+                        job.conflicts += 1;
                         job.contended.sort_unstable();
                         job.contended.dedup();
                         self.jobs.push_front(job);
@@ -388,17 +396,4 @@ async fn commit(database: &Database, mut commit: Commit) -> (Commit, Result<Opti
         Err(error) => Err(error.into()),
     };
     (commit, verdict)
-}
-
-/// Releases reserved keys that no transaction has used.
-async fn release(database: &Database, keys: &BTreeSet<Bytes>) {
-    let mut batch = Batch::new();
-    for key in keys {
-        batch.push(&Command::Optimistic(OptimisticCommand::Release { key }));
-    }
-    if !batch.is_empty()
-        && let Err(error) = database.execute(batch).await
-    {
-        tracing::debug!("reserved keys are left to expire: {error}");
-    }
 }

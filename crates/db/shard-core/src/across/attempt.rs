@@ -9,6 +9,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kv_core::limits::ANSWER_KEPT_BYTES_MAX;
+use kv_core::overlay::CONFLICT;
 use kv_core::shards::{Decision, Part, PartStep};
 use kv_core::{Batch, Command, Reply, ReplyError, hash_slot};
 use stdx::GroupId;
@@ -51,15 +52,23 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         })
     }
 
-    pub(super) async fn run(&self) -> Result<Reply, C::Error> {
+    /// `None` if nothing ran because of reserved keys, and the same request should run again.
+    pub(super) async fn run(&self, has_reservations: bool) -> Option<Result<Reply, C::Error>> {
         let mut locks = Locks::new(self.coordinator, &self.id);
-        let wanted = match self.prepare(&mut locks).await {
-            Ok(wanted) => wanted,
-            Err(abort) => {
-                locks.release().await;
-                return self.refuse(abort).await;
-            }
+        locks.has_priority = has_reservations;
+        let abort = match self.prepare(&mut locks).await {
+            Ok(wanted) => return Some(self.complete(locks, wanted).await),
+            Err(abort) => abort,
         };
+        locks.release().await;
+        if abort == Ok(CONFLICT) && !self.request.is_optimistic() {
+            return None;
+        }
+        Some(self.refuse(abort).await)
+    }
+
+    /// Decides, and applies the decision to the prepared parts.
+    async fn complete(&self, locks: Locks<'_, C>, wanted: Decision) -> Result<Reply, C::Error> {
         let (decided, retries) = self.decide(wanted).await.ok_or(C::UNKNOWN)?;
         let (decision, earlier) = match decided {
             Reply::Value(earlier) => (Decision::Forget, earlier),
@@ -87,6 +96,9 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         for (group, share) in &self.shares {
             let step = share.locking(self.decider, request);
             holds &= locks.take(*group, share.slot(), step).await?;
+            if !holds && self.request.is_optimistic() {
+                return Err(Ok(CONFLICT));
+            }
         }
         // The keys are locked, so the next holder of the lock reaches them only after the commit.
         if let Some(fence) = self.request.fence {
@@ -95,9 +107,6 @@ impl<'a, C: Coordinator> Attempt<'a, C> {
         match self.request.shape {
             _ if holds => Ok(Decision::Then),
             Shape::Foreseen(_) | Shape::Rewritten(_) => Err(Ok(RETRY)),
-            Shape::Optimistic(_) => {
-                Err(Ok(Reply::Error(ReplyError::VersionMismatch { current: 0 })))
-            }
             _ => Ok(Decision::Otherwise),
         }
     }

@@ -1,7 +1,8 @@
 //! The locks of one attempt: taken group by group, and released if the attempt does not commit.
 
-use kv_core::shards::{Decision, PartStep};
-use kv_core::{Batch, Reply, ReplyError};
+use kv_core::overlay::OptimisticCommand;
+use kv_core::shards::{Decision, Part, PartStep};
+use kv_core::{Batch, Command, Reply, ReplyError};
 use stdx::GroupId;
 
 use super::{Coordinator, RETRY, batch_of};
@@ -17,6 +18,8 @@ pub(super) struct Locks<'a, C> {
     granted: Vec<(GroupId, u16)>,
     /// The slot of a part whose locks were not granted, but may be held or queued.
     doubtful: Option<u16>,
+    /// The coordinator holds reservations, so no group refuses it because of reserved keys.
+    pub(super) has_priority: bool,
 }
 
 impl<'a, C: Coordinator> Locks<'a, C> {
@@ -26,6 +29,7 @@ impl<'a, C: Coordinator> Locks<'a, C> {
             id,
             granted: Vec::new(),
             doubtful: None,
+            has_priority: false,
         }
     }
 
@@ -37,7 +41,11 @@ impl<'a, C: Coordinator> Locks<'a, C> {
         step: PartStep<'_>,
     ) -> Result<bool, Abort<C>> {
         let may_queue = matches!(step, PartStep::Prepare { .. });
-        let batch = batch_of(self.id, step);
+        let mut batch = Batch::new();
+        if self.has_priority {
+            batch.push(&OptimisticCommand::priority());
+        }
+        batch.push(&Command::Part(Box::new(Part { id: self.id, step })));
         let mut backoff = self.coordinator.patience();
         loop {
             let replies = self.coordinator.ask(group, batch.clone()).await;

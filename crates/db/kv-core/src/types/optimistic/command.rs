@@ -31,12 +31,13 @@ pub enum OptimisticCommand<'a> {
     /// Asks the group's leader to delay other writes to some keys, until a `Release` or for a
     /// while. It changes no state, and is sent to the group as a batch of its own. Reply: `Ok`.
     Reserve {
-        /// The keys.
+        /// The keys. Without any, it is [`OptimisticCommand::priority`].
         keys: Vec<&'a [u8]>,
         /// The longest delay, in milliseconds.
         for_ms: u64,
     },
-    /// Ends the reservation of a key. The batch that contains it is not delayed. Reply: `Ok`.
+    /// Ends the reservation of a key. The batch that contains it is not delayed. In a
+    /// cross-shard transaction it takes effect after the last step. Reply: `Ok`.
     Release {
         /// The key.
         key: &'a [u8],

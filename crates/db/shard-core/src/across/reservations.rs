@@ -1,0 +1,88 @@
+//! Takes and releases key reservations, which the groups' leaders keep outside the log.
+//!
+//! Reservations and the locks of two-phase commit cannot deadlock. Both are taken in the order of
+//! the groups, a coordinator that waits for a reservation holds no lock, and one that prepares
+//! never waits for a reservation: it is refused, or has priority because it holds some itself.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kv_core::overlay::OptimisticCommand;
+use kv_core::{Batch, Command, Transaction, hash_slot};
+use stdx::GroupId;
+
+use super::Coordinator;
+use crate::join::join_all;
+
+/// The keys that a transaction reserves, and their bytes. It has priority on the others, too.
+const KEYS_MAX: usize = 4_096;
+const KEY_BYTES_MAX: usize = 1 << 20;
+
+/// Makes the leaders of some keys delay other writes to them, until [`release_keys`] or for
+/// `duration`. Returns once all earlier writes to them are committed or prepared.
+///
+/// # Errors
+///
+/// When a group does not answer. The caller still releases the keys.
+pub async fn reserve_keys<C: Coordinator>(
+    coordinator: &C,
+    keys: &[&[u8]],
+    duration: Duration,
+) -> Result<(), C::Error> {
+    let for_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    for (group, keys) in by_group(coordinator, keys) {
+        let mut batch = Batch::new();
+        let reserve = OptimisticCommand::Reserve { keys, for_ms };
+        batch.push(&Command::Optimistic(reserve));
+        coordinator.ask(group, batch).await?;
+    }
+    Ok(())
+}
+
+/// Ends reservations. It is never repeated, since that could end those of the next owner: if a
+/// group does not answer, they expire.
+pub async fn release_keys<C: Coordinator>(coordinator: &C, keys: &[&[u8]]) {
+    let mut asked = Vec::new();
+    for (group, keys) in by_group(coordinator, keys) {
+        let mut batch = Batch::new();
+        for key in keys {
+            batch.push(&Command::Optimistic(OptimisticCommand::Release { key }));
+        }
+        asked.push(async move { drop(coordinator.ask(group, batch).await) });
+    }
+    join_all(asked).await;
+}
+
+/// The keys that the sender of a transaction has reserved for it.
+pub(super) fn held_for<'a>(transaction: &Transaction<'a>) -> Vec<&'a [u8]> {
+    let keys = transaction.then.iter().filter_map(|command| match command {
+        Command::Optimistic(OptimisticCommand::Release { key }) => Some(*key),
+        _ => None,
+    });
+    keys.collect()
+}
+
+/// The keys to reserve for a transaction that was refused.
+pub(super) fn needed_by<'a>(transaction: &Transaction<'a>) -> Vec<&'a [u8]> {
+    let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+    for command in transaction.commands() {
+        command.for_each_key(&mut |key| {
+            if keys.len() < KEYS_MAX && bytes < KEY_BYTES_MAX && keys.insert(key) {
+                bytes += key.len();
+            }
+        });
+    }
+    keys.into_iter().collect()
+}
+
+fn by_group<'a>(
+    coordinator: &impl Coordinator,
+    keys: &[&'a [u8]],
+) -> BTreeMap<GroupId, Vec<&'a [u8]>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for &key in keys {
+        let group = coordinator.holder(hash_slot(key), 0);
+        groups.entry(group).or_default().push(key);
+    }
+    groups
+}
