@@ -191,7 +191,7 @@ fn build_peer(package: &str) -> Result<PathBuf> {
 }
 
 /// Builds the `kontiki` binary as users get it and says where it is; or takes the one that `KONTIKI_BINARY` names.
-fn build_kontiki() -> Result<PathBuf> {
+pub(crate) fn build_kontiki() -> Result<PathBuf> {
     if let Some(binary) = std::env::var_os("KONTIKI_BINARY") {
         return Ok(binary.into());
     }

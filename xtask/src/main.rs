@@ -18,6 +18,7 @@ mod api;
 mod bench;
 mod chaos;
 mod ci;
+mod compat;
 mod dist;
 mod modules;
 mod mutants;
@@ -58,6 +59,8 @@ enum Command {
     Sim(suite::SimArgs),
     /// Compare with Redis, etcd and other consensus cores; writes docs/benchmarks.md.
     Bench(bench::BenchArgs),
+    /// Run Celery, Sidekiq, `BullMQ` and other Redis applications while the leader is killed.
+    Compat(compat::CompatArgs),
     /// Show the main job on real input, at full size.
     Demo(suite::DemoArgs),
     /// Build packages of the program into target/dist.
@@ -89,6 +92,7 @@ fn main() -> ExitCode {
         Command::Chaos(args) => chaos::run(&args),
         Command::Sim(args) => suite::sim(&args),
         Command::Bench(args) => bench::run(&args),
+        Command::Compat(args) => compat::run(&args),
         Command::Demo(args) => suite::demo(&args),
         Command::Dist(args) => dist::run(&args),
         Command::Schedulers(args) => schedulers::run(&args),

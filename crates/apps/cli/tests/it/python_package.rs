@@ -125,7 +125,7 @@ fn the_sources_pass_ruff_and_mypy() {
         if check != "mypy" {
             command.arg("--config=pyproject.toml");
         }
-        command.args([".", "../xtask/src/schedulers"]);
+        command.args([".", "../xtask/src/schedulers", "../xtask/src/compat"]);
         command
             .env("RUFF_NO_CACHE", "true")
             .env("MYPY_CACHE_DIR", cache.path());

@@ -1,0 +1,28 @@
+// BullMQ with priorities, delays and retries. The queue's name has no hash tag.
+"use strict";
+
+const { Queue, Worker } = require("bullmq");
+const Redis = require("ioredis");
+const driver = require("./driver.js");
+
+const connection = new Redis(driver.url, { maxRetriesPerRequest: null });
+
+async function perform({ data: { job }, attemptsStarted }) {
+  if (job % 250 === 0 && attemptsStarted === 1) {
+    throw new Error("the first attempt fails");
+  }
+  driver.report(`done ${job}`);
+}
+
+if (driver.isWorker) {
+  const recovery = { lockDuration: 10000, stalledInterval: 5000, maxStalledCount: 5 };
+  const worker = new Worker("jobs", perform, { connection, concurrency: 20, ...recovery });
+  worker.on("error", console.error);
+  worker.waitUntilReady().then(() => driver.report("ready"));
+} else {
+  const queue = new Queue("jobs", { connection });
+  driver.produce("bullmq", (job) => {
+    const options = { priority: job % 7 === 0 ? 3 : 0, delay: job % 100 === 1 ? 100 : 0 };
+    return queue.add("perform", { job }, { attempts: 3, ...options });
+  });
+}
