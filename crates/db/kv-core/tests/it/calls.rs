@@ -1,12 +1,15 @@
 //! Every collection command with arbitrary arguments. A panic here would stop every replica.
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 use kv_core::collections::{Call, Op, Token, is_reserved, tokens};
 use kv_core::opcode::Effect;
+use kv_core::overlay::{Overlay, Source};
 use kv_core::shards::{Shift, ShiftStep};
 use kv_core::view::{self, View};
 use kv_core::{
-    Command, ListPage, ListQuery, MapTable, Meta, Reply, ReplyError, ShardRead, SlotSet,
+    Batch, Command, ListPage, ListQuery, MapTable, Meta, Reply, ReplyError, ShardRead, SlotSet,
     StateMachine, begin_payload, hash_slot,
 };
 use stdx::Prng;
@@ -173,4 +176,65 @@ fn a_cross_shard_read_covers_every_key_of_a_call() {
     let step = ShiftStep::Freeze { slots };
     replica.apply(&Command::Shift(Box::new(Shift { id: 1, step })), false);
     assert_eq!(stamp(&replica), Reply::Error(ReplyError::Elsewhere));
+}
+
+/// One step of a client: a command, or a script of several that commits its effects.
+fn random_entry(prng: &mut Prng, leader: &Replica) -> Batch {
+    struct Applied(Replica);
+    impl Source for Applied {
+        fn read(&mut self, command: &Command<'_>) -> Option<Reply> {
+            let Ok(reply) = self.0.0.execute(&mut self.0.1, command, true);
+            Some(reply)
+        }
+    }
+    let ops: Vec<_> = Op::all().filter(|op| op.effect != Effect::Reads).collect();
+    let lines = (0..=prng.below(4)).map(|_| {
+        let (key, at) = (["h", "l", "s", "z"][prng.index(4)], prng.below(300));
+        let op = ops[prng.index(ops.len())];
+        match (prng.below(4), key) {
+            (0, "h") => format!("hpexpire h {at} FIELDS 1 m{at}"),
+            (0, _) => format!("copy {key} absent REPLACE"),
+            (1, "h") => format!("hset h m{at} {at}"),
+            (1, "l") => format!("rpush l m{at}"),
+            (1, "s") => format!("spop s {}", at % 3),
+            (1, _) => format!("zadd z {at} m{at}"),
+            _ => random_line(prng, op),
+        }
+    });
+    let (lines, mut batch): (Vec<_>, _) = (lines.collect(), Batch::new());
+    if prng.chance(3, 4) {
+        lines.iter().for_each(|line| batch.push(&call(line)));
+        return batch;
+    }
+    let mut overlay = Overlay::new(leader.0.now_ms(), prng.next_u64());
+    let source = &mut Applied(Replica(leader.0.clone(), leader.1.clone()));
+    overlay.begin_unit();
+    if lines
+        .iter()
+        .all(|line| overlay.execute(source, &call(line)).is_ok())
+    {
+        batch = overlay.commits(&mut BTreeSet::new()).remove(0).batch;
+    }
+    batch
+}
+
+#[test]
+fn replicas_agree_after_every_entry_of_mixed_commands_scripts_and_expiry() {
+    let start = filled(200);
+    for seed in 0..10 {
+        let prng = &mut Prng::from_seed(seed);
+        let mut leader = Replica(start.0.clone(), start.1.clone());
+        let mut follower = Replica(start.0.clone(), start.1.clone());
+        for step in 0..200 {
+            let mut entry = BytesMut::new();
+            begin_payload(&mut entry, leader.0.now_ms() + prng.below(20));
+            entry.extend_from_slice(random_entry(prng, &leader).bytes());
+            (leader
+                .0
+                .apply_entry(&mut leader.1, &entry, Some(&mut Vec::new())))
+            .unwrap();
+            (follower.0.apply_entry(&mut follower.1, &entry, None)).unwrap();
+            assert!(leader == follower, "seed {seed}, step {step}");
+        }
+    }
 }
