@@ -152,6 +152,10 @@ fn advice(failed: &Failed) -> &'static str {
     if &*failed.reason == "LAST_ADMINISTRATOR" {
         return "make another administrator first, with `kontiki user add NAME --admin`";
     }
+    if &*failed.reason == "WRONG_TYPE" {
+        return "use a Redis client: `redis-cli TYPE KEY` names the type, and HGETALL, LRANGE, \
+                SMEMBERS, ZRANGE or XRANGE reads it";
+    }
     match failed.code {
         Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => {
             "do the nodes run, and does `kontiki status` show a leader? \

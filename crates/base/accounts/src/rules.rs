@@ -301,6 +301,13 @@ impl User {
         self.check(&asked).is_ok()
     }
 
+    /// Whether a notification may reveal this key's name: any selector has a matching pattern.
+    #[must_use]
+    pub fn may_see(&self, key: &[u8]) -> bool {
+        let matches = |it: &KeyPattern| it.allows(key, Access::NONE);
+        (self.selectors.iter()).any(|it| it.all_keys || it.keys.iter().any(matches))
+    }
+
     /// Whether it may run a command on all keys that begin with a prefix.
     #[must_use]
     pub fn covers(&self, command: usize, prefix: &[u8], access: Access) -> bool {

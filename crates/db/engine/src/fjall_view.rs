@@ -252,6 +252,10 @@ impl<'a> FjallView<'a> {
         self.store().counts.of_databases(self.len(), excluded)
     }
 
+    pub(crate) fn count_expiring(&self) -> Counts {
+        self.store().counts.expiring.0
+    }
+
     pub(crate) fn count_in_slot(&self, slot: u16) -> u64 {
         self.store().counts.of_slot(slot)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 
 use kv_core::database::{Counts, split};
-use kv_core::{SLOT_COUNT, SlotSet};
+use kv_core::{Meta, SLOT_COUNT, SlotSet};
 
 /// The number of keys by database and slot, for the databases other than 0.
 #[derive(Debug, Default)]
@@ -32,11 +32,32 @@ impl QualifiedCounts {
     }
 }
 
+/// The number of user keys that have a deadline, by database.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ExpiringCounts(pub(crate) Counts);
+
+impl ExpiringCounts {
+    /// Records that a record was added or removed.
+    #[inline]
+    pub(crate) fn record(&mut self, key: &[u8], meta: Meta, exists: bool) {
+        if meta.expires_ms != 0 && !meta.kind.is_hidden() {
+            let count = &mut self.0[usize::from(split(key).0)];
+            *count = if exists { *count + 1 } else { *count - 1 };
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        let sums = self.0.iter_mut();
+        sums.zip(other.0).for_each(|(sum, count)| *sum += count);
+    }
+}
+
 /// Counts user keys, in memory or not.
 #[derive(Debug)]
 pub(crate) struct KeyCounts {
     by_slot: Vec<u64>,
     pub(crate) qualified: QualifiedCounts,
+    pub(crate) expiring: ExpiringCounts,
     /// Random, so that the stamps of other replicas and of earlier stores differ.
     instance: u64,
     /// Creations and deletions so far.
@@ -49,6 +70,7 @@ impl KeyCounts {
         Self {
             by_slot,
             qualified: QualifiedCounts::default(),
+            expiring: ExpiringCounts::default(),
             instance: RandomState::new().hash_one(()),
             changes: 0,
         }

@@ -15,7 +15,7 @@ use kv_core::layout::{PREFIX_BYTES, split_key, split_value};
 use crate::disk::{Disk, Saved};
 use crate::entry::{Entry, ON_DISK};
 use crate::error::EngineError;
-use crate::key_counts::{KeyCounts, QualifiedCounts};
+use crate::key_counts::{ExpiringCounts, KeyCounts, QualifiedCounts};
 use crate::options::Options;
 use crate::slots::{Slot, Slots};
 use crate::store::{Answers, Store};
@@ -29,6 +29,7 @@ struct Loaded {
     /// The number of user keys in each of them.
     counts: Vec<u64>,
     qualified: QualifiedCounts,
+    expiring: ExpiringCounts,
     deadlines: Vec<(u64, Box<[u8]>)>,
     keys: u64,
     data_bytes: u64,
@@ -69,7 +70,9 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
     };
     let (mut slots, mut counts, mut deadlines) = (Vec::new(), Vec::new(), Vec::new());
     let mut qualified = QualifiedCounts::default();
+    let mut expiring = ExpiringCounts::default();
     for part in parts {
+        expiring.add(part.expiring);
         qualified.add(part.qualified);
         slots.extend(part.slots);
         counts.extend(part.counts);
@@ -80,6 +83,7 @@ pub(crate) fn load(disk: Arc<Disk>, options: &Options) -> Result<(Store, Saved),
     store.answers = answers;
     store.counts = KeyCounts::new(counts);
     store.counts.qualified = qualified;
+    store.counts.expiring = expiring;
     Ok((store, saved))
 }
 
@@ -96,6 +100,7 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
         slots: Vec::with_capacity(range.len()),
         counts: vec![0; range.len()],
         qualified: QualifiedCounts::default(),
+        expiring: ExpiringCounts::default(),
         deadlines: Vec::new(),
         keys: 0,
         data_bytes: 0,
@@ -125,6 +130,7 @@ fn load_range(disk: &Disk, range: Range<u16>, budget: u64) -> Result<Loaded, Eng
         loaded.data_bytes += (key.len() + value.len()) as u64;
         loaded.answers.add(meta, key.len() + value.len());
         if meta.expires_ms != 0 {
+            loaded.expiring.record(key, meta, true);
             loaded.deadlines.push((meta.expires_ms, Box::from(key)));
         }
         if resident_bytes >= budget {

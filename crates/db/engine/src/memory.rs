@@ -386,6 +386,12 @@ impl MemoryView<'_> {
         self.state.machine.is_restoring()
     }
 
+    pub(crate) fn count_expiring(&self) -> kv_core::database::Counts {
+        let records = self.state.records.by_key.iter();
+        let expiring = records.filter(|(_, (it, _))| it.expires_ms != 0 && !it.kind.is_hidden());
+        kv_core::database::count(expiring.map(|((_, key), _)| &**key))
+    }
+
     pub(crate) fn applied(&self) -> LogIndex {
         self.state.applied
     }

@@ -415,6 +415,8 @@ impl Store {
                 if old.kind.is_hidden() != meta.kind.is_hidden() {
                     self.record_key(key, !meta.kind.is_hidden());
                 }
+                self.counts.expiring.record(key.bytes, old, false);
+                self.counts.expiring.record(key.bytes, meta, true);
                 if old.expires_ms != meta.expires_ms {
                     self.move_deadline(key.bytes, old.expires_ms, meta.expires_ms);
                 }
@@ -452,6 +454,7 @@ impl Store {
         self.keys += 1;
         self.data_bytes += (key.bytes.len() + value.len()) as u64;
         self.answers.add(meta, key.bytes.len() + value.len());
+        self.counts.expiring.record(key.bytes, meta, true);
         self.move_deadline(key.bytes, 0, meta.expires_ms);
     }
 
@@ -605,6 +608,7 @@ impl Table for Store {
         self.keys -= 1;
         self.data_bytes -= (key.bytes.len() + value_len) as u64;
         self.answers.remove(meta, key.bytes.len() + value_len);
+        self.counts.expiring.record(key.bytes, meta, false);
         self.move_deadline(key.bytes, meta.expires_ms, 0);
         Ok(Some(meta.version))
     }

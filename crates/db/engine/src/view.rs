@@ -50,6 +50,18 @@ impl ReadView<'_> {
         delegate!(self, source => source.is_restoring())
     }
 
+    /// The number of keys in each database, and of those that have a deadline.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub fn database_sizes(&self) -> Result<[Counts; 2], EngineError> {
+        let keys = self.count_databases(&self.migrating())?;
+        let expiring = delegate!(self, source => source.count_expiring());
+        // Deadlines are not counted by slot, so they include those of migrating keys.
+        Ok([keys, core::array::from_fn(|at| expiring[at].min(keys[at]))])
+    }
+
     /// The sharded restore whose data this group has received in full, while its outcome is
     /// undecided.
     #[must_use]

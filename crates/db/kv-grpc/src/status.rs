@@ -128,12 +128,15 @@ pub(super) fn of_reply(error: ReplyError) -> Status {
         ReplyError::Undecided => {
             return failed(Code::Aborted, error.to_string(), OUTCOME_UNKNOWN);
         }
+        ReplyError::WrongType => {
+            let text = "the key holds a hash, list, set, sorted set or stream, not a string";
+            return failed(Code::FailedPrecondition, text.to_owned(), "WRONG_TYPE");
+        }
         ReplyError::AcrossGroups
         | ReplyError::NotAnInteger
         | ReplyError::NotAFloat
         | ReplyError::Overflow
         | ReplyError::NotFinite
-        | ReplyError::WrongType
         | ReplyError::VersionMismatch { .. }
         | ReplyError::ValueMismatch { .. }
         | ReplyError::NoSuchKey => Code::FailedPrecondition,

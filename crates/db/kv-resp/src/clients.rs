@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use accounts::rules::Asked;
 use kv_node::accounts::{Caller, Permissions};
 use kv_node::push::{Kind, Mailbox};
 use kv_node::visitors::{Connections, Door, Registration};
@@ -116,17 +117,35 @@ impl Client {
         mailbox
     }
 
-    /// Whether the user has lost a channel that the client subscribes to.
-    fn has_lost_a_channel(&self, permissions: &Permissions) -> bool {
+    /// Whether the user may no longer have one of the client's subscriptions, monitor, or track.
+    fn has_lost_a_push(&self, permissions: &Permissions) -> bool {
         let mut caller = self.caller.lock().clone();
         permissions.refresh(&mut caller);
-        let pushes = self.pushes.lock();
+        let (Some(known), pushes) = (caller.who(), self.pushes.lock()) else {
+            return false;
+        };
+        let may_run = |name: &str, first_argument| {
+            let command = permissions.catalogue.find(name.as_bytes()).flatten();
+            command.is_some_and(|command| {
+                let asked = Asked {
+                    command,
+                    first_argument,
+                    keys: &[],
+                };
+                known.user.check(&asked).is_ok()
+            })
+        };
         let mut kinds = Kind::ALL.into_iter().zip(&pushes.subscriptions);
-        caller.who().is_some_and(|known| {
-            kinds.any(|(kind, names)| {
+        pushes.is_monitor && !may_run("monitor", None)
+            || pushes.tracking.is_some() && !may_run("client|tracking", Some(&b"on"[..]))
+            || kinds.any(|(kind, names)| {
                 (names.keys()).any(|name| !known.user.may_hear(name, kind == Kind::Pattern))
             })
-        })
+    }
+
+    /// The name of the client's user.
+    pub(super) fn user_name(&self) -> Option<Vec<u8>> {
+        self.caller.lock().who().map(|known| known.name.to_vec())
     }
 
     /// The host under which the client reaches this node: what its certificate is for, or else the
@@ -257,8 +276,8 @@ impl Clients {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// Ends the connections of clients whose user is gone, has another password, or has lost a
-    /// subscribed channel.
+    /// Ends the connections of clients whose user is gone, has another password, or has lost the
+    /// permission for something that is pushed to them.
     pub(super) fn expel(&self, permissions: &Permissions) {
         for client in self.list() {
             let is_gone = || {
@@ -267,7 +286,7 @@ impl Clients {
             };
             // Once more, because it may have finished changing its own password in between.
             if is_gone() && !client.is_changing.load(Ordering::Acquire) && is_gone()
-                || client.has_lost_a_channel(permissions)
+                || client.has_lost_a_push(permissions)
             {
                 client.stop();
             }

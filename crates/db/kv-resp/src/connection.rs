@@ -259,7 +259,7 @@ impl Connection {
 
     /// Runs one request, or several reads.
     fn step(&mut self) -> Option<Next> {
-        let waiting = !self.pending.is_empty();
+        let (waiting, database) = (!self.pending.is_empty(), self.database());
         let request = match self.decoder.decode(&self.input[self.done..]) {
             Ok(Some(request)) => request,
             // Whatever comes next comes after the batch. The decoder will say the same again.
@@ -277,7 +277,7 @@ impl Connection {
             }
             return None;
         }
-        if self.client.database() != 0 && self.done >= self.qualified {
+        if database != 0 && self.done >= self.qualified {
             return self.qualify_input();
         }
         let admitted = redirect::admit_here(&self.frontend, &self.client, &self.auth, &request);

@@ -87,6 +87,9 @@ impl Frontend {
         batch: Batch,
     ) -> Result<Vec<Reply>, CommandError> {
         let database = self.handle.database();
+        if let Some(reply) = crate::databases::run_if_large(database, &batch).await? {
+            return Ok(vec![reply]);
+        }
         let replies = database.execute(batch.clone()).await;
         let replies = replies.map_err(CommandError::of_execute)?;
         if !matches!(&replies[..], [reply] if needs_executor(database, reply)) {

@@ -9,6 +9,7 @@
 mod clients;
 mod commands;
 mod connection;
+mod databases;
 mod denials;
 mod diagnostics;
 mod error;

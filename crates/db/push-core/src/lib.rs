@@ -11,12 +11,14 @@
 //! connections, and ends with them. `docs/internals/push.md` has the design.
 
 mod blocking;
+mod own_writes;
 mod subscriptions;
 mod tracking;
 mod waiters;
 pub mod wire;
 
 pub use blocking::BlockingCommand;
+pub use own_writes::OwnWrites;
 pub use subscriptions::{Kind, Message, Subscriptions};
 pub use tracking::Tracking;
 pub use waiters::{Ticket, WaitQueues, Waiter, Wanted};

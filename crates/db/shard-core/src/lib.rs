@@ -35,7 +35,10 @@ mod records;
 mod router;
 mod sizing;
 
-pub use across::{Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, release_keys, reserve_keys, run_across};
+pub use across::{
+    Coordinator, HELD_MAX, ask_slot, end_part, is_moving, merge, release_keys, reserve_keys,
+    run_across,
+};
 pub use configuration::{CONTROLLER, Configuration, Ending, Group, Handover};
 pub use error::ChangeError;
 pub use known::Known;

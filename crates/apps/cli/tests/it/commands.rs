@@ -288,3 +288,21 @@ fn a_watch_of_several_groups_goes_on_where_a_line_says() {
     let found: BTreeSet<_> = (5..12).map(|_| next(&mut again).0).collect();
     assert_eq!(found, expected);
 }
+
+#[test]
+fn get_of_a_collection_says_how_to_read_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 1);
+    let shell = Shell {
+        endpoint: cluster.endpoints(),
+    };
+    wait_until("the hash is written", || {
+        let mut redis = std::net::TcpStream::connect(cluster.address(0, 0)).unwrap();
+        redis.write_all(b"HSET hash f v\r\nQUIT\r\n").unwrap();
+        std::io::read_to_string(redis).unwrap().starts_with(':')
+    });
+    let (code, _, errors) = shell.run(&["get", "hash"]);
+    assert_ne!(code, Some(0));
+    assert!(errors.contains("not a string"), "{errors}");
+    assert!(errors.contains("redis-cli TYPE"), "{errors}");
+}

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use engine::EngineStats;
+use engine::{EngineError, EngineStats};
 use group_core::Leadership;
 use kv_core::SlotSet;
+use kv_core::database::Counts;
 use shard_core::{Homes, Known};
 use stdx::{GroupId, LogIndex, NodeId, Term};
 use tokio::sync::watch;
@@ -138,6 +139,22 @@ impl Monitor {
             line: *shared.node.line.lock(),
             doors: shared.node.visitors.doors(),
         }
+    }
+
+    /// For each database, the number of keys in this node's replicas, and of those that expire.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub fn database_sizes(&self) -> Result<[Counts; 2], EngineError> {
+        let mut sums = [Counts::default(); 2];
+        let replicas = self.home.node().replicas.all();
+        for replica in replicas.iter().filter(|it| !it.is_retired()) {
+            let sizes = replica.engine.view().database_sizes()?;
+            let pairs = sums.iter_mut().flatten().zip(sizes.into_iter().flatten());
+            pairs.for_each(|(sum, count)| *sum += count);
+        }
+        Ok(sums)
     }
 
     /// Sizes and counters of this group's engine and of all others that are here.

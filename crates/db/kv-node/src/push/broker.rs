@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::database::split;
-use kv_core::{Change, glob_match};
+use kv_core::{Batch, Change, Reply, glob_match};
 use parking_lot::{Mutex, RwLock};
-use push_core::{Kind, Message, Subscriptions, Tracking};
+use push_core::{Kind, Message, OwnWrites, Subscriptions, Tracking};
 use stdx::{GroupId, LogIndex};
 use tokio::sync::watch;
 
@@ -34,6 +34,8 @@ struct Caches {
     table: Tracking,
     /// The mailbox that receives each tracking client's invalidations.
     clients: BTreeMap<u64, Arc<Mailbox>>,
+    /// The recent writes of clients with `NOLOOP`.
+    own_writes: BTreeMap<u64, OwnWrites>,
 }
 
 impl Broker {
@@ -43,6 +45,7 @@ impl Broker {
             caches: Mutex::new(Caches {
                 table: Tracking::new(TRACKING_BYTES_MAX),
                 clients: BTreeMap::new(),
+                own_writes: BTreeMap::new(),
             }),
             is_tracking: watch::Sender::new(false),
         }
@@ -117,6 +120,7 @@ impl Broker {
     pub fn stop_tracking(&self, client: u64) {
         let mut caches = self.caches.lock();
         caches.clients.remove(&client);
+        caches.own_writes.remove(&client);
         caches.table.unfollow(client);
         if caches.clients.is_empty() {
             caches.table.clear();
@@ -127,9 +131,26 @@ impl Broker {
     /// Records that a client may cache a key. Call it before the read, or a write could be missed.
     /// As in Redis, a key of the same name in another database also invalidates it.
     pub fn track(&self, client: u64, key: &[u8]) {
+        self.caches.lock().track(client, split(key).1);
+    }
+
+    /// Withholds a client's invalidations of the keys of its batch, until [`Self::end_writes`].
+    pub fn begin_writes(&self, client: u64, batch: &Batch) {
         let mut caches = self.caches.lock();
-        for (evicted, readers) in caches.table.read(client, split(key).1) {
-            caches.invalidate(&evicted, &readers);
+        caches.own_writes.entry(client).or_default().begin(batch);
+    }
+
+    /// Sends the withheld invalidations that the replies do not attribute to the client itself.
+    pub fn end_writes(&self, client: u64, batch: &Batch, replies: &[Reply]) {
+        let mut caches = self.caches.lock();
+        let Some(mut own) = caches.own_writes.remove(&client) else {
+            return;
+        };
+        for key in own.end(batch, replies) {
+            caches.invalidate(split(&key).1, &BTreeSet::from([client]));
+        }
+        if !own.is_empty() {
+            caches.own_writes.insert(client, own);
         }
     }
 
@@ -147,9 +168,8 @@ impl Broker {
             return;
         }
         for change in Change::all(changes) {
-            if let Some((_, key)) = change.key().map(split) {
-                let clients = caches.table.changed(key);
-                caches.invalidate(key, &clients);
+            if let Some(key) = change.key() {
+                caches.changed(key);
             } else if change == Change::Cleared {
                 caches.invalidate_all();
             }
@@ -163,6 +183,26 @@ impl Broker {
 }
 
 impl Caches {
+    fn track(&mut self, client: u64, key: &[u8]) {
+        for (evicted, readers) in self.table.read(client, key) {
+            self.invalidate(&evicted, &readers);
+        }
+    }
+
+    fn changed(&mut self, stored_key: &[u8]) {
+        let (key, mut spared) = (split(stored_key).1, Vec::new());
+        let mut clients = self.table.changed(key);
+        self.own_writes.retain(|client, own| {
+            if own.withholds(stored_key, clients.contains(client)) && clients.remove(client) {
+                spared.push(*client);
+            }
+            !own.is_empty()
+        });
+        self.invalidate(key, &clients);
+        // They still cache the key.
+        spared.into_iter().for_each(|it| self.track(it, key));
+    }
+
     fn invalidate(&self, key: &[u8], clients: &BTreeSet<u64>) {
         let mut copy = None;
         for mailbox in clients.iter().filter_map(|id| self.clients.get(id)) {
@@ -173,6 +213,7 @@ impl Caches {
 
     fn invalidate_all(&mut self) {
         self.table.clear();
+        self.own_writes.clear();
         for mailbox in self.clients.values() {
             mailbox.send(Notice::Invalidate(None));
         }

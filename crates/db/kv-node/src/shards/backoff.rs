@@ -10,7 +10,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// A pause that grows, up to an end.
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     pause: Duration,
     until: Instant,
 }

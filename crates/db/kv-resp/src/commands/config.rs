@@ -41,6 +41,7 @@ const FIXED: &[(&str, &str)] = &[
 /// but that of `OBJECT ENCODING`, so any value of the right kind is stored, and has no effect.
 const HINTS: &[(&str, &str)] = &[
     ("activerehashing", "yes"),
+    ("busy-reply-threshold", "5000"),
     ("dynamic-hz", "yes"),
     ("hash-max-listpack-entries", "128"),
     ("hash-max-listpack-value", "64"),
@@ -56,6 +57,7 @@ const HINTS: &[(&str, &str)] = &[
     ("list-compress-depth", "0"),
     ("list-max-listpack-size", "-2"),
     ("list-max-ziplist-size", "-2"),
+    ("lua-time-limit", "5000"),
     ("rdbcompression", "yes"),
     ("set-max-intset-entries", "512"),
     ("set-max-listpack-entries", "128"),

@@ -131,13 +131,7 @@ fn write_section(name: &str, session: &Session<'_>, status: &NodeStatus, text: &
             text.section("Cluster");
             text.line("cluster_enabled", 0);
         }
-        "keyspace" => {
-            text.section("Keyspace");
-            if status.data.keys > 0 {
-                let (keys, expiring) = (status.data.keys, status.data.expiring_keys);
-                text.line("db0", format_args!("keys={keys},expires={expiring}"));
-            }
-        }
+        "keyspace" => keyspace(frontend, text),
         "kontiki" => kontiki(status, text),
         _ => commandstats(frontend, text),
     }
@@ -173,6 +167,21 @@ fn clients(frontend: &Frontend, text: &mut Text) {
     text.line("maxclients", frontend.clients.limit());
     text.line("blocked_clients", blocked.count());
     text.line("tracking_clients", tracking);
+}
+
+fn keyspace(frontend: &Frontend, text: &mut Text) {
+    text.section("Keyspace");
+    let [keys, expiring] = match frontend.handle.monitor().database_sizes() {
+        Ok(sizes) => sizes,
+        // The other sections matter most when the storage has failed.
+        Err(error) => return tracing::error!("keys cannot be counted: {error}"),
+    };
+    for (database, (keys, expiring)) in keys.into_iter().zip(expiring).enumerate() {
+        if keys > 0 {
+            let sizes = format_args!("keys={keys},expires={expiring}");
+            text.line(&format!("db{database}"), sizes);
+        }
+    }
 }
 
 fn memory(status: &NodeStatus, text: &mut Text) {

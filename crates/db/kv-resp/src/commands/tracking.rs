@@ -43,7 +43,11 @@ impl Options {
                         ));
                     }
                     let id = u64::try_from(integer(id)?).map_err(|_| NO_TARGET)?;
-                    session.frontend.clients.get(id).ok_or(NO_TARGET)?;
+                    // Another user's connection must not be sent frames that it did not ask for.
+                    let target = session.frontend.clients.get(id).ok_or(NO_TARGET)?;
+                    if target.user_name() != session.client.user_name() {
+                        return Err(NO_TARGET);
+                    }
                     options.tracking.redirect = Some(id);
                 }
                 _ => return Err(CommandError::SYNTAX),

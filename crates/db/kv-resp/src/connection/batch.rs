@@ -18,8 +18,8 @@ use resp::{Decoder, Encoder, Request};
 use super::reads::Applied;
 use super::{Connection, Next, Pending};
 use crate::error::{CommandError, FromNode as _};
-use crate::limits;
 use crate::session::Frontend;
+use crate::{databases, limits};
 
 /// The most bytes of a reply for one stored byte of a collection.
 const FRAMING_FACTOR: usize = 16;
@@ -42,7 +42,8 @@ pub(super) struct Budget {
 impl Budget {
     /// Returns false if the batch must run before this command. A command that the router may
     /// refuse because of its keys' groups gets a batch of its own: otherwise later commands of the
-    /// pipeline would overtake its second attempt.
+    /// pipeline would overtake its second attempt. So do `FLUSHDB` and `SWAPDB`, which may take
+    /// several steps.
     #[inline]
     pub(super) fn admits(
         &mut self,
@@ -53,7 +54,8 @@ impl Budget {
     ) -> bool {
         let is_alone = (spec.op.is_some() || spec.keys.last == 2)
             && frontend.handle.database().is_sharded()
-            && spec.spans_slots(request);
+            && spec.spans_slots(request)
+            || databases::is_changed_by(spec);
         if !is_waiting {
             self.is_alone = is_alone;
         }
@@ -183,6 +185,7 @@ impl Connection {
         let batch = core::mem::take(&mut self.batch);
         let is_alone = core::mem::take(&mut self.budget).is_alone;
         self.reads_at_leader = false;
+        let own = self.begin_own_writes(&batch);
         let outcome = if batch.is_empty() {
             Ok(Vec::new())
         } else if is_alone {
@@ -192,6 +195,7 @@ impl Connection {
             let outcome = database.execute_ordered(batch, self.frontend.order).await;
             outcome.map_err(CommandError::of_execute)
         };
+        self.end_own_writes(own, outcome.as_deref().unwrap_or_default());
         let stats = self.frontend.stats.thread(self.thread);
         let spent = began.elapsed();
         self.took(spent);

@@ -13,10 +13,25 @@ use crate::limits;
 use crate::session::Frontend;
 
 impl Connection {
+    /// The database in which the next request runs.
+    #[inline]
+    pub(super) fn database(&self) -> u8 {
+        let queued = self.transaction.as_ref().and_then(|queue| queue.selected);
+        queued.unwrap_or_else(|| self.client.database())
+    }
+
     /// Qualifies the complete requests of the input, up to one that may select another database.
     /// The input must begin with a complete request that is not empty.
     pub(super) fn qualify_input(&mut self) -> Option<Next> {
-        let (database, mut decoder) = (self.client.database(), Decoder::new(limits::REQUEST));
+        let (database, mut decoder) = (self.database(), Decoder::new(limits::REQUEST));
+        // The end of a transaction may undo its `SELECT`.
+        let is_tentative = database != self.client.database();
+        let may_select = |name: &[u8]| {
+            let ends = ["EXEC", "DISCARD", "KONTIKI.ONCE", "KONTIKI.FENCE"];
+            is(name, "SELECT")
+                || is(name, "RESET")
+                || is_tentative && ends.iter().any(|end| is(name, end))
+        };
         let (mut end, mut qualified) = (self.done, BytesMut::new());
         while let Ok(Some(request)) = decoder.decode(&self.input[end..])
             && !request.is_empty()
@@ -27,7 +42,7 @@ impl Connection {
                 Some(arguments) => encode_request(&mut qualified, &arguments),
                 None => qualified.extend_from_slice(bytes),
             }
-            if is(&request[0], "SELECT") || is(&request[0], "RESET") {
+            if may_select(&request[0]) {
                 break;
             }
         }

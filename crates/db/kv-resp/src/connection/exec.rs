@@ -21,6 +21,7 @@ use super::reads::Applied;
 use super::transaction::{NOT_IN_TRANSACTION, Queue};
 use super::watched::Watched;
 use super::{Connection, check, listing};
+use crate::databases::{self, selected_by};
 use crate::error::{CommandError, FromNode as _};
 use crate::executor::needs_executor;
 use crate::random;
@@ -37,7 +38,10 @@ struct Plan {
     listing: Option<&'static str>,
     /// It contains `KEYS`, which must not run under a view: that would block writes.
     has_keys: bool,
+    /// The database of the next request.
     database: u8,
+    /// The number of `FLUSHDB` and `SWAPDB` commands.
+    database_changes: usize,
     /// It contains a script, so the executor must run all of it.
     has_script: bool,
 }
@@ -82,6 +86,7 @@ impl Plan {
         Ok(match command.spec.handler {
             Handler::Write(write) => {
                 self.writes = true;
+                self.database_changes += usize::from(databases::is_changed_by(command.spec));
                 Part::Write(command, write(request, &mut self.commands)?)
             }
             Handler::Read(read) => {
@@ -101,7 +106,11 @@ impl Plan {
                 self.has_keys |= listing.is_keys();
                 Part::Listing(command, listing)
             }
-            Handler::Local => Part::Local(command),
+            Handler::Local => {
+                self.database =
+                    selected_by(frontend.handle.database(), request).unwrap_or(self.database);
+                Part::Local(command)
+            }
             Handler::Control(Control::Unwatch) => Part::Unwatch,
             Handler::Control(Control::Script) => {
                 self.has_script = true;
@@ -147,18 +156,23 @@ impl Connection {
         if plan.commands.len() > BATCH_COMMANDS_MAX {
             return Err(CommandError::TOO_MANY_KEYS);
         }
+        if plan.database_changes > 0 {
+            databases::check_transaction(database, &plan.commands).await?;
+        }
         let mut transaction = Batch::new();
         transaction.push_transaction(&watched.compares(), &plan.commands, &Batch::new());
         let reply = if writes {
             let mut batch = Batch::new();
             terms.push(&transaction, &mut batch);
             let batch = scope_tokens(&frontend.handle, self.auth.user(), batch);
+            let own = self.begin_own_writes(&batch);
             let replies = if terms.is_empty() || !database.is_sharded() {
                 let replies = database.execute(batch).await;
                 replies.map_err(CommandError::of_execute)
             } else {
                 frontend.execute_alone(batch).await
             };
+            self.end_own_writes(own, replies.as_deref().unwrap_or_default());
             replies?.pop()
         } else {
             let first = transaction.each().next();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use kv_commands::{Command, Flags, Spec};
+use kv_core::{Batch, Reply};
 use kv_node::push::{Kind, Message, Notice};
 use resp::{Encoder, Protocol, Request};
 
@@ -24,6 +25,7 @@ pub(super) struct Mode {
     /// A RESP2 connection with subscriptions, which accepts only a few commands.
     is_restricted: bool,
     pub(super) is_tracking: bool,
+    is_no_loop: bool,
     pub(super) deferred: usize,
 }
 
@@ -79,8 +81,28 @@ impl Connection {
         self.mode = Mode {
             is_restricted: self.protocol == Protocol::Resp2 && pushes.is_subscribed(),
             is_tracking: pushes.tracking.is_some(),
+            is_no_loop: pushes.tracking.as_ref().is_some_and(|it| it.no_loop),
             deferred: pushes.deferred.len(),
         };
+    }
+
+    /// With `NOLOOP`, announces a batch, and returns a copy for [`Self::end_own_writes`].
+    #[inline]
+    pub(super) fn begin_own_writes(&self, batch: &Batch) -> Option<Batch> {
+        (self.mode.is_no_loop && !batch.is_read_only()).then(|| {
+            let broker = self.frontend.handle.database().broker();
+            broker.begin_writes(self.client.id, batch);
+            batch.clone()
+        })
+    }
+
+    /// Reports the replies of an announced batch; none if it failed.
+    #[inline]
+    pub(super) fn end_own_writes(&self, batch: Option<Batch>, replies: &[Reply]) {
+        if let Some(batch) = batch {
+            let broker = self.frontend.handle.database().broker();
+            broker.end_writes(self.client.id, &batch, replies);
+        }
     }
 
     /// Ends the client's subscriptions, tracking and monitoring.
@@ -118,10 +140,19 @@ impl Connection {
         let Some(mailbox) = self.client.mailbox.get() else {
             return;
         };
+        // An idle connection has not applied changes of its user.
+        let permissions = self.frontend.handle.admission().permissions();
+        let mut caller = self.auth.caller();
+        if !permissions.is_present(&caller) {
+            permissions.refresh(&mut caller);
+        }
+        let may_see = |key: &[u8]| caller.who().is_some_and(|it| it.user.may_see(key));
         let pushes = self.client.pushes.lock();
         let mut out = Encoder::new(&mut self.output, self.protocol);
         for notice in mailbox.take() {
-            write_notice(&notice, &pushes, &mut out);
+            if revealed_key(&notice).is_none_or(may_see) {
+                write_notice(&notice, &pushes, &mut out);
+            }
         }
     }
 
@@ -219,6 +250,22 @@ async fn run(
         }
     }
     Ok(())
+}
+
+/// The key that an invalidation or a keyspace event names.
+fn revealed_key(notice: &Notice) -> Option<&[u8]> {
+    match notice {
+        Notice::Invalidate(key) => key.as_deref(),
+        Notice::Message {
+            message,
+            origin: Some(_),
+            ..
+        } => match message.channel.strip_prefix(b"__keyspace@") {
+            Some(rest) => rest.splitn(2, |byte| *byte == b':').last(),
+            None => Some(&message.payload),
+        },
+        Notice::Message { .. } | Notice::Command(_) => None,
+    }
 }
 
 /// Writes a notice, unless the client has stopped wanting it since it was queued.

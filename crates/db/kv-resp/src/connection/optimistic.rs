@@ -25,6 +25,7 @@ impl Connection {
             client: Arc::clone(&self.client),
             user: self.auth.shared_user(),
             protocol: self.protocol,
+            database: self.client.database(),
         }
     }
 

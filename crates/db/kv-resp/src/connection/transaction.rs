@@ -1,8 +1,6 @@
 //! `MULTI` and the commands that go with it: the queue of a transaction. [`super::exec`] runs it.
 
 use bytes::BytesMut;
-use kv_commands::arguments::is;
-use kv_commands::databases::number;
 use kv_commands::{Command, Control};
 use kv_core::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use resp::{Decoder, Encoder, Request, encode_request};
@@ -10,6 +8,7 @@ use resp::{Decoder, Encoder, Request, encode_request};
 use super::notices::track;
 use super::watched::Watched;
 use super::{Connection, Next, Rejected, admit};
+use crate::databases::selected_by;
 use crate::error::CommandError;
 use crate::limits;
 
@@ -25,6 +24,8 @@ pub(super) struct Queue {
     count: usize,
     /// A command was refused when it was queued: nothing will run.
     refused: bool,
+    /// The database of the last queued `SELECT`. The client's own changes only when that runs.
+    pub(super) selected: Option<u8>,
 }
 
 impl Queue {
@@ -47,9 +48,6 @@ impl Connection {
             return;
         };
         self.done += request.consumed();
-        if let Err(error) = check_queued(&request, self.client.database()) {
-            return self.refuse(error);
-        }
         let Some(queue) = &mut self.transaction else {
             return;
         };
@@ -62,6 +60,7 @@ impl Connection {
         let arguments: Vec<&[u8]> = request.iter().collect();
         encode_request(&mut queue.requests, &arguments);
         queue.count += 1;
+        queue.selected = selected_by(self.frontend.handle.database(), &request).or(queue.selected);
         self.output.extend_from_slice(b"+QUEUED\r\n");
     }
 
@@ -159,14 +158,4 @@ impl Connection {
             self.refuse(error);
         }
     }
-}
-
-/// Refuses to queue a change of the database: the commands behind it are qualified before it runs.
-fn check_queued(request: &Request<'_>, database: u8) -> Result<(), CommandError> {
-    if is(&request[0], "SELECT") && number(&request[1]).is_ok_and(|it| it != database) {
-        return Err(CommandError::fixed(
-            "ERR SELECT of another database is not allowed inside a transaction",
-        ));
-    }
-    Ok(())
 }

@@ -9,12 +9,14 @@ use kv_commands::databases::{number, qualify};
 use kv_commands::{
     Command, Context, Flags, Handler, Listing, Lookup, Method, Placement, write_reply,
 };
+use kv_core::collections::Op;
 use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::view::key_only;
 use kv_core::{Batch, Reply, SlotSet, glob_match};
 use kv_node::push::{Kind, Message};
 use kv_script::Abort;
+use push_core::BlockingCommand;
 use resp::{Decoder, Encoder, Request, encode_request};
 use tokio::runtime::Runtime;
 
@@ -158,7 +160,7 @@ impl Host {
     }
 
     pub(super) fn set_caller(&mut self, caller: &Caller) {
-        (self.caller, self.database) = (Some(caller.clone()), caller.client.database());
+        (self.caller, self.database) = (Some(caller.clone()), caller.database);
     }
 
     pub(super) fn node(&self) -> &Node {
@@ -318,6 +320,15 @@ impl Host {
             frontend.note_denial(&caller.client, reason, object, &user.name, false);
             return Err(CommandError::generic(format!(
                 "ACL failure in script: {text}"
+            )));
+        }
+        let is_stream_read = |op: &&Op| matches!(op.name, "xread" | "xreadgroup");
+        if let Some(op) = command.spec.op.filter(is_stream_read)
+            && BlockingCommand::parse(op, &request.iter().collect::<Vec<_>>()).is_some()
+        {
+            return Err(CommandError::generic(format!(
+                "{} command is not allowed with BLOCK option from scripts",
+                op.name
             )));
         }
         let writes = command.spec.flags.has(Flags::WRITE) || command.spec.name.ends_with("publish");

@@ -29,6 +29,7 @@ pub(crate) struct Caller {
     pub(crate) client: Arc<Client>,
     pub(crate) user: Option<Arc<Known>>,
     pub(crate) protocol: Protocol,
+    pub(crate) database: u8,
 }
 
 pub(crate) enum Work {

@@ -22,6 +22,7 @@ use super::host::{Host, Node, Stop};
 use super::scripts::Scripts;
 use super::{Caller, JOBS_MAX, Job, Outcome, Work};
 use crate::connection::listing::read;
+use crate::databases::selected_by;
 use crate::error::{CommandError, FromNode as _};
 use crate::session::Frontend;
 use crate::{limits, random};
@@ -209,8 +210,10 @@ impl Rounds {
             match &job.work {
                 Work::Commands(batch) => batch.each().for_each(|it| it.0.for_each_key(&mut add)),
                 Work::Pipeline(caller, requests) | Work::Transaction(caller, requests, _) => {
-                    let database = caller.client.database();
+                    let mut database = caller.database;
                     for_each_request(frontend, requests, |command, request| {
+                        database =
+                            selected_by(frontend.handle.database(), request).unwrap_or(database);
                         let keys = command.spec.keys_of(request);
                         keys.for_each(|key| add(&qualify(database, key)));
                         true
@@ -302,8 +305,10 @@ impl Rounds {
                 return Ok(());
             }
         }
-        let (mut result, mut bytes) = (Ok(()), 0);
+        let (mut result, mut bytes, caller) = (Ok(()), 0, &mut caller.clone());
         for_each_request(frontend, requests, |command, request| {
+            caller.database =
+                selected_by(frontend.handle.database(), request).unwrap_or(caller.database);
             let reply = match command.spec.handler {
                 // Libraries are not changed by the commit, and a retry would change them twice.
                 Handler::Control(Control::Script) if !super::functions::changes(command) => {

@@ -3,8 +3,11 @@
 
 mod blocking;
 mod caching;
+mod contention;
+mod databases;
 mod diagnostics;
 mod events;
+mod permissions;
 mod pubsub;
 
 use std::collections::BTreeMap;
@@ -112,6 +115,12 @@ impl Client {
             let words = line.split_whitespace().map(|it| it.trim_matches('\''));
             encode_request(&mut bytes, &words.collect::<Vec<_>>());
         }
+        self.stream.write_all(&bytes).await.unwrap();
+    }
+
+    async fn send_words(&mut self, words: &[&str]) {
+        let mut bytes = BytesMut::new();
+        encode_request(&mut bytes, words);
         self.stream.write_all(&bytes).await.unwrap();
     }
 

@@ -78,3 +78,22 @@ async fn the_mode_selects_the_keys_and_a_redirect_the_connection() {
     drop((opt_in, opt_out, broadcast));
     writer.until("INFO clients", "tracking_clients:0").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn noloop_withholds_only_a_clients_own_writes() {
+    let site = Site::of(1).await;
+    let mut writer = site.connect(n(1)).await;
+    for options in ["NOLOOP", "BCAST NOLOOP"] {
+        let mut client = tracking(&site, options).await;
+        let own = "GET a \n GET b \n SET a 1 \n SET a 2 NX \n MULTI \n INCR a \n EXEC";
+        client.send(own).await;
+        let replies = ["nil", "nil", "OK", "nil", "OK", "QUEUED", "[2]"];
+        client.expect(&replies).await;
+        for key in ["b", "a"] {
+            writer.call(&format!("SET {key} other")).await;
+            assert_eq!(client.next().await, format!(">[invalidate [{key}]]"));
+        }
+        writer.call("FLUSHALL").await;
+        assert_eq!(client.next().await, ">[invalidate nil]");
+    }
+}

@@ -1,0 +1,50 @@
+//! The sizes of databases, and `FLUSHDB` and `SWAPDB` beside many keys.
+
+use super::Site;
+use crate::cluster::n;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn info_counts_each_database_without_hidden_records() {
+    let mut site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    for line in ["SET a 0", "SELECT 3", "SET a 3 EX 900", "SET b 3 EX 900"] {
+        assert_eq!(client.retry(line).await, "OK");
+    }
+    for line in ["PERSIST b", "HSET h f v", "HEXPIRE h 900 FIELDS 1 f"] {
+        client.write(line).await;
+    }
+    let expected = "db0:keys=1,expires=0\r\ndb3:keys=3,expires=1\r\n";
+    let info = client.call("INFO keyspace").await;
+    assert!(info.ends_with(expected), "{info}");
+    site.servers.clear();
+    site.cluster.shut_down(n(1)).await;
+    site.cluster.start(n(1)).await;
+    site.listen(n(1));
+    let mut client = site.connect(n(1)).await;
+    client.until("INFO keyspace", expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn beside_many_keys_flushdb_takes_steps_and_atomic_forms_are_refused() {
+    let site = Site::of(1).await;
+    let mut client = site.connect(n(1)).await;
+    for part in 0..10 {
+        let pairs: Vec<_> = (0..5_000).map(|key| format!("{part}:{key} v")).collect();
+        assert_eq!(
+            client.retry(&format!("MSET {}", pairs.join(" "))).await,
+            "OK"
+        );
+    }
+    client.send("SELECT 1 \n SET a 1 \n RPUSH list 1").await;
+    client.expect(&["OK", "OK", "1"]).await;
+    client.send("MULTI \n FLUSHDB").await;
+    client.expect(&["OK", "QUEUED"]).await;
+    for line in ["EXEC", "SWAPDB 1 2", "KONTIKI.ONCE token FLUSHDB"] {
+        let reply = client.call(line).await;
+        assert!(reply.contains("limited to 50,000 keys"), "{line}: {reply}");
+    }
+    let lines = "SWAPDB 2 3 \n DBSIZE \n FLUSHDB \n SET b 1 \n DBSIZE \n SELECT 0 \n DBSIZE";
+    client.send(lines).await;
+    let replies = ["OK", "2", "OK", "OK", "1", "OK", "50000"];
+    client.expect(&replies).await;
+}

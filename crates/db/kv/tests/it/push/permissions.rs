@@ -1,0 +1,72 @@
+//! ACL rules for what a connection is sent unasked.
+
+use super::{Client, Site};
+use crate::cluster::n;
+
+/// A node with an administrator's connection, and the user `app`, who has the keys `mine:*`.
+async fn site() -> (Site, Client) {
+    let site = Site::of(1).await;
+    let mut admin = site.connect(n(1)).await;
+    let rules = "ACL SETUSER app on nopass +@all ~mine:* &*";
+    assert_eq!(admin.retry(rules).await, "OK");
+    (site, admin)
+}
+
+async fn app(site: &Site, line: &str) -> Client {
+    let mut client = site.connect(n(1)).await;
+    client.until("HELLO 3 AUTH app x", "proto").await;
+    let reply = client.retry(line).await;
+    assert!(!reply.starts_with('-'), "{line}: {reply}");
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalidations_and_events_name_only_the_users_keys() {
+    let (site, mut admin) = site().await;
+    admin.retry("CONFIG SET notify-keyspace-events KE$").await;
+    let mut cache = app(&site, "CLIENT TRACKING on BCAST").await;
+    let mut by_key = app(&site, "PSUBSCRIBE __keyspace*").await;
+    let mut by_event = app(&site, "PSUBSCRIBE __keyevent*").await;
+    admin.retry("MSET secret:mine:a 1 mine:a 1").await;
+    for client in [&mut cache, &mut by_key, &mut by_event] {
+        let first = client.next().await;
+        assert!(
+            first.contains("mine:a") && !first.contains("secret"),
+            "{first}"
+        );
+    }
+    admin.retry("ACL SETUSER app resetkeys ~other:*").await;
+    admin.retry("MSET mine:a 2 other:a 2").await;
+    for client in [&mut cache, &mut by_key, &mut by_event] {
+        let first = client.next().await;
+        assert!(first.contains("other:a"), "{first}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_monitor_or_cache_that_loses_its_command_is_disconnected() {
+    let (site, mut admin) = site().await;
+    let cases = [
+        ("MONITOR", "monitor"),
+        ("CLIENT TRACKING on", "client|tracking"),
+    ];
+    for (line, command) in cases {
+        let mut client = app(&site, line).await;
+        admin.retry(&format!("ACL SETUSER app -{command}")).await;
+        assert_eq!(client.try_next().await, None, "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn invalidations_are_redirected_only_to_the_same_user() {
+    let (site, mut admin) = site().await;
+    let (mut client, mut same) = (app(&site, "PING").await, app(&site, "PING").await);
+    for (target, expected) in [(&mut admin, "does not exist"), (&mut same, "OK")] {
+        let line = format!(
+            "CLIENT TRACKING on REDIRECT {}",
+            target.call("CLIENT ID").await
+        );
+        let reply = client.retry(&line).await;
+        assert!(reply.contains(expected), "{reply}");
+    }
+}
