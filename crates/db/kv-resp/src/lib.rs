@@ -10,6 +10,7 @@ mod activity;
 mod clients;
 mod commands;
 mod connection;
+mod databases;
 mod denials;
 mod diagnostics;
 mod error;

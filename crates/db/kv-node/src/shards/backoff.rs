@@ -10,7 +10,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(16);
 
 /// Delays between retries, until a deadline.
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     delays: stdx::Backoff,
     until: Instant,
 }

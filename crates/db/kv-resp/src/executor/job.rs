@@ -29,6 +29,7 @@ pub(crate) struct Caller {
     pub(crate) client: Arc<Client>,
     pub(crate) user: Option<Arc<Known>>,
     pub(crate) protocol: Protocol,
+    pub(crate) database: u8,
 }
 
 pub(crate) enum Work {
@@ -59,6 +60,7 @@ pub(super) struct Job {
     pub(super) done: oneshot::Sender<Result<Outcome, CommandError>>,
     /// The keys of the attempts that lost a conflict.
     pub(super) contended: Vec<Bytes>,
+    pub(super) conflicts: u32,
     /// The time of its first conflict.
     pub(super) retried_since: Option<Instant>,
     /// The duration of its last attempt.
