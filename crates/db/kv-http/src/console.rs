@@ -29,7 +29,7 @@ pub(crate) async fn query(
     request: &Request,
 ) -> Result<Value, Refusal> {
     let access = match name {
-        "state" | "log" => Access::for_status(handle, request).await?,
+        "state" => Access::for_status(handle, request).await?,
         _ => Access::confirmed(handle, request).await?,
     };
     if name != "state" {
