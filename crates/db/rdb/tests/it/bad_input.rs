@@ -12,7 +12,8 @@ fn file(header: &str, records: &[u8]) -> Vec<u8> {
 }
 
 fn error(bytes: &[u8]) -> String {
-    lines(bytes, 1 << 20).unwrap_err().to_string()
+    let error = lines(bytes, 1 << 20).expect_err("the input is invalid");
+    error.to_string()
 }
 
 #[test]
