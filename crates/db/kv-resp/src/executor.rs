@@ -87,7 +87,7 @@ impl Frontend {
         batch: Batch,
     ) -> Result<Vec<Reply>, CommandError> {
         let database = self.handle.database();
-        if let Some(reply) = crate::databases::run_if_large(database, &batch).await? {
+        if let Some(reply) = crate::databases::bulk::run_if_large(database, &batch).await? {
             return Ok(vec![reply]);
         }
         let replies = database.execute(batch.clone()).await;

@@ -157,7 +157,7 @@ impl Connection {
             return Err(CommandError::TOO_MANY_KEYS);
         }
         if plan.database_changes > 0 {
-            databases::check_transaction(database, &plan.commands).await?;
+            databases::bulk::check_transaction(database, &plan.commands).await?;
         }
         let mut transaction = Batch::new();
         transaction.push_transaction(&watched.compares(), &plan.commands, &Batch::new());

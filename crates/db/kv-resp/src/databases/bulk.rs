@@ -1,0 +1,148 @@
+//! Keeps `FLUSHDB` and `SWAPDB` from stalling the cluster.
+//!
+//! Each is one log entry that visits every key of every database, and the nodes apply nothing else
+//! meanwhile. So beyond [`ATOMIC_KEYS_MAX`] keys, `FLUSHDB` deletes in batches, and whatever must
+//! be atomic is refused.
+
+use kv_core::database::{qualify_pattern, split};
+use kv_core::{Batch, Command, DatabaseCommand, ListPage, Reply};
+use kv_node::api::Database;
+
+use crate::connection::listing::read;
+use crate::error::{CommandError, FromNode as _};
+use crate::limits;
+
+/// The most keys, in all databases together, that one log entry may visit.
+const ATOMIC_KEYS_MAX: i64 = 50_000;
+
+/// The keys that one step of a large `FLUSHDB` examines.
+const FLUSH_STEP_KEYS: u64 = 4_096;
+
+const TOO_MANY_KEYS: CommandError = CommandError::fixed(
+    "ERR SWAPDB, and FLUSHDB in a transaction or with a token, are limited to 50,000 keys in all \
+     databases together; nothing was written",
+);
+
+/// Refuses a transaction whose `FLUSHDB` or `SWAPDB` would take too long.
+pub(crate) async fn check_transaction(
+    database: &Database,
+    commands: &Batch,
+) -> Result<(), CommandError> {
+    for (command, _) in changes_in(commands) {
+        if is_too_slow(database, command).await? {
+            return Err(TOO_MANY_KEYS);
+        }
+    }
+    Ok(())
+}
+
+/// Takes a batch of one command. Runs or refuses it if it is too slow for one log entry; otherwise
+/// returns `None`, and the caller runs it.
+pub(crate) async fn run_if_large(
+    database: &Database,
+    batch: &Batch,
+) -> Result<Option<Reply>, CommandError> {
+    let Some((command, has_token)) = changes_in(batch).pop() else {
+        return Ok(None);
+    };
+    if !is_too_slow(database, command).await? {
+        return Ok(None);
+    }
+    let (DatabaseCommand::Flush(number), false) = (command, has_token) else {
+        return Err(TOO_MANY_KEYS);
+    };
+    let (mut cursor, pattern) = (0, qualify_pattern(number, b"*"));
+    loop {
+        // Every other error would promise that nothing was deleted.
+        let step = flush_step(database, (number, &pattern), cursor).await;
+        cursor = step.map_err(|_| CommandError::UNKNOWN)?;
+        if cursor == 0 {
+            return Ok(Some(Reply::Ok));
+        }
+    }
+}
+
+/// The commands on databases in a batch, each with whether it has a token.
+fn changes_in(batch: &Batch) -> Vec<(DatabaseCommand, bool)> {
+    let changes = batch.each().filter_map(|(mut command, _)| {
+        let has_token = !matches!(command, Command::Database(_));
+        match command.unwrapped() {
+            Command::Database(change) => Some((*change, has_token)),
+            _ => None,
+        }
+    });
+    changes.collect()
+}
+
+async fn is_too_slow(database: &Database, command: DatabaseCommand) -> Result<bool, CommandError> {
+    let (first, second) = match command {
+        DatabaseCommand::Flush(number) => (number, None),
+        DatabaseCommand::Swap(a, b) if a != b => (a, Some(b)),
+        _ => return Ok(false),
+    };
+    let total = count(database, None).await?;
+    if total <= ATOMIC_KEYS_MAX {
+        return Ok(false);
+    }
+    let keys = count(database, Some(first)).await?;
+    Ok(match second {
+        // Flushing the only database that has keys takes constant time.
+        None => keys > 0 && keys < total,
+        Some(_) => keys > 0 || count(database, second).await? > 0,
+    })
+}
+
+/// Counts the keys of one database, or of all.
+async fn count(database: &Database, number: Option<u8>) -> Result<i64, CommandError> {
+    let command = number.map_or(Command::Count, |it| {
+        Command::Database(DatabaseCommand::Count(it))
+    });
+    match read(database, &command, None).await? {
+        Reply::Integer(count) => Ok(count),
+        Reply::Error(error) => Err(CommandError::of_reply(error, "dbsize")),
+        _ => Err(CommandError::NO_REPLY),
+    }
+}
+
+/// Deletes the keys that one step of a scan finds, and returns the next cursor.
+async fn flush_step(
+    database: &Database,
+    (number, pattern): (u8, &[u8]),
+    cursor: u64,
+) -> Result<u64, CommandError> {
+    let scan = Command::Scan {
+        cursor,
+        count: FLUSH_STEP_KEYS,
+        pattern,
+    };
+    let Reply::Transaction(done) = read(database, &scan, None).await? else {
+        return Err(CommandError::NO_REPLY);
+    };
+    let [Reply::Version(next), Reply::Listing(page)] = &done.replies[..] else {
+        return Err(CommandError::NO_REPLY);
+    };
+    for batch in deletions(page, number) {
+        let replies = database.execute(batch).await;
+        let replies = replies.map_err(CommandError::of_execute)?;
+        if replies.iter().any(|it| matches!(it, Reply::Error(_))) {
+            return Err(CommandError::UNKNOWN);
+        }
+    }
+    Ok(*next)
+}
+
+/// One command per key of a database, so that none spans groups.
+fn deletions(page: &ListPage, number: u8) -> Vec<Batch> {
+    let (mut batches, mut batch) = (Vec::new(), Batch::new());
+    for item in page.items.iter().filter(|it| split(&it.key).0 == number) {
+        let keys = vec![&item.key[..]];
+        batch.push(&Command::Delete { keys });
+        if batch.len() == limits::BATCH_COMMANDS_MAX
+            || batch.bytes().len() >= limits::BATCH_BYTES_AIM
+        {
+            batches.push(core::mem::take(&mut batch));
+        }
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    batches
+}
