@@ -271,7 +271,8 @@ impl Region {
             estates: Estates::default(),
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
-            exposed: Vector::default(),
+            // A peer may hold an earlier incarnation's write that the table has replaced since.
+            exposed: known.clone(),
             followed: Time::ZERO,
             stamped: Spans::default(),
             exchange_at: moment.now,
