@@ -507,7 +507,7 @@ impl Region {
                     }
                 }
                 let replaced = before.as_ref().map(|before| before.stamp.time);
-                if is_own && tracks && !self.peers.is_empty() && replaced != Some(seen) {
+                if is_own && tracks && replaced != Some(seen) {
                     self.followed = self.followed.max(seen);
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));

@@ -36,11 +36,13 @@ struct Cut {
 impl Region {
     /// Corrects timestamps that are in the future.
     pub(super) fn exchange(&mut self, moment: Moment) {
-        // One correction at a time: all actors must have applied the previous one.
+        // Even a region that knows no peer may have served a session that comes from one.
         let mut peers = self.peers.values();
-        if peers.len() > 0 && peers.all(|peer| peer.offset_ms(moment).is_none()) {
+        let needs_peer = peers.len() > 0 || self.clocks.is_future(moment, self.followed);
+        if needs_peer && peers.all(|peer| peer.offset_ms(moment).is_none()) {
             return;
         }
+        // One correction at a time: all actors must have applied the previous one.
         let is_busy = !self.landings.is_empty() || !self.actors.iter().all(Local::is_settled);
         if is_busy || moment.now < self.exchange_at {
             return;
@@ -104,6 +106,9 @@ impl Region {
         let mut floor = self.followed.min(wrong);
         for peer in self.peers.values() {
             shared.join(&peer.known);
+            // If our clock has stepped back, it may be one that a peer holds, too.
+            let held = peer.known.iter().map(|(_, time)| time).max();
+            floor = floor.max(self.followed.min(held.unwrap_or_default()));
             floor = floor.max(peer.offered);
             if peer.life.is_none() {
                 floor = floor.max(self.clocks.loaded());

@@ -20,7 +20,7 @@ fn regions_agree_after_any_trouble() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 18] = [
+const REGRESSIONS: [u64; 20] = [
     // A correction moved an earlier incarnation's stamps to a new origin, which never wrote again.
     // Its vector entry did not advance, and one of its tombstones was never collected.
     0x17c,
@@ -41,6 +41,8 @@ const REGRESSIONS: [u64; 18] = [
     0x8dd,
     // After a restart, a correction moved writes behind an overwritten one that a peer still held.
     0x7a_076c,
+    // A region served a session before it had met a peer, and then its clock stepped back.
+    0x7a_2053, 0x7a_21d1,
     // A slow clock was set forward and an actor still added its offset. The step then prevented the
     // correction of those timestamps.
     0x6d4, 0xa90,
