@@ -271,7 +271,8 @@ impl Region {
             estates: Estates::default(),
             inquiry: Inquiry::default(),
             receipts: VecDeque::new(),
-            exposed: Vector::default(),
+            // A peer may hold an earlier incarnation's write that the table has replaced since.
+            exposed: known.clone(),
             followed: Time::ZERO,
             stamped: Spans::default(),
             exchange_at: moment.now,
@@ -506,7 +507,7 @@ impl Region {
                     }
                 }
                 let replaced = before.as_ref().map(|before| before.stamp.time);
-                if is_own && tracks && !self.peers.is_empty() && replaced != Some(seen) {
+                if is_own && tracks && replaced != Some(seen) {
                     self.followed = self.followed.max(seen);
                 }
                 let note = before.and_then(|before| before.conflict.map(|note| *note));
