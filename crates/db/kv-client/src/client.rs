@@ -603,15 +603,7 @@ impl Client {
                 }
                 Err(status) => status,
             };
-            let hopeless = matches!(
-                status.code(),
-                Code::InvalidArgument
-                    | Code::Internal
-                    | Code::Unimplemented
-                    | Code::OutOfRange
-                    | Code::Unauthenticated
-                    | Code::PermissionDenied
-            );
+            let hopeless = outcome::ends_read(&status);
             let is_late = Instant::now() + backoff.delay() > deadline;
             if let Some(failed) = self
                 .give_up(&mut search, &target, &status, hopeless, is_late)

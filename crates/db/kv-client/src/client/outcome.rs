@@ -134,6 +134,20 @@ pub(super) fn may_work_later(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
 }
 
+/// Whether a read would fail the same way again, at any node.
+pub(super) fn ends_read(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::Internal
+            | Code::Unimplemented
+            | Code::OutOfRange
+            | Code::Unauthenticated
+            | Code::PermissionDenied
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,6 +157,12 @@ mod tests {
         let value = OUTCOME_REJECTED.parse().unwrap();
         status.metadata_mut().insert(OUTCOME_KEY, value);
         status
+    }
+
+    #[test]
+    fn a_read_of_the_wrong_type_is_not_retried() {
+        assert!(ends_read(&Status::failed_precondition("not a string")));
+        assert!(!ends_read(&Status::unavailable("no leader")));
     }
 
     #[test]
