@@ -38,7 +38,7 @@ fn it_reports_traffic_and_outlives_the_node_that_it_was_given() {
         in_time(&format!("{written:?}\n{report}"));
         if !report.contains("problem") && report.contains("held") {
             let (node, group) = (row(&report, "node", "2"), row(&report, "group", "1"));
-            let (operations, write_p99, keys) = (node[3], node[5], group[4]);
+            let (operations, write_p99, keys) = (node[2], node[4], group[4]);
             if !["0", "-"].contains(&operations) && write_p99.ends_with('s') && keys == "1" {
                 break;
             }
@@ -50,7 +50,7 @@ fn it_reports_traffic_and_outlives_the_node_that_it_was_given() {
         let report = next_report();
         in_time(&report);
         if report.contains("problem: node 1 does not answer") {
-            assert_eq!(row(&report, "node", "1")[2], "down");
+            assert_eq!(row(&report, "node", "1")[1], "down");
             break;
         }
     }

@@ -232,12 +232,16 @@ impl Cluster {
 
 /// Columns as wide as they need: words to the left, numbers to the right.
 pub(super) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+    aligned_with_text(rows, [1, 2])
+}
+
+/// Aligns two columns of text to the left, and all others to the right.
+pub(super) fn aligned_with_text<const N: usize>(rows: &[[String; N]], left: [usize; 2]) -> String {
     let mut text = String::new();
     for row in rows {
         let cells = row.iter().enumerate().map(|(at, cell)| {
             let width = rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
-            // Address and role are words.
-            if matches!(at, 1 | 2) {
+            if left.contains(&at) {
                 format!("{cell:<width$}")
             } else {
                 format!("{cell:>width$}")

@@ -9,7 +9,7 @@ use kv_proto::admin::v1::{LedGroup, Traffic};
 
 use crate::counted::counted;
 use crate::status::survey::Answers;
-use crate::status::table::{aligned, size};
+use crate::status::table::{aligned, aligned_with_text, size};
 use crate::status::{role_name, summarise};
 
 /// A value that is not known.
@@ -151,7 +151,6 @@ impl Sample<'_> {
         let latency = |histogram| self.p99(histogram).unwrap_or_else(|| UNKNOWN.to_owned());
         [
             id.to_string(),
-            address.to_owned(),
             role_name(status.role()).to_owned(),
             number(self.operations()),
             latency(|it| &it.read_latency),
@@ -160,24 +159,26 @@ impl Sample<'_> {
             number((!self.is_older()).then(|| led.count() as u64)),
             number(Some(lag.sum())),
             size(status.data.unwrap_or_default().memory_bytes),
+            address.to_owned(),
         ]
     }
 }
 
 fn node_without_answer(id: u64, other: &StatusResponse) -> [String; 10] {
     let mut row = [UNKNOWN; 10].map(str::to_owned);
-    (row[0], row[2]) = (id.to_string(), "down".to_owned());
+    (row[0], row[1]) = (id.to_string(), "down".to_owned());
     if let Some(member) = other.members.iter().find(|it| it.node_id == id) {
-        row[1].clone_from(&member.address);
+        row[9].clone_from(&member.address);
     }
     row
 }
 
 fn node_table(mut rows: Vec<[String; 10]>) -> String {
+    // The address is last, so that every figure fits into 80 columns.
     #[rustfmt::skip]
-    let head = ["node", "address", "role", "ops/s", "read-p99", "write-p99", "clients", "leads", "lag", "memory"];
+    let head = ["node", "role", "ops/s", "read-p99", "write-p99", "clients", "leads", "lag", "memory", "address"];
     rows.insert(0, head.map(str::to_owned));
-    aligned(&rows)
+    aligned_with_text(&rows, [1, 9])
 }
 
 fn group_table(groups: &Groups<'_>) -> String {
@@ -259,10 +260,10 @@ mod tests {
 cluster 00000000000000aa: 2 of 3 nodes up, 2,000 ops/s, 7 keys
 problem: node 3 does not answer: its address is not known
 
-node  address  role      ops/s  read-p99  write-p99  clients  leads  lag  memory
-   1  h:1      leader     2000         -        2ms        0      1    0     0 B
-   2  h:2      follower      -         -          -        0      0    5     0 B
-   3  h:3      down          -         -          -        -      -    -       -
+node  role      ops/s  read-p99  write-p99  clients  leads  lag  memory  address
+   1  leader     2000         -        2ms        0      1    0     0 B  h:1
+   2  follower      -         -          -        0      0    5     0 B  h:2
+   3  down          -         -          -        -      -    -       -  h:3
 
 group  leader  lease  term  keys  entries/s  lag
     1  1       held      4     7        200    5
