@@ -44,17 +44,28 @@ struct Times {
     waiting_since: Option<Instant>,
 }
 
+impl Times {
+    const fn new(now: Instant) -> Self {
+        Self {
+            frozen: None,
+            answered: now,
+            waiting_since: None,
+        }
+    }
+
+    const fn begin_copy(&mut self) {
+        self.waiting_since = None;
+    }
+
+    fn may_wait(&mut self, now: Instant, timeout: Duration) -> bool {
+        now - *self.waiting_since.get_or_insert(now) < timeout
+    }
+}
+
 impl<'h> Hand<'h> {
     pub(super) fn new(handle: &'h ReplicaHandle) -> Self {
-        let now = Instant::now();
-        Self {
-            handle,
-            times: Mutex::new(Times {
-                frozen: None,
-                answered: now,
-                waiting_since: None,
-            }),
-        }
+        let times = Mutex::new(Times::new(Instant::now()));
+        Self { handle, times }
     }
 
     /// The time for which the moved slots were unavailable; `None` if another node froze them.
@@ -77,7 +88,7 @@ impl Hands for Hand<'_> {
 
     async fn copy(&self, handover: &Handover) -> Result<bool, ShardError> {
         let handle = self.handle;
-        self.times.lock().waiting_since = None;
+        self.times.lock().begin_copy();
         handle.replica.engine.track(handover.slots.clone());
         let slots = Arc::new(handover.slots.clone());
         let mut pace = Pace::new(handle);
@@ -171,12 +182,8 @@ impl Hands for Hand<'_> {
     }
 
     async fn wait(&self) -> bool {
-        let since = *self
-            .times
-            .lock()
-            .waiting_since
-            .get_or_insert_with(Instant::now);
-        let waits = since.elapsed() < self.handle.node().config.leader_wait;
+        let timeout = self.handle.node().config.leader_wait;
+        let waits = self.times.lock().may_wait(Instant::now(), timeout);
         if waits {
             sleep(HELD_PAUSE).await;
         }
@@ -242,4 +249,21 @@ fn failed(error: &engine::EngineError) -> ExecuteError {
         describe(error)
     );
     ExecuteError::NoLeader { leader: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_freeze_waits_for_transactions_however_long_the_copy_took() {
+        let (start, timeout) = (Instant::now(), Duration::from_secs(2));
+        let mut times = Times::new(start);
+        assert!(times.may_wait(start, timeout), "for the destination");
+        times.begin_copy();
+        let copied = start + 100 * timeout;
+        assert!(times.may_wait(copied, timeout));
+        assert!(times.may_wait(copied + timeout / 2, timeout));
+        assert!(!times.may_wait(copied + timeout, timeout));
+    }
 }
