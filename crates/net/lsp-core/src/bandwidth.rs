@@ -35,7 +35,7 @@ const CRUISE_GAINS: [u64; 8] = [125, 75, 100, 100, 100, 100, 100, 100];
 /// How long a shortest round trip is believed.
 const MIN_RTT_AGE_MAX: Duration = Duration::from_secs(10);
 /// How long the probe for a new one lasts.
-const PROBE_SPAN: Duration = Duration::from_millis(200);
+const PROBE_DURATION: Duration = Duration::from_millis(200);
 /// The most losses in a thousand that are taken for the path's own.
 const LOSS_MAX: u64 = 300;
 /// Round trips over which the highest rate is remembered.
@@ -176,7 +176,7 @@ impl BandwidthModel {
             self.min_rtt = Some(rtt);
             self.min_rtt_at = now;
             if expired && !matches!(self.mode, Mode::Startup | Mode::Probe { .. }) {
-                let until = now.after(PROBE_SPAN.max(rtt));
+                let until = now.after(PROBE_DURATION.max(rtt));
                 self.mode = Mode::Probe { until };
             }
         }
@@ -184,15 +184,15 @@ impl BandwidthModel {
 
     fn update_rate(&mut self, now: Instant, sent: &Sent) {
         let stamp = &sent.stamp;
-        let ack_span = now.since(stamp.delivered_at);
-        let send_span = sent.at.since(stamp.first_sent_at);
-        let span = ack_span.max(send_span);
-        // A shorter span than a round trip means that the answer was to an earlier
+        let ack_elapsed = now.since(stamp.delivered_at);
+        let send_elapsed = sent.at.since(stamp.first_sent_at);
+        let duration = ack_elapsed.max(send_elapsed);
+        // A shorter duration than a round trip means that the answer was to an earlier
         // transmission of the same message.
-        if span.is_zero() || self.min_rtt.is_some_and(|min| span < min) {
+        if duration.is_zero() || self.min_rtt.is_some_and(|min| duration < min) {
             return;
         }
-        let rate = per_second(self.delivered - stamp.delivered, span);
+        let rate = per_second(self.delivered - stamp.delivered, duration);
         if stamp.limited && rate <= self.rate() {
             return;
         }
@@ -294,8 +294,8 @@ impl BandwidthModel {
 }
 
 /// Bytes a second.
-fn per_second(bytes: u64, span: Duration) -> u64 {
-    let rate = u128::from(bytes) * 1_000_000_000 / span.as_nanos();
+fn per_second(bytes: u64, duration: Duration) -> u64 {
+    let rate = u128::from(bytes) * 1_000_000_000 / duration.as_nanos();
     u64::try_from(rate).unwrap_or(u64::MAX)
 }
 
@@ -430,7 +430,7 @@ mod tests {
             model.advance(now, false, false, in_flight);
             assert_eq!(cruises(&model), done);
         }
-        let until = now.after(PROBE_SPAN);
+        let until = now.after(PROBE_DURATION);
         model.mode = Mode::Probe { until };
         for (at, done) in [(now, false), (until, true)] {
             model.advance(at, false, false, 0);

@@ -332,7 +332,7 @@ pub enum ConfigError {
         /// The most that it may be.
         max: u64,
     },
-    /// A span out of its bounds.
+    /// A duration is out of range.
     #[error("{field} is {span:?}, must be between 1 ms and 1 h")]
     Span {
         /// The field.

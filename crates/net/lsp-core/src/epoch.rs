@@ -1,8 +1,8 @@
-//! The slow clock of the protocol.
+//! The epoch timer: heartbeats and failure detection.
 //!
-//! Like a night watchman on his round: every epoch he looks whether anything was heard
-//! since his last visit, and whether anything was said. Rounds in a row without a sound
-//! from the peer are counted, and at the limit the peer is declared lost. Therefore a peer
+//! At the end of each epoch, a connection checks whether it has received anything during that
+//! epoch, and whether it has sent anything. Consecutive epochs without a datagram from the peer are
+//! counted, and at the limit the peer is declared lost. Therefore a peer
 //! is lost after at least `limit` epochs of silence, and at most `limit + 1`: the epoch in
 //! which it was last heard doesn't count, because part of it wasn't silent.
 //!

@@ -15,7 +15,7 @@ use crate::{Config, Endpoint, Message, SeqNum, wire};
 ///
 /// # Panics
 ///
-/// When it doesn't: that is what a fuzzer looks for.
+/// If the check fails, which the fuzzer reports.
 pub fn codec(bytes: &[u8]) {
     let Ok(message) = wire::decode(bytes) else {
         return;
@@ -36,7 +36,7 @@ pub fn codec(bytes: &[u8]) {
 ///
 /// # Panics
 ///
-/// When an invariant breaks: that is what a fuzzer looks for.
+/// If an invariant is violated, which the fuzzer reports.
 pub fn endpoint(mut bytes: &[u8]) {
     let config = Config::adaptive().validate().expect("the preset is legal");
     let mut endpoint = Endpoint::server(config);

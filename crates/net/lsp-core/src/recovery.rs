@@ -146,8 +146,8 @@ impl Recovery {
         self.credits = self.credits.saturating_sub(1);
         if let Some(rate) = self.model.pacing_rate(self.rtt.smoothed()) {
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate);
-            let span = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-            self.paced_until = self.paced_until.max(now).after(span);
+            let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+            self.paced_until = self.paced_until.max(now).after(duration);
         }
     }
 
@@ -244,7 +244,7 @@ impl Recovery {
         let Some(answered) = self.answered else {
             return losses;
         };
-        let delay = self.rtt.loss_delay() + self.reordering.patience(self.rtt.smoothed());
+        let delay = self.rtt.loss_delay() + self.reordering.extra_delay(self.rtt.smoothed());
         while let Some((&order, &Outstanding { seq, at })) = self.outstanding.first_key_value() {
             if order >= answered {
                 break;
@@ -324,8 +324,8 @@ impl Recovery {
         };
         let timeout = if self.is_measured {
             let least = self.rtt.smoothed() + SLACK_MIN;
-            let patience = self.reordering.patience(self.rtt.smoothed());
-            let timeout = self.rtt.probe_timeout().max(least) + patience;
+            let extra_delay = self.reordering.extra_delay(self.rtt.smoothed());
+            let timeout = self.rtt.probe_timeout().max(least) + extra_delay;
             timeout.max(self.timeout_min)
         } else {
             self.rtt.probe_timeout().max(FIRST_TIMEOUT)
@@ -503,7 +503,7 @@ mod tests {
 
     // spec: LSP-9.5
     #[test]
-    fn whoever_is_held_by_the_pace_alone_is_told_until_when() {
+    fn a_sender_blocked_only_by_pacing_gets_a_deadline() {
         let mut now = Instant::EPOCH.after(Duration::from_secs(1));
         let mut sender = learnt(&mut now);
         sender.write(50);

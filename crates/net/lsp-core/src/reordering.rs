@@ -59,7 +59,7 @@ impl Reordering {
     }
 
     /// How much longer than usual to wait for an answer.
-    pub(crate) fn patience(&self, round_trip: Duration) -> Duration {
+    pub(crate) fn extra_delay(&self, round_trip: Duration) -> Duration {
         round_trip * self.sixteenths / 16
     }
 }
@@ -74,15 +74,15 @@ mod tests {
         let round = Duration::from_millis(160);
         let mut reordering = Reordering::new();
         assert_eq!(reordering.packets(), 3);
-        assert_eq!(reordering.patience(round), Duration::ZERO);
+        assert_eq!(reordering.extra_delay(round), Duration::ZERO);
         reordering.on_needless();
         assert_eq!(reordering.packets(), 6);
-        assert_eq!(reordering.patience(round), Duration::from_millis(10));
+        assert_eq!(reordering.extra_delay(round), Duration::from_millis(10));
         for _ in 0..1_000 {
             reordering.on_needless();
         }
         assert_eq!(reordering.packets(), PACKETS_MAX);
-        assert_eq!(reordering.patience(round), round);
+        assert_eq!(reordering.extra_delay(round), round);
         reordering.on_losses(63);
         reordering.on_needless();
         reordering.on_losses(63);
@@ -97,6 +97,6 @@ mod tests {
             reordering.on_losses(64);
         }
         assert_eq!(reordering.packets(), 3);
-        assert_eq!(reordering.patience(round), Duration::ZERO);
+        assert_eq!(reordering.extra_delay(round), Duration::ZERO);
     }
 }

@@ -312,8 +312,8 @@ impl Net {
     }
 
     /// Lets time pass.
-    pub fn pass(&mut self, span: Duration) {
-        let deadline = self.now.after(span);
+    pub fn pass(&mut self, duration: Duration) {
+        let deadline = self.now.after(duration);
         self.run(deadline, |_| false);
     }
 

@@ -409,8 +409,8 @@ impl Soak {
     }
 
     /// Lets time pass, writing and reading now and then.
-    fn exercise(&mut self, span: Duration) {
-        let deadline = self.net.now.after(span);
+    fn exercise(&mut self, duration: Duration) {
+        let deadline = self.net.now.after(duration);
         while self.net.now < deadline {
             let pause = self.prng.duration(ms(1)..ms(200));
             self.pass(pause, false);
@@ -418,8 +418,8 @@ impl Soak {
         }
     }
 
-    fn pass(&mut self, span: Duration, eager: bool) {
-        let deadline = self.net.now.after(span);
+    fn pass(&mut self, duration: Duration, eager: bool) {
+        let deadline = self.net.now.after(duration);
         while self.net.now < deadline {
             let step = self.net.now.after(ms(20)).min(deadline);
             self.net.run(step, |_| false);

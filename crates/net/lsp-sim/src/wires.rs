@@ -79,12 +79,13 @@ impl<P> Wires<P> {
             return Some(Duration::ZERO);
         };
         // A datagram on the wire has headers of IP and UDP.
-        let span = |bytes: u64| Duration::from_nanos(bytes * 1_000_000_000 / link.bytes_per_second);
+        let time_for =
+            |bytes: u64| Duration::from_nanos(bytes * 1_000_000_000 / link.bytes_per_second);
         let free_at = &mut self.free_at[usize::from(direction == Direction::FromServer)];
-        if free_at.since(now) > span(link.queue_bytes) {
+        if free_at.since(now) > time_for(link.queue_bytes) {
             return None;
         }
-        *free_at = now.max(*free_at).after(span(bytes + 28));
+        *free_at = now.max(*free_at).after(time_for(bytes + 28));
         Some(free_at.since(now))
     }
 

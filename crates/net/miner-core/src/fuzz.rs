@@ -78,7 +78,7 @@ const HEADER: &str = "010000006fe28c0ab6f1b372c1a6a246ae63f74f931e8365e15a089c68
 ///
 /// # Panics
 ///
-/// When it doesn't: that is what a fuzzer looks for.
+/// If the check fails, which the fuzzer reports.
 pub fn codec(bytes: &[u8]) {
     if let Ok(message) = Message::decode(bytes) {
         let again = Message::decode(&message.encode());
@@ -97,7 +97,7 @@ pub fn codec(bytes: &[u8]) {
 ///
 /// # Panics
 ///
-/// When something doesn't hold: that is what a fuzzer looks for.
+/// If a check fails, which the fuzzer reports.
 pub fn header(bytes: &[u8]) {
     if let Ok(header) = String::from_utf8_lossy(bytes).parse::<Header>() {
         assert_eq!(header.to_string().parse(), Ok(header));
@@ -240,7 +240,7 @@ pub fn pool_samples() -> Vec<Vec<u8>> {
 ///
 /// # Panics
 ///
-/// When an invariant breaks: that is what a fuzzer looks for.
+/// If an invariant is violated, which the fuzzer reports.
 pub fn pool(bytes: &[u8]) {
     let mut pool = Pool::new(Config::default(), 7);
     let mut now = Instant::EPOCH;

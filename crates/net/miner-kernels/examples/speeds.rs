@@ -1,4 +1,4 @@
-//! How fast this processor hashes: every kernel, and what one would write without them.
+//! How fast this CPU hashes: every kernel, and what one would write without them.
 //!
 //! Prints a line of JSON for each: `{"problem", "name", "per_second"}`, on one core, the best
 //! of several rounds. `cargo xtask bench miner` reads it.
@@ -15,15 +15,15 @@ const ROUNDS: u32 = 5;
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let milliseconds = arguments.next().and_then(|text| text.parse().ok());
-    let span = Duration::from_millis(milliseconds.unwrap_or(500));
+    let duration = Duration::from_millis(milliseconds.unwrap_or(500));
     for (problem, name) in [(Problem::Cmu, "cmu"), (Problem::Bitcoin, "bitcoin")] {
-        for speed in Kernel::measure(problem, span) {
+        for speed in Kernel::measure(problem, duration) {
             print(name, speed.kernel.name(), speed.per_second);
         }
     }
-    print("cmu", "format! and sha2", best_of(span, formatted));
-    print("cmu", "sha2, digits in place", best_of(span, in_place));
-    print("bitcoin", "sha2 twice", best_of(span, twice));
+    print("cmu", "format! and sha2", best_of(duration, formatted));
+    print("cmu", "sha2, digits in place", best_of(duration, in_place));
+    print("bitcoin", "sha2 twice", best_of(duration, twice));
 }
 
 fn print(problem: &str, name: &str, per_second: f64) {
@@ -31,12 +31,12 @@ fn print(problem: &str, name: &str, per_second: f64) {
 }
 
 /// Nonces per second of a function that hashes `start..start + count`.
-fn best_of(span: Duration, hash: fn(u64, u64) -> u64) -> f64 {
+fn best_of(duration: Duration, hash: fn(u64, u64) -> u64) -> f64 {
     const BATCH: u64 = 20_000;
     let mut best = 0.0_f64;
     for _ in 0..ROUNDS {
         let (start, mut hashed) = (Instant::now(), 0);
-        while start.elapsed() < span / ROUNDS {
+        while start.elapsed() < duration / ROUNDS {
             black_box(hash(black_box(1_000_000_000 + hashed), BATCH));
             hashed += BATCH;
         }

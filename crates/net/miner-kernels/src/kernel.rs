@@ -42,7 +42,7 @@ pub enum KernelError {
     #[error("no kernel is called {0:?}: there are portable, avx2, avx512 and sha-ni")]
     Unknown(String),
     /// The CPU lacks the instructions.
-    #[error("this processor can't run the kernel {0}")]
+    #[error("this CPU cannot run the kernel {0}")]
     Unsupported(&'static str),
 }
 
@@ -64,12 +64,12 @@ impl Kernel {
         here.map(Self).collect()
     }
 
-    /// Measures all kernels for about `span` each and returns them, the fastest first.
+    /// Measures all kernels for about `duration` each and returns them, the fastest first.
     ///
     /// The best of several short rounds counts, so that another process that runs in
     /// between does not decide.
     #[must_use]
-    pub fn measure(problem: Problem, span: Duration) -> Vec<Speed> {
+    pub fn measure(problem: Problem, duration: Duration) -> Vec<Speed> {
         const ROUNDS: u32 = 5;
         let mut speeds: Vec<Speed> = Self::all()
             .into_iter()
@@ -80,7 +80,7 @@ impl Kernel {
             .collect();
         for _ in 0..ROUNDS {
             for speed in &mut speeds {
-                let found = speed.kernel.speed(problem, span / ROUNDS);
+                let found = speed.kernel.speed(problem, duration / ROUNDS);
                 speed.per_second = speed.per_second.max(found);
             }
         }
@@ -95,8 +95,8 @@ impl Kernel {
         speeds.first().map_or(Self::PORTABLE, |speed| speed.kernel)
     }
 
-    /// Nonces per second over about `span`.
-    fn speed(self, problem: Problem, span: Duration) -> f64 {
+    /// Nonces per second over about `duration`.
+    fn speed(self, problem: Problem, duration: Duration) -> f64 {
         const BATCH: u32 = 20_000;
         let message = Message::new(b"how fast is this kernel");
         let header = Header::new([7; 80]);
@@ -117,7 +117,7 @@ impl Kernel {
             }
             hashed += BATCH;
             let elapsed = start.elapsed();
-            if elapsed >= span || hashed > u32::MAX / 2 {
+            if elapsed >= duration || hashed > u32::MAX / 2 {
                 return f64::from(hashed) / elapsed.as_secs_f64();
             }
         }

@@ -166,11 +166,11 @@ async fn ask_again(
     connected: &mut Option<lsp::Client>,
 ) -> Result<Outcome, AskError> {
     let puzzle = job.puzzle()?;
-    let patience = job
+    let timeout = job
         .key
         .as_ref()
         .map_or(Duration::ZERO, |_| job.reconnect_for);
-    let mut retry = Retry::new(patience);
+    let mut retry = Retry::new(timeout);
     let mut was_lost = false;
     loop {
         let begun = Instant::now();

@@ -11,19 +11,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// A connection that lasted this long was a good one: what comes after it is a new loss.
 const GOOD: Duration = Duration::from_secs(10);
 
-/// Tries of one end to have its server back.
+/// The reconnection attempts of a client or worker.
 #[derive(Debug)]
 pub(crate) struct Retry {
-    /// How long to try from the loss on.
-    patience: Duration,
+    /// How long after the loss to keep trying.
+    timeout: Duration,
     lost: Option<Instant>,
     backoff: Backoff,
 }
 
 impl Retry {
-    pub(crate) const fn new(patience: Duration) -> Self {
+    pub(crate) const fn new(timeout: Duration) -> Self {
         Self {
-            patience,
+            timeout,
             lost: None,
             backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
@@ -41,7 +41,7 @@ impl Retry {
     /// How long to wait before the next try; nothing when it is time to give up.
     pub(crate) fn next(&mut self) -> Option<Duration> {
         let lost = *self.lost.get_or_insert_with(Instant::now);
-        if lost.elapsed() >= self.patience {
+        if lost.elapsed() >= self.timeout {
             return None;
         }
         Some(self.backoff.advance())
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_begin_anew_after_a_good_connection() {
+    fn backoff_grows_and_resets_after_a_stable_connection() {
         let mut retry = Retry::new(Duration::from_secs(60));
         let pauses = |retry: &mut Retry, count: usize| {
             let pauses = (0..count).filter_map(|_| retry.next());

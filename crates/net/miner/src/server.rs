@@ -225,7 +225,7 @@ impl Server {
             (message, role) => {
                 debug!(?message, "unexpected message");
                 let who = match role {
-                    None => "somebody who has not joined",
+                    None => "a peer that has not joined",
                     Some(Role::Worker) => "a worker",
                     Some(Role::Client) => "a client",
                 };

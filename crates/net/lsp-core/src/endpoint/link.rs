@@ -124,7 +124,7 @@ impl Link {
     pub(super) fn may_send(&self) -> bool {
         match self {
             Self::V1(connection) => !connection.phase().is_over(),
-            Self::V2(connection) => !connection.state().is_over() || connection.has_farewell(),
+            Self::V2(connection) => !connection.state().is_over() || connection.has_final_packet(),
         }
     }
 

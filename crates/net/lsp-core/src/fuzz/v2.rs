@@ -18,7 +18,7 @@ use crate::{Config, Endpoint, Message, Protocol, Seed, SeqNum, wire};
 ///
 /// # Panics
 ///
-/// When it doesn't: that is what a fuzzer looks for.
+/// If the check fails, which the fuzzer reports.
 pub fn codec_v2(bytes: &[u8]) {
     if let Some(Packet::Data { header, sealed, .. }) = packet::decode(bytes) {
         assert_eq!(
@@ -119,7 +119,7 @@ impl Rogue {
 ///
 /// # Panics
 ///
-/// When an invariant breaks: that is what a fuzzer looks for.
+/// If an invariant is violated, which the fuzzer reports.
 pub fn endpoint_v2(mut bytes: &[u8]) {
     let config = Config {
         protocol: Protocol::Auto,

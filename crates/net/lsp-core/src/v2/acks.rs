@@ -11,8 +11,8 @@ use crate::v2::ranges::Ranges;
 
 /// Ranges that are kept; of more, the lowest is forgotten, and what is below with it.
 const RANGES_MAX: usize = 256;
-/// Packets that want an answer before one is sent at once.
-const PATIENCE: u32 = 2;
+/// This many ack-eliciting packets are acknowledged without delay.
+const ACK_THRESHOLD: u32 = 2;
 
 /// The receiver's memory of packets.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl Received {
             return;
         }
         self.waiting += 1;
-        let at_once = packet != expected || self.waiting >= PATIENCE;
+        let at_once = packet != expected || self.waiting >= ACK_THRESHOLD;
         let due = if at_once { now } else { now.after(delay) };
         self.due = Some(self.due.map_or(due, |earlier| earlier.min(due)));
     }

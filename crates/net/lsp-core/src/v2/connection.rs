@@ -71,7 +71,7 @@ struct Due {
     limit: bool,
     close: bool,
     /// One packet after the end, so that the peer needn't guess.
-    farewell: bool,
+    final_packet: bool,
 }
 
 /// Version 2 between two ends, as one of them sees it.
@@ -280,7 +280,7 @@ impl Connection {
         self.candidate = None;
         self.response = None;
         self.due = Due {
-            farewell: self.due.farewell,
+            final_packet: self.due.final_packet,
             ..Due::default()
         };
         self.events.extend(event);
@@ -377,8 +377,8 @@ impl Connection {
     }
 
     /// Whether something is left to send although the connection is over.
-    pub(crate) const fn has_farewell(&self) -> bool {
-        self.due.farewell
+    pub(crate) const fn has_final_packet(&self) -> bool {
+        self.due.final_packet
     }
 
     /// Asserts what always holds; tests call it after every input.

@@ -238,7 +238,7 @@ mod tests {
 
     // spec: LSP2-3.2 LSP2-3.3
     #[test]
-    fn whoever_is_another_is_refused() {
+    fn a_peer_with_another_key_is_refused() {
         let other = SecretKey::new([4; 32]).public();
         let shared = |byte| Some(SharedKey::new([byte; 32]));
         let refused = Err(Refused);

@@ -174,13 +174,13 @@ impl Recovery {
         self.credits = self.credits.saturating_sub(1);
         self.slots.push_back(Slot::Flying(flight));
         if let Some(rate) = self.model.pacing_rate(self.rtt.smoothed()) {
-            let span = |bytes: u64| {
+            let time_for = |bytes: u64| {
                 let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate);
                 Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
             };
-            let arrears = span(ARREARS_BYTES).max(BURST);
+            let arrears = time_for(ARREARS_BYTES).max(BURST);
             let from = self.paced_until.max(before(now, arrears));
-            self.paced_until = from.after(span(bytes));
+            self.paced_until = from.after(time_for(bytes));
         }
     }
 
@@ -280,7 +280,7 @@ impl Recovery {
     pub(crate) fn detect_losses(&mut self, now: Instant, mut lost: impl FnMut(&Flight)) -> u64 {
         let mut losses = 0;
         self.loss_at = None;
-        let delay = self.rtt.loss_delay() + self.reordering.patience(self.rtt.smoothed());
+        let delay = self.rtt.loss_delay() + self.reordering.extra_delay(self.rtt.smoothed());
         let largest = self.largest_acked;
         while let Some((number, at)) = self.oldest() {
             let Some(largest) = largest.filter(|&largest| largest > number) else {
@@ -398,8 +398,8 @@ impl Recovery {
 
     /// How long to wait for an answer now.
     pub(crate) fn probe_timeout(&self) -> Duration {
-        let patience = self.reordering.patience(self.rtt.smoothed()) + self.ack_delay;
-        let timeout = self.rtt.probe_timeout() + patience;
+        let extra_delay = self.reordering.extra_delay(self.rtt.smoothed()) + self.ack_delay;
+        let timeout = self.rtt.probe_timeout() + extra_delay;
         timeout
             .saturating_mul(1 << self.probes)
             .min(self.probe_timeout_max)
@@ -481,8 +481,8 @@ impl Recovery {
     }
 }
 
-fn before(at: Instant, span: Duration) -> Instant {
-    let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+fn before(at: Instant, duration: Duration) -> Instant {
+    let nanos = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     Instant::from_nanos(at.as_nanos().saturating_sub(nanos))
 }
 

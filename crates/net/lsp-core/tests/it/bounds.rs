@@ -1,4 +1,4 @@
-//! What a stranger can't do to us, and what our own application can't.
+//! Resource limits that hold against unauthenticated peers and against the application.
 //!
 //! Floods of connections, forged addresses, readers that don't read, writers that don't
 //! stop, messages for connections that aren't theirs; and that silence is noticed at
@@ -264,7 +264,7 @@ fn proof_lifts_the_limit() {
         assert_eq!(
             server.sends(),
             [sent(1, "Ack c1 s7")],
-            "{name}: too long for a stranger"
+            "{name}: too long for an unauthenticated peer"
         );
         server.give(1, &heartbeat(2));
         assert_eq!(server.sends(), [], "{name}: a wrong id proves nothing");
@@ -278,7 +278,7 @@ fn proof_lifts_the_limit() {
 
 // spec: LSP-8.1 LSP-8.2
 #[test]
-fn a_flood_that_nobody_reads_is_bounded_and_read_in_order_later() {
+fn an_unread_flood_is_bounded_and_read_in_order_later() {
     let config = Config {
         receive_messages_max: 10,
         reorder_messages_max: 5,
@@ -444,7 +444,7 @@ fn flow_control_holds_the_writer_until_the_reader_reads() {
 
 // spec: LSP-3.3 LSP-6.4
 #[test]
-fn a_client_that_nobody_answers_gives_up_after_exactly_the_limit() {
+fn an_unanswered_client_gives_up_after_exactly_the_limit() {
     let mut net = Net::new(params(5, 2_000, 1, 0, 1), 17);
     net.nodes[SERVER].up = false;
     net.sniffed = Some(Sniffed::default());

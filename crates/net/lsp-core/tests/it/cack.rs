@@ -1,6 +1,6 @@
 //! A middlebox that turns runs of Acks into one `CAck`. `TestCAckServer1`-`4`.
 //!
-//! Whoever sent the data must understand: in the 12 epochs after, it sends none again.
+//! The sender of the data must understand: in the 12 epochs after, it sends none again.
 
 use std::collections::BTreeMap;
 

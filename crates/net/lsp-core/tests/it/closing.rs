@@ -1,7 +1,7 @@
 //! Closing, and servers that start late. `TestServerSlowStart1`-`2`, `TestServerClose1`-`2`,
 //! `TestServerCloseConns1`-`2`, `TestClientClose1`-`2`.
 //!
-//! Ten messages are echoed by each client, then somebody closes; the other side must
+//! Ten messages are echoed by each client, then one side closes; the other side must
 //! notice within the limit of epochs, after it has read everything.
 
 use bytes::Bytes;
@@ -48,7 +48,7 @@ impl Closing {
         }
     }
 
-    /// One turn of everybody's loop.
+    /// One turn of every endpoint's loop.
     fn step(&mut self, closer: Option<Closer>) {
         while let Some((id, outcome)) = self.net.read(SERVER) {
             match outcome {
@@ -202,7 +202,7 @@ fn server_closes(clients: usize, epochs: u64, config: Config, closer: Closer) {
         server.is_empty(),
         "everything was acknowledged, so nothing is left"
     );
-    assert_eq!(closing.lost_by_server, 0, "the server lost nobody");
+    assert_eq!(closing.lost_by_server, 0, "the server lost no client");
 }
 
 // spec: LSP-7.2 LSP-7.3 LSP-7.4

@@ -129,7 +129,7 @@ fn numbers_hold_to_the_last_value() {
 }
 
 #[test]
-fn spans_last_from_a_millisecond_to_an_hour() {
+fn durations_range_from_a_millisecond_to_an_hour() {
     type Span = (&'static str, fn(&mut Config, Duration));
     const TICK: Duration = Duration::from_nanos(1);
     let (least, most) = (Duration::from_millis(1), Duration::from_secs(3_600));

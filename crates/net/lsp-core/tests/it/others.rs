@@ -143,9 +143,9 @@ impl Pair {
         }
     }
 
-    /// Lets time pass until something holds; whether it did within the span.
-    fn run(&mut self, span: Duration, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
-        let deadline = self.now.after(span);
+    /// Lets time pass until something holds; whether it did within the duration.
+    fn run(&mut self, duration: Duration, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
+        let deadline = self.now.after(duration);
         self.carry(deadline, Carried::Tick);
         loop {
             self.flush();

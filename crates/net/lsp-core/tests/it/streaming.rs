@@ -10,7 +10,7 @@
 //! ```
 //!
 //! So each side must hold what was written while nothing could be sent, and what arrived
-//! while nobody read.
+//! while the receiver did not read.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ enum Mode {
     ServerToClient,
     /// Only from the clients, which close while the network is off.
     ClientToServer,
-    /// Both directions, everybody closing at the end.
+    /// Both directions; all endpoints close at the end.
     RoundTrip,
 }
 
@@ -98,8 +98,8 @@ impl Stream {
         assert!(self.net.now <= self.deadline, "in time");
     }
 
-    /// The network is on for two epochs, then off again; unless somebody's Close is under
-    /// way, which the original waits for with the network on.
+    /// The network is on for two epochs, then off again; unless a Close is in
+    /// flight, which the original waits for with the network on.
     fn window_of_two_epochs(&mut self) {
         self.net.cut(false);
         self.net.pass(self.config.epoch * 2);

@@ -7,4 +7,4 @@ mod migration;
 mod net;
 mod path;
 mod soak;
-mod strangers;
+mod unauthenticated;

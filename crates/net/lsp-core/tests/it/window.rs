@@ -56,7 +56,7 @@ impl Streams {
         }
     }
 
-    /// Lets time pass while everybody reads.
+    /// Lets time pass while all endpoints read.
     fn pass(&mut self, millis: u64) {
         let deadline = self.net.now.after(ms(millis));
         self.read_until(deadline, |_, _| false);

@@ -1,4 +1,4 @@
-//! Ends that somebody asked for: close drains, and what is over stays over.
+//! Orderly shutdown: close drains, and a closed connection stays closed.
 
 use lsp::{Client, CloseError, ConnError, ConnId, ReadError, Server, ServerClosed, WriteError};
 

@@ -1,4 +1,4 @@
-//! Slow readers: they bound who writes to them, and nobody else.
+//! Slow readers: backpressure reaches their own senders and no others.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::{any_port, number, pair, quick, within};
 
 /// How long a write may take before it counts as waiting. Its value decides how long the
 /// test takes, not whether it passes.
-const PATIENCE: Duration = Duration::from_millis(200);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn tight() -> Config {
     let mut config = quick();
@@ -24,7 +24,7 @@ fn tight() -> Config {
 async fn fill(client: &Client, first: usize) -> usize {
     for i in first.. {
         let write = client.write(number(i));
-        if tokio::time::timeout(PATIENCE, write).await.is_err() {
+        if tokio::time::timeout(WRITE_TIMEOUT, write).await.is_err() {
             return i - first;
         }
     }
@@ -36,7 +36,7 @@ async fn a_reader_that_does_not_read_bounds_the_writer() {
     within(async {
         let (server, client) = pair(tight()).await;
         let taken = fill(&client, 0).await;
-        // Unread there, under way, and queued here.
+        // Unread there, in flight, and queued here.
         assert!(taken <= 8 + 4 + 16 + 1, "{taken} messages were taken");
         for i in 0..taken {
             assert_eq!(server.read().await.unwrap().1.unwrap(), number(i));
@@ -122,13 +122,13 @@ async fn bytes_are_bounded_as_well_as_messages() {
         let (server, client) = pair(config).await;
         let message = Bytes::from(vec![1; 1_000]);
         let mut taken = 0;
-        while tokio::time::timeout(PATIENCE, client.write(message.clone()))
+        while tokio::time::timeout(WRITE_TIMEOUT, client.write(message.clone()))
             .await
             .is_ok()
         {
             taken += 1;
         }
-        // Unread there, under way, and queued here.
+        // Unread there, in flight, and queued here.
         assert!(
             taken <= 10 + 4 + 10 + 1,
             "{taken} messages of 1,000 bytes were taken"

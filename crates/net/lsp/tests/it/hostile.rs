@@ -1,4 +1,4 @@
-//! Datagrams that are no messages, or somebody else's.
+//! Datagrams that are no messages, or belong to another connection.
 
 use std::net::UdpSocket;
 
@@ -6,10 +6,10 @@ use crate::tiny::{ACK, CONNECT, Tiny};
 use crate::{any_port, number, pair, quick, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_is_counted_and_hurts_nobody() {
+async fn garbage_is_counted_and_harms_no_connection() {
     within(async {
         let (server, client) = pair(quick()).await;
-        let stranger = UdpSocket::bind(any_port()).unwrap();
+        let sender = UdpSocket::bind(any_port()).unwrap();
         let long = [b'x'; 60_000];
         let garbage: [&[u8]; 8] = [
             b"",
@@ -22,9 +22,9 @@ async fn garbage_is_counted_and_hurts_nobody() {
             &long,
         ];
         for datagram in garbage {
-            stranger.send_to(datagram, server.local_addr()).unwrap();
+            sender.send_to(datagram, server.local_addr()).unwrap();
         }
-        // The stranger's datagrams are ahead of this one in the server's buffer.
+        // The invalid datagrams are ahead of this one in the server's buffer.
         client.write(number(1)).await.unwrap();
         assert_eq!(server.read().await.unwrap().1.unwrap(), number(1));
         let stats = server.endpoint_stats();
@@ -62,11 +62,11 @@ async fn connects_beyond_the_limits_are_refused_and_counted() {
         let mut config = quick();
         config.core.unproven_connections_max = 10;
         let (server, client) = pair(config).await;
-        let strangers: Vec<Tiny> = (0..50)
+        let senders: Vec<Tiny> = (0..50)
             .map(|_| Tiny::new(UdpSocket::bind(any_port()).unwrap()))
             .collect();
-        for stranger in &strangers {
-            stranger.send(server.local_addr(), CONNECT, 0, 3);
+        for sender in &senders {
+            sender.send(server.local_addr(), CONNECT, 0, 3);
         }
         client.write(number(1)).await.unwrap();
         assert_eq!(server.read().await.unwrap().1.unwrap(), number(1));

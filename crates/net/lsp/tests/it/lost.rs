@@ -138,7 +138,7 @@ async fn closing_towards_a_lost_client_fails_and_ends() {
         peer.send_data(server.local_addr(), id, 8, b"hello");
         let (id, message) = server.read().await.unwrap();
         assert_eq!(message.unwrap(), "hello");
-        // Nobody acknowledges this.
+        // This is never acknowledged.
         server.write(id, number(1)).await.unwrap();
         let closed = server.close().await;
         assert!(

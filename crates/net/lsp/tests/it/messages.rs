@@ -125,7 +125,7 @@ async fn connections_with_messages_take_turns() {
 }
 
 #[tokio::test]
-async fn nobody_answers() {
+async fn connecting_without_a_server_fails() {
     within(async {
         // A socket that takes everything and says nothing.
         let silent = std::net::UdpSocket::bind(any_port()).unwrap();

@@ -15,7 +15,7 @@ const MESSAGES: usize = 3_000;
 
 fn speaking(protocol: Protocol) -> Config {
     let mut config = quick();
-    // A busy machine may stop a test for longer than a quick peer has patience.
+    // A busy machine may stop a test for longer than a quick peer's timeout.
     config.core.epoch_limit = 100;
     config.core.protocol = protocol;
     config

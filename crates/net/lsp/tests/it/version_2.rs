@@ -68,7 +68,7 @@ async fn a_close_is_told_and_no_loss() {
         let client = Client::connect(server.local_addr(), speaking(Protocol::V2))
             .await
             .unwrap();
-        // A server that closes before it knows of a client has nobody to tell.
+        // A server that closes before it knows of a client has no connection to close.
         client.write(number(2)).await.unwrap();
         assert_eq!(server.read().await.unwrap().1.unwrap(), number(2));
         server.close().await.unwrap();
@@ -102,7 +102,7 @@ async fn a_slow_reader_bounds_the_writer_and_gets_everything() {
 }
 
 #[tokio::test]
-async fn a_client_that_pins_a_key_talks_to_nobody_else() {
+async fn a_client_that_pins_a_key_refuses_other_servers() {
     within(async {
         let server = Server::bind(any_port(), speaking(Protocol::V2))
             .await

@@ -137,8 +137,8 @@ impl Job {
 
     /// Nonces that are not done.
     pub(crate) fn left(&self) -> u128 {
-        let under_way = self.chunks.values().map(|chunk| chunk.nonces.count());
-        self.todo.count() + under_way.sum::<u128>()
+        let in_flight = self.chunks.values().map(|chunk| chunk.nonces.count());
+        self.todo.count() + in_flight.sum::<u128>()
     }
 
     pub(crate) fn done(&self) -> u128 {

@@ -35,10 +35,10 @@ impl Pool {
     /// Assigns the chunks that no worker has.
     fn hand_out(&mut self, now: Instant, order: &[JobId]) {
         let mut order = order.iter().copied().peekable();
-        let mut nobody_takes_headers = false;
+        let mut no_header_worker = false;
         while let Some(job) = order.peek().copied() {
             let is_header = self.jobs[&job].puzzle.problem() == Problem::Bitcoin;
-            if is_header && nobody_takes_headers || self.jobs[&job].todo.is_empty() {
+            if is_header && no_header_worker || self.jobs[&job].todo.is_empty() {
                 order.next();
                 continue;
             }
@@ -46,7 +46,7 @@ impl Pool {
                 if !self.workers.values().any(|worker| self.is_hungry(worker)) {
                     return;
                 }
-                nobody_takes_headers |= is_header;
+                no_header_worker |= is_header;
                 order.next();
                 continue;
             };

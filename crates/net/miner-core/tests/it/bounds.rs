@@ -299,7 +299,7 @@ fn a_job_with_a_key_waits_for_its_client_and_no_longer() {
     assert_eq!(pool.poll_timeout(), Some(end));
     pool.on_timeout(before);
     assert_eq!(pool.unanswered(), 1);
-    // Nobody works for a client that isn't there.
+    // No worker searches for a client that isn't there.
     pool.on_worker_joined(before, WorkerId::new(1), Some(1e6), Takes::Messages)
         .unwrap();
     assert!(take_actions(&mut pool).is_empty());

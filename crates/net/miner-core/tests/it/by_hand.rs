@@ -93,8 +93,8 @@ impl ByHand {
         }
     }
 
-    fn pass(&mut self, span: Duration) {
-        self.now = self.now.after(span);
+    fn pass(&mut self, duration: Duration) {
+        self.now = self.now.after(duration);
         self.pool.on_timeout(self.now);
         self.take_actions();
     }
@@ -220,7 +220,7 @@ fn at_most_four_workers_are_given_the_same_range() {
 }
 
 #[test]
-fn a_worker_is_given_ranges_until_they_take_it_the_span() {
+fn a_worker_is_given_ranges_until_they_fill_the_range_span() {
     // 600 nonces are the span.
     for (count, jobs) in [(300, 2), (299, 3)] {
         let mut it = ByHand::new(Config::default());

@@ -19,7 +19,7 @@ fn shows(seed: u64, bug: Option<PlantedBug>) -> bool {
         }
     }
     scenario.config.planted = bug;
-    scenario.looks_inside = false;
+    scenario.checks_internals = false;
     run(&scenario).is_err()
 }
 

@@ -1,4 +1,4 @@
-//! Worlds with every kind of trouble: all answers are exact and nobody waits for ever.
+//! Worlds with every kind of trouble: all answers are exact and no client waits for ever.
 //!
 //! `MINER_SOAK_SEEDS=3000 cargo test -p miner-core --test it random -- --nocapture` runs so many;
 //! `MINER_SOAK_SEED` runs one alone.

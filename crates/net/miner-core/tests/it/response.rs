@@ -79,7 +79,7 @@ fn the_mean_response_is_near_the_optimum() {
         let jobs = trace(seed, 60, total);
         let optimum = bound(&jobs, total);
         let mut scenario = scenario(seed, speeds.map(worker).to_vec(), jobs);
-        scenario.looks_inside = false;
+        scenario.checks_internals = false;
         let outcome = run(&scenario).unwrap();
         let times = scenario.jobs.iter().zip(&outcome.answered);
         let sum: f64 = times
@@ -120,7 +120,7 @@ fn a_large_job_does_not_starve() {
             ageing,
             ..Config::default()
         };
-        scenario.looks_inside = false;
+        scenario.checks_internals = false;
         let outcome = run(&scenario).unwrap();
         seconds(outcome.answered[400].unwrap())
     };

@@ -151,7 +151,7 @@ fn a_silent_worker_is_hedged() {
 }
 
 #[test]
-fn a_worker_that_becomes_slow_holds_nobody_up() {
+fn a_worker_that_becomes_slow_delays_no_job() {
     let mut workers = vec![worker(1_000.0), worker(1_000.0)];
     workers[1].nature = Nature::SlowFrom(at(3.0), 50.0);
     let (_, times) = finish(&scenario(10, workers, vec![job(0.0, 20_000)]));
@@ -196,7 +196,7 @@ fn a_silent_worker_delays_one_small_job_and_no_more() {
 }
 
 #[test]
-fn several_silent_workers_hold_nobody_up() {
+fn several_silent_workers_delay_no_job() {
     let mut workers = vec![worker(1_000.0); 7];
     for worker in &mut workers[..6] {
         worker.nature = Nature::SilentFrom(at(5.0));
@@ -270,7 +270,7 @@ fn a_lost_client_s_work_stops() {
     huge.vanishes = Some(at(10.0));
     let jobs = vec![huge, job(0.0, 1_000), named(job(30.0, 1_000), "later")];
     let (outcome, _) = (run(&scenario(12, vec![worker(1_000.0)], jobs)).unwrap(), ());
-    // What was under way when the client went, and no more.
+    // What was in flight when the client went, and no more.
     assert!(outcome.hashed[0] < 13_000, "{:?}", outcome.hashed);
 }
 
@@ -281,7 +281,7 @@ fn a_job_with_a_key_goes_on_after_a_restart() {
     let mut scenario = scenario(13, vec![worker(1_000.0)], vec![plan]);
     scenario.restarts = vec![at(30.0)];
     let (outcome, times) = finish(&scenario);
-    // At most a save interval and what was under way is done again.
+    // At most a save interval and what was in flight is done again.
     assert!(times[0] < 54.0, "{times:?}");
     assert!(outcome.hashed[0] < 53_500, "{:?}", outcome.hashed);
 }

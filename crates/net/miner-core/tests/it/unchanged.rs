@@ -1,5 +1,5 @@
-//! Drawn worlds stay as they are until somebody changes the pool on purpose. Then `cargo xtask bless -p miner-core` writes
-//! down what they are now.
+//! Drawn worlds stay as they are until the pool is changed on purpose. Then
+//! `cargo xtask bless -p miner-core` writes down what they are now.
 
 use core::fmt::Write as _;
 

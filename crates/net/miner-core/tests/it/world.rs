@@ -75,7 +75,7 @@ pub(crate) struct Scenario {
     /// Everything must be answered by then.
     pub(crate) until: Instant,
     /// Whether the pool's own invariants are checked too.
-    pub(crate) looks_inside: bool,
+    pub(crate) checks_internals: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -199,7 +199,7 @@ pub(crate) fn scenario(seed: u64, workers: Vec<WorkerPlan>, jobs: Vec<JobPlan>) 
         jobs,
         restarts: Vec::new(),
         until: at(100_000.0),
-        looks_inside: true,
+        checks_internals: true,
     }
 }
 
@@ -213,7 +213,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<Outcome, String> {
         world.now = now;
         world.step(event);
         world.obey();
-        if scenario.looks_inside {
+        if scenario.checks_internals {
             world.pool.check_invariants();
         }
         if let Some(trouble) = world.trouble {
@@ -381,7 +381,7 @@ impl World {
         }
     }
 
-    /// The server dies and comes up again with what it saved; everybody connects anew.
+    /// The server dies and comes up again with what it saved; all peers reconnect.
     fn restart(&mut self) {
         self.lives += 1;
         let seed = self.scenario.seed + 1_000 * self.lives;

@@ -105,7 +105,7 @@ async fn kills_in(dir: &str, seconds: u64) -> Result<(), Failure> {
     running.kill().await?;
     let (_running, again) = server(&text, dir).await?;
     assert_eq!(again, address, "the server listens where it did");
-    // Workers end when they find their server gone; whoever runs them starts them again.
+    // Workers end when they find their server gone; their supervisor restarts them.
     for worker in &mut workers {
         worker.wait().await?;
         *worker = program(&["worker", &text])?;

@@ -10,8 +10,8 @@ use tokio::sync::mpsc;
 use crate::Failure;
 
 const ONE_WAY: Duration = Duration::from_millis(25);
-/// Datagrams under way in one direction of one connection at most.
-const UNDER_WAY_MAX: usize = 10_000;
+/// The most datagrams in flight in one direction of one connection.
+const IN_FLIGHT_MAX: usize = 10_000;
 
 /// A socket that passes datagrams between one client and the server, late and in order.
 pub(crate) async fn relay(server: SocketAddr) -> Result<SocketAddr, Failure> {
@@ -28,13 +28,13 @@ pub(crate) async fn relay(server: SocketAddr) -> Result<SocketAddr, Failure> {
         if near.connect(client).await.is_err() {
             return;
         }
-        let (there, queue) = mpsc::channel(UNDER_WAY_MAX);
+        let (there, queue) = mpsc::channel(IN_FLIGHT_MAX);
         tokio::spawn(release(queue, Arc::clone(&far)));
         let first = (Instant::now() + ONE_WAY, buffer[..length].to_vec());
         if there.send(first).await.is_err() {
             return;
         }
-        let (back, queue) = mpsc::channel(UNDER_WAY_MAX);
+        let (back, queue) = mpsc::channel(IN_FLIGHT_MAX);
         tokio::spawn(release(queue, Arc::clone(&near)));
         tokio::spawn(hold(far, back));
         hold(near, there).await;

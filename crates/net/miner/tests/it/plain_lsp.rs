@@ -1,5 +1,5 @@
 //! An original client down to the datagrams: version 1 of LSP and the miner's JSON, written here
-//! anew, so that nothing of ours stands on both sides.
+//! again, so that nothing of ours stands on both sides.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;

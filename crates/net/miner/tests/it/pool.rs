@@ -224,9 +224,9 @@ async fn a_worker_gives_up_a_server_that_does_not_come_back() {
         kernel: None,
     };
     let worker = tokio::spawn(async move {
-        let patience = Duration::from_millis(300);
+        let timeout = Duration::from_millis(300);
         let never = std::future::pending();
-        worker::stay_until(&config, patience, |_| {}, never).await
+        worker::stay_until(&config, timeout, |_| {}, never).await
     });
     check(&server.job("once", 1_000)).await;
     server.stop().await;
@@ -234,14 +234,17 @@ async fn a_worker_gives_up_a_server_that_does_not_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nonsense_is_turned_away_and_hurts_nobody() {
+async fn invalid_messages_are_refused_and_harm_no_other_peer() {
     let server = Running::start(None).await;
     for nonsense in [&b"hello"[..], b"{\"Type\":7}", b"{\"Type\":2}", b"\xff\xff"] {
-        let stranger = lsp::Client::connect(server.address, lsp_config())
+        let invalid_peer = lsp::Client::connect(server.address, lsp_config())
             .await
             .unwrap();
-        stranger.write(Bytes::from_static(nonsense)).await.unwrap();
-        while stranger.read().await.is_ok() {}
+        invalid_peer
+            .write(Bytes::from_static(nonsense))
+            .await
+            .unwrap();
+        while invalid_peer.read().await.is_ok() {}
     }
     let _worker = server.worker();
     check(&server.job("fine", 1_000)).await;

@@ -24,7 +24,7 @@ pub(crate) struct Watcher {
     /// Through this revision some changes are in the list that it began with, and some are not.
     settled: u64,
     changes: u64,
-    /// How often the history was gone, and the watch began anew.
+    /// How often the history was gone, and the watch restarted.
     resyncs: u64,
 }
 
@@ -93,7 +93,7 @@ impl Watcher {
 
     pub(crate) fn sentence(&self) -> String {
         let (changes, resyncs) = (self.changes, self.resyncs);
-        format!("A watch told {changes} changes, and began anew {resyncs} times.")
+        format!("A watch reported {changes} changes, and restarted {resyncs} times.")
     }
 
     fn take(&mut self, told: &WatchResponse) {

@@ -271,7 +271,7 @@ impl Connection {
             }
             Ok(None) => self.stats.data_dropped += 1,
             Err(Violation) => {
-                self.due.farewell = true;
+                self.due.final_packet = true;
                 self.finish(Trigger::Violation, EndReason::Violation);
                 return;
             }
@@ -396,7 +396,7 @@ impl Connection {
             0 => EndReason::PeerClosed,
             _ => EndReason::Violation,
         };
-        self.due.farewell = !self.state.is_over();
+        self.due.final_packet = !self.state.is_over();
         self.finish(Trigger::PeerClosed, reason);
     }
 

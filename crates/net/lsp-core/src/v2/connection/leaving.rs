@@ -47,7 +47,7 @@ impl Connection {
         buffer: &mut Vec<u8>,
     ) -> Option<SocketAddr> {
         if self.state.is_over() {
-            return self.farewell(now, buffer);
+            return self.send_final_packet(now, buffer);
         }
         if let Some(hello) = self.hello.as_deref_mut() {
             let (isn, local, epoch) = (self.isn, self.local, self.config.epoch);
@@ -97,9 +97,9 @@ impl Connection {
         }
     }
 
-    /// What is left to say when all is over: that we know.
-    fn farewell(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
-        if !core::mem::take(&mut self.due.farewell) {
+    /// Sends the packet that tells the peer that the connection has ended, if one is due.
+    fn send_final_packet(&mut self, now: Instant, buffer: &mut Vec<u8>) -> Option<SocketAddr> {
+        if !core::mem::take(&mut self.due.final_packet) {
             return None;
         }
         let draft = self.draft(now, DATAGRAM_BYTES_BASE, buffer)?;

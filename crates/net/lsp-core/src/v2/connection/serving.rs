@@ -43,7 +43,7 @@ impl Connection {
             return Err(ReadError::Lost);
         }
         if self.receive.is_readable().is_err() && !self.state.is_over() {
-            self.due.farewell = true;
+            self.due.final_packet = true;
             self.finish(Trigger::Violation, EndReason::Violation);
         }
         Ok(payload)

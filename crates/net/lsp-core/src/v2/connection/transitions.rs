@@ -162,8 +162,8 @@ impl Subject {
         self.receive(|buffer| put_ack(buffer, seen));
     }
 
-    fn pass(&mut self, span: Duration) {
-        self.now = self.now.after(span);
+    fn pass(&mut self, duration: Duration) {
+        self.now = self.now.after(duration);
         self.connection.on_timeout(self.now);
     }
 

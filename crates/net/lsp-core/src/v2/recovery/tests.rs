@@ -83,17 +83,17 @@ fn a_late_sender_catches_up_within_bounds() {
         burst
     };
     burst_after(Duration::ZERO);
-    let span = Duration::from_nanos(1_500 * 1_000_000_000 / rate);
-    let on_time = burst_after(span);
+    let interval = Duration::from_nanos(1_500 * 1_000_000_000 / rate);
+    let on_time = burst_after(interval);
     assert_eq!(on_time, 1, "at {rate} bytes a second");
-    let ahead = 1 + BURST.as_nanos() / span.as_nanos();
-    let late = burst_after(span * 1_000);
+    let ahead = 1 + BURST.as_nanos() / interval.as_nanos();
+    let late = burst_after(interval * 1_000);
     assert!(late >= 10 && late <= 11 + ahead, "{late} at once");
 }
 
 // spec: LSP2-10.3
 #[test]
-fn whoever_is_held_by_the_pace_alone_is_told_until_when() {
+fn a_sender_blocked_only_by_pacing_gets_a_deadline() {
     let mut now = Instant::EPOCH.after(Duration::from_secs(1));
     let mut recovery = learnt(&mut now);
     while recovery.permits(now, 1_500) {

@@ -1,4 +1,4 @@
-//! Negotiation and the handshake: who gets which version, and what strangers can do.
+//! Negotiation and the handshake: version selection, and the limits on unauthenticated peers.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -114,7 +114,7 @@ fn an_old_server_sees_version_1_only() {
     assert_eq!(seen[2], Message::Data { id, seq, payload });
 }
 
-/// Somebody in between answers as an old server would.
+/// An on-path attacker answers as an old server would.
 fn forge_an_ack(client: Config) -> (bool, Option<Version>) {
     let mut net = Net::new(auto(), 5);
     let node = net.dial(client);
@@ -174,7 +174,7 @@ fn a_client_talks_only_to_the_server_that_it_pinned() {
 
 // spec: LSP2-3.1
 #[test]
-fn without_the_shared_key_nobody_connects() {
+fn a_client_without_the_shared_key_is_refused() {
     let sharing = |byte| {
         with_keys(Keys {
             shared: Some(SharedKey::new([byte; 32])),
@@ -211,12 +211,12 @@ fn proof_of_address_costs_one_round_trip() {
     assert!(proven > ms(39) && proven < ms(42), "{proven:?}");
 }
 
-/// Strangers with forged addresses: the server keeps a quarter of what it admits, then
-/// nothing; a real client still comes in, and nobody is sent more than three times what
+/// Offers from spoofed addresses: the server keeps a quarter of what it admits, then
+/// nothing; a real client still comes in, and no address is sent more than three times what
 /// came from its address.
 // spec: LSP2-3.3 LSP2-3.7 LSP2-8.3
 #[test]
-fn a_flood_of_offers_is_bounded_and_shuts_nobody_out() {
+fn a_flood_of_offers_is_bounded_and_locks_no_client_out() {
     let mut net = Net::new(
         Config {
             unproven_connections_max: 40,
@@ -254,7 +254,7 @@ fn a_flood_of_offers_is_bounded_and_shuts_nobody_out() {
     }
     assert!(net.nodes[SERVER].events.is_empty());
     let refused = net.nodes[SERVER].endpoint.stats().refused;
-    assert_eq!(refused, 0, "who doesn't answer takes nobody's place");
+    assert_eq!(refused, 0, "a half-open connection takes no client's slot");
     let (node, handle) = net.join(v2());
     net.write(node, Net::HANDLE, "through");
     net.pass(ms(100));
@@ -263,7 +263,7 @@ fn a_flood_of_offers_is_bounded_and_shuts_nobody_out() {
     assert_eq!(net.nodes[SERVER].endpoint.handles().count(), 1);
 }
 
-/// Somebody answers an offer as originals do that know no initial numbers.
+/// A peer answers an offer as originals do that know no initial numbers.
 // spec: LSP2-1.4
 #[test]
 fn only_an_answer_without_a_number_is_taken_for_an_old_servers() {
@@ -392,15 +392,15 @@ fn an_offer_without_promises_is_counted_and_not_answered() {
 #[test]
 fn a_handshake_survives_a_lossy_path() {
     for seed in 0..40 {
-        let patient = Config {
+        let long_timeout = Config {
             epoch_limit: 30,
             ..auto()
         };
-        let mut net = Net::new(patient.clone(), 100 + seed);
+        let mut net = Net::new(long_timeout.clone(), 100 + seed);
         net.faults.latency = (ms(20), ms(40));
         net.faults.loss = [30, 30];
         net.faults.duplicate = 20;
-        let (node, handle) = net.join(patient);
+        let (node, handle) = net.join(long_timeout);
         let server = &net.nodes[SERVER];
         assert_eq!(server.events.len(), 1, "one connection");
         assert_eq!(server.endpoint.version(handle), Some(Version::V2));

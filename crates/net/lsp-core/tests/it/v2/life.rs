@@ -72,7 +72,7 @@ fn both_ends_may_close_at_once() {
 
 // spec: LSP2-7.4
 #[test]
-fn a_server_started_anew_resets_its_old_connections() {
+fn a_restarted_server_resets_its_old_connections() {
     let server = Config {
         keys: Keys {
             secret: Some(SecretKey::new([7; 32])),
@@ -143,7 +143,7 @@ fn a_client_that_was_given_up_is_told_when_it_is_heard_again() {
         net.has(SERVER, Event::Lost)
     });
     assert!(given_up && !net.has(node, Event::Lost));
-    // Nobody has read that it was lost.
+    // The application has not yet read that it was lost.
     assert_eq!(reason(&net, SERVER, handle), Some(EndReason::Silent));
     net.faults.loss = [0, 0];
     net.write(node, Net::HANDLE, "here again");
@@ -205,10 +205,10 @@ fn a_client_that_moves_keeps_its_connection() {
     assert_eq!(net.nodes[SERVER].endpoint.remote(handle), Some(address));
 }
 
-/// Somebody copies packets and sends them from elsewhere, faster than the client's own.
+/// An attacker replays packets from elsewhere, faster than the client's own.
 // spec: LSP2-7.3
 #[test]
-fn a_copied_packet_moves_nothing_and_floods_nobody() {
+fn a_replayed_packet_causes_no_migration_and_no_flood() {
     let mut net = Net::new(v2(), 5);
     net.faults.latency = (ms(20), ms(21));
     let (node, handle) = net.join(v2());

@@ -70,7 +70,7 @@ pub(crate) struct Node {
     pub(crate) written: (u64, u64),
 }
 
-/// A datagram under way.
+/// A datagram in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) from: SocketAddr,
@@ -213,8 +213,8 @@ impl Net {
         wires::run(self, deadline, satisfied)
     }
 
-    pub(crate) fn pass(&mut self, span: Duration) {
-        let deadline = self.now.after(span);
+    pub(crate) fn pass(&mut self, duration: Duration) {
+        let deadline = self.now.after(duration);
         self.run(deadline, |_| false);
     }
 

@@ -173,7 +173,7 @@ fn a_path_that_becomes_narrow_is_noticed() {
 
 // spec: LSP2-3.6
 #[test]
-fn keys_change_under_way() {
+fn keys_rotate_during_a_transfer() {
     let config = Config {
         key_update_packets: 50,
         ..v2()
@@ -328,7 +328,7 @@ fn what_all_connections_have_no_room_for_comes_again() {
 // spec: LSP2-8.1
 #[test]
 fn a_writer_is_called_back_when_half_of_its_queue_is_acknowledged() {
-    // Nobody reads, so that six of ten messages go through.
+    // The receiver does not read, so that six of ten messages go through.
     let narrow = Config {
         receive_bytes_max: 60,
         message_bytes_max: 9,

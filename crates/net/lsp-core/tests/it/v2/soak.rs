@@ -6,7 +6,7 @@
 //! * **window bound**: no side holds more than its window;
 //! * **lost in time**: never sooner than the limit of epochs after the last datagram, and at
 //!   most an epoch later;
-//! * **nothing left**: after everybody closed, no connection and no timer.
+//! * **nothing left**: after all endpoints closed, no connection and no timer.
 //!
 //! A failure prints its seed; `LSP_SOAK_SEED` runs that one alone, and `LSP_SOAK_SEEDS`
 //! sets how many run besides those that failed once.
@@ -282,7 +282,7 @@ impl Soak {
             .all(|client| client.lost || done(&client.up) && done(&client.down))
     }
 
-    /// Everybody closes; nothing may be left.
+    /// All endpoints close; nothing may be left.
     fn finish(&mut self) {
         for node in 0..self.net.nodes.len() {
             let now = self.net.now;
@@ -293,7 +293,7 @@ impl Soak {
         for node in 0..self.net.nodes.len() {
             let handles: Vec<Handle> = self.net.nodes[node].endpoint.handles().collect();
             for handle in handles {
-                // Lost while it drained: whoever reads it to its end forgets it.
+                // Lost while it drained: reading it to its end removes it.
                 while let Ok(Some(_)) = self.net.read(node, handle) {}
                 assert_eq!(self.net.read(node, handle), Err(ReadError::Unknown));
             }

@@ -21,7 +21,7 @@ pub(crate) fn draw(seed: u64) -> Scenario {
         }
         plan.joins = seconds(&mut prng, 10);
         plan.delay = Duration::from_millis(prng.range(1..200));
-        // The first one stays honest and alive, and takes everything: somebody must do the work.
+        // The first one stays honest and alive, and takes everything: one worker must do the work.
         if number == 0 {
             plan.extended = true;
             plan.takes = Takes::Headers;

@@ -47,7 +47,7 @@ impl Server {
     }
 }
 
-/// Of a connection that nobody knows.
+/// Of an unknown connection.
 fn data_packet() -> [u8; 33] {
     let mut packet = [5; 33];
     packet[0] = 0x80;
