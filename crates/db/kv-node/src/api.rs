@@ -7,6 +7,7 @@ pub(crate) mod admin;
 pub(crate) mod admission;
 mod backup;
 pub(crate) mod database;
+mod local_reads;
 pub(crate) mod monitor;
 mod reserve;
 
@@ -18,6 +19,7 @@ pub use admin::Admin;
 pub use admission::Admission;
 pub use backup::BackupSource;
 pub use database::{ANSWER_KEPT, Database};
+pub use local_reads::LocalReads;
 pub use monitor::{GroupStatus, Monitor, NodeReport};
 
 /// A cloneable handle to a running node.

@@ -166,7 +166,7 @@ impl ReplicaHandle {
 
     /// The replica that is here, if it is worth asking. While the group's nodes change, it may be one that goes, and
     /// hears of no leader any more.
-    fn near(&self, group: GroupId) -> Option<Self> {
+    pub(crate) fn near(&self, group: GroupId) -> Option<Self> {
         let handle = self.of_group(group)?;
         let known = self.node().shards.known();
         let groups = known.as_ref().map(|it| &it.configuration.groups);

@@ -14,6 +14,7 @@ use kv_core::database::split;
 use kv_core::overlay::{Interrupt, Overlay, Source};
 use kv_core::view::key_only;
 use kv_core::{Batch, Reply, SlotSet, glob_match};
+use kv_node::api::LocalReads;
 use kv_node::push::{Kind, Message};
 use kv_script::Abort;
 use push_core::BlockingCommand;
@@ -62,15 +63,17 @@ pub(super) type Ran = Result<Result<(), CommandError>, Stop>;
 pub(super) struct Node {
     pub(super) frontend: Arc<Frontend>,
     pub(super) runtime: Rc<Runtime>,
+    reads: LocalReads,
     /// Why the last read failed.
     failure: Option<CommandError>,
 }
 
 impl Node {
-    pub(super) const fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>) -> Self {
+    pub(super) fn new(frontend: Arc<Frontend>, runtime: Rc<Runtime>) -> Self {
         Self {
             frontend,
             runtime,
+            reads: LocalReads::default(),
             failure: None,
         }
     }
@@ -81,13 +84,15 @@ impl Node {
         self.runtime.block_on(read(database, command, None))
     }
 
-    /// Reads from this node's replica if that has all keys. The view is not held between reads.
-    fn read_nearby(&self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
-        let view = Some(self.frontend.handle.database().view());
-        let answer = view
+    /// Reads from this node's replica if it has one. The view is not held between reads.
+    fn read_nearby(&mut self, command: &kv_core::Command<'_>) -> Result<Reply, CommandError> {
+        let database = self.frontend.handle.database();
+        let at_home = Some(database.view())
             .filter(engine::ReadView::has_all_slots)
             .map(|it| it.answer(command));
-        let reply = match answer.transpose().map_err(CommandError::storage)?.flatten() {
+        let answer =
+            at_home.unwrap_or_else(|| self.runtime.block_on(self.reads.answer(database, command)));
+        let reply = match answer.map_err(CommandError::storage)? {
             Some(Reply::Error(_)) | None => self.read_anywhere(command)?,
             Some(reply) => reply,
         };

@@ -1,0 +1,49 @@
+//! A series of reads from this node's replicas, with one read barrier for each group.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+
+use engine::EngineError;
+use kv_core::{Command, Reply, hash_slot};
+use stdx::GroupId;
+
+use crate::api::Database;
+use crate::node::handle::ReplicaHandle;
+
+/// Reads that see at least every write that was acknowledged before the first read of their group.
+/// They may miss later ones, so they suit a caller that validates them when it commits.
+#[derive(Clone, Debug, Default)]
+pub struct LocalReads {
+    /// `None` for a group that has no replica here, or whose barrier has failed.
+    replicas: BTreeMap<GroupId, Option<ReplicaHandle>>,
+}
+
+impl LocalReads {
+    /// Answers a read-only command from the replica of its first key's group. Returns `None` if
+    /// there is none here. The reply is an error if that group does not serve all the keys now.
+    ///
+    /// # Errors
+    ///
+    /// When the storage cannot be read.
+    pub async fn answer(
+        &mut self,
+        database: &Database,
+        command: &Command<'_>,
+    ) -> Result<Option<Reply>, EngineError> {
+        let known = database.home.node().shards.known();
+        let Some((known, key)) = known.zip(command.first_key()) else {
+            return Ok(None);
+        };
+        let group = known.at(0).holder(hash_slot(key));
+        let replica = match self.replicas.entry(group) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(match database.home.near(group) {
+                Some(replica) => replica.read_barrier().await.ok().map(|()| replica),
+                None => None,
+            }),
+        };
+        match replica {
+            Some(replica) => replica.view().answer(command),
+            None => Ok(None),
+        }
+    }
+}
