@@ -36,7 +36,7 @@ use stdx::GroupId;
 use self::attempt::Attempt;
 use self::locks::Abort;
 pub use self::reservations::{release_keys, reserve_keys};
-use self::rewrite::{Rewrite, holds_collection, needs_rewrite, remaining};
+use self::rewrite::{Rewrite, expiry_of, holds_collection, needs_rewrite};
 pub use self::shares::merge;
 use crate::configuration::HOME;
 use crate::known::Known;
@@ -409,9 +409,9 @@ fn rename<'a>(
     let (then, reply) = match &old.record {
         None => (Vec::new(), Reply::Error(ReplyError::NoSuchKey)),
         Some(_) if only_if_absent && new.record.is_some() => (Vec::new(), Reply::Integer(0)),
-        Some((meta, value)) => {
+        Some((_, value)) => {
             let put = Put {
-                expiry: remaining(*meta, old.time.now_ms()),
+                expiry: expiry_of(old),
                 ..Put::new(target, value)
             };
             let then = vec![Command::Delete { keys: vec![source] }, Command::Put(put)];

@@ -1,6 +1,7 @@
 //! Pub/sub, keyspace notifications, client-side caching, blocking commands and the diagnostic
 //! commands, through RESP on one node, on three, and on three groups.
 
+mod across;
 mod blocking;
 mod caching;
 mod contention;

@@ -55,13 +55,19 @@ pub(super) fn holds_collection(seen: &Seen) -> bool {
     (seen.record.as_ref()).is_some_and(|(meta, _)| meta.kind.is_collection())
 }
 
-/// The expiry that gives a key the time to live that a record has left at `now_ms`.
-pub(super) fn remaining(meta: Meta, now_ms: u64) -> Expiry {
-    let left_ms = meta.expires_ms.saturating_sub(now_ms).max(1);
-    match meta.expires_ms {
-        0 => Expiry::Clear,
-        _ => Expiry::Set(Deadline::After(i64::try_from(left_ms).unwrap_or(i64::MAX))),
-    }
+/// The date at which a record expires, if it does.
+fn date_of(seen: &Seen) -> Option<u64> {
+    let (meta, _) = seen.record.as_ref()?;
+    (meta.expires_ms != 0).then(|| seen.time.date_of(meta.expires_ms))
+}
+
+fn signed(ms: u64) -> i64 {
+    i64::try_from(ms).unwrap_or(i64::MAX)
+}
+
+/// The expiry that gives a key of any group the deadline of a record.
+pub(super) fn expiry_of(seen: &Seen) -> Expiry {
+    date_of(seen).map_or(Expiry::Clear, |it| Expiry::Set(Deadline::At(signed(it))))
 }
 
 impl<'a> Rewrite<'a> {
@@ -152,16 +158,18 @@ impl Step<'_> {
 }
 
 /// A state machine that holds the keys that were read. Its time is 0, so deadlines are durations.
-struct Model(StateMachine, MapTable);
+/// The map has the deadlines that were read, by those durations.
+struct Model(StateMachine, MapTable, BTreeMap<u64, Expiry>);
 
 impl Model {
     fn of(seen: &BTreeMap<&[u8], Seen>) -> Option<Self> {
-        let (mut table, mut date_ms) = (MapTable::default(), 0);
-        for (key, Seen { time, record }) in seen {
-            date_ms = time.date_of(time.now_ms()).max(date_ms);
-            if let Some((meta, value)) = record {
-                let left_ms = meta.expires_ms.saturating_sub(time.now_ms()).max(1);
-                let expires_ms = if meta.expires_ms == 0 { 0 } else { left_ms };
+        let (mut table, mut deadlines) = (MapTable::default(), BTreeMap::new());
+        let dates = seen.values().map(|it| it.time.date_of(it.time.now_ms()));
+        let date_ms = dates.max().unwrap_or(0);
+        for (key, found) in seen {
+            if let Some((meta, value)) = &found.record {
+                let expires_ms = date_of(found).map_or(0, |it| it.saturating_sub(date_ms).max(1));
+                deadlines.insert(expires_ms, expiry_of(found));
                 let record = (
                     Meta {
                         expires_ms,
@@ -175,7 +183,17 @@ impl Model {
         let (mut machine, mut header) = (StateMachine::default(), BytesMut::new());
         begin_payload_with_calendar(&mut header, 0, i64::try_from(date_ms).ok()?);
         machine.begin(&table, &header).ok()?;
-        Some(Self(machine, table))
+        Some(Self(machine, table, deadlines))
+    }
+
+    /// A deadline that was read keeps its date. One that the transaction has set counts from the
+    /// commit, so that it is never early.
+    fn expiry(&self, expires_ms: u64) -> Expiry {
+        match self.2.get(&expires_ms) {
+            Some(expiry) => *expiry,
+            None if expires_ms == 0 => Expiry::Clear,
+            None => Expiry::Set(Deadline::After(signed(expires_ms))),
+        }
     }
 
     fn step<'a>(&mut self, command: &Command<'a>, seen: &BTreeMap<&[u8], Seen>) -> Step<'a> {
@@ -185,6 +203,16 @@ impl Model {
             return Step::Same(command.clone());
         }
         let Ok(reply) = self.0.execute(&mut self.1, command, true);
+        // A new duration may equal one that was read.
+        if let Command::Put(Put {
+            expiry: Expiry::Set(_),
+            ..
+        })
+        | Command::GetExpire { .. }
+        | Command::Expire { .. } = command
+        {
+            self.2.clear();
+        }
         let has_acted = matches!(reply, Reply::Ok | Reply::Integer(1));
         match command {
             _ if !needs_rewrite(command) => Step::Same(command.clone()),
@@ -197,7 +225,7 @@ impl Model {
                     reply,
                     keys: [source, target],
                     value: value.clone(),
-                    expiry: remaining(*meta, 0),
+                    expiry: self.expiry(meta.expires_ms),
                 }
             }
             Command::MultiPut { pairs, .. } if has_acted => {
