@@ -188,6 +188,9 @@ impl Waiters {
 impl Prefixes {
     fn push(&self, revision: &Revision) {
         let push = |queue: &Arc<PushQueue>| queue.push_revision(revision);
+        // Also if it has only keyspace events, such as those of a script with no net change.
+        let of_all_keys = self.queues.get(&b""[..]);
+        of_all_keys.into_iter().flatten().for_each(push);
         for change in Change::all(&revision.changes) {
             let Some(key) = change.key() else {
                 return all(&self.queues).for_each(push);

@@ -157,8 +157,9 @@ pub fn is_watched(change: &Change<'_>, prefix: &[u8]) -> bool {
     change.key().is_none_or(|key| key.starts_with(prefix))
 }
 
+/// A watch of all keys also gets the revisions that have only keyspace events.
 fn concerns(revision: &Revision, prefix: &[u8]) -> bool {
-    Change::all(&revision.changes).any(|change| is_watched(&change, prefix))
+    prefix.is_empty() || Change::all(&revision.changes).any(|change| is_watched(&change, prefix))
 }
 
 /// Delivers a replica's key changes to its watches, for as long as the node runs.

@@ -118,3 +118,19 @@ async fn events_fire_once_across_a_failover_a_restart_and_a_new_group() {
     change(&site.cluster.handle(other), join).await;
     write_and_hear(&mut [&mut subscriber, &mut returned], 3).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_script_without_a_net_change_fires_its_events() {
+    let site = Site::of(1).await;
+    let mut writer = site.connect(n(1)).await;
+    let set = "CONFIG SET notify-keyspace-events EA";
+    assert_eq!(writer.retry(set).await, "OK");
+    let mut subscriber = subscribe(&site, n(1)).await;
+    let script = "EVAL redis.call('rpush','q',1);return(redis.call('lpop','q')) 0";
+    assert_eq!(writer.call(script).await, "1");
+    hear(
+        &mut subscriber,
+        &[("rpush", "q"), ("lpop", "q"), ("del", "q")],
+    )
+    .await;
+}
