@@ -227,7 +227,9 @@ impl Writer<'_> {
         }
         self.out.push(b'{');
         let start = self.out.len();
-        table.for_each(|key: Value, value: Value| {
+        // `for_each` would nest C calls, of which Lua allows only 200.
+        for pair in table.pairs::<Value, Value>() {
+            let (key, value) = pair?;
             if self.out.len() > start {
                 self.out.push(b',');
             }
@@ -244,8 +246,8 @@ impl Writer<'_> {
                 }
             }
             self.out.push(b':');
-            self.value(&value, depth)
-        })?;
+            self.value(&value, depth)?;
+        }
         self.out.push(b'}');
         Ok(())
     }

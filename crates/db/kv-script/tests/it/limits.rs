@@ -158,3 +158,14 @@ fn libraries_register_functions_and_cannot_call_while_they_load() {
         assert!(refusal.contains(error), "{refusal}");
     }
 }
+
+#[test]
+fn json_objects_nest_as_deeply_as_arrays() {
+    on_a_large_stack(|| {
+        let mut interpreter = interpreter(GENEROUS);
+        let source = "local t = 1 for i = 1, 1000 do t = {a = t} end return #cjson.encode(t)";
+        assert_eq!(eval(&mut interpreter, source).unwrap(), ":6001\r\n");
+        let cycle = eval(&mut interpreter, "local t = {} t.a = t cjson.encode(t)").unwrap();
+        assert!(cycle.contains("excessive nesting (1001)"), "{cycle}");
+    });
+}
