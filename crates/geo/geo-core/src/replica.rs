@@ -79,6 +79,8 @@ pub struct Replica {
     identity: Identity,
     table: Table,
     clock: Clock,
+    /// See [`anchored`](Self::anchored).
+    anchor: Time,
     known: Arc<Vector>,
     /// Writes that will never arrive, so sessions do not wait for them.
     lost: Vector,
@@ -131,6 +133,7 @@ impl Replica {
             overruled: own::Overruled::default(),
             identity,
             clock: Clock::default(),
+            anchor: Time::ZERO,
             known: Arc::default(),
             lost: Vector::default(),
             coming: VecDeque::new(),
@@ -208,17 +211,43 @@ impl Replica {
         } else {
             Time::ZERO
         };
-        let wall_ms = self.reference_ms(wall_ms);
-        let before = self.table.row(space, name);
-        let seen = before.map_or(Time::ZERO, |row| row.stamp.time).max(after);
+        let before = self.table.row(space, name).map(|row| (row.stamp, row.seen));
+        let seen = before.map_or(after, |(stamp, _)| stamp.time.max(after));
         if !planted!(self.identity, WallClockOnly) {
             self.clock.observe(seen);
         }
         let stamp = Stamp {
-            time: self.clock.tick(wall_ms),
+            time: self.clock.tick(self.reference_ms(wall_ms)),
             origin: self.identity.origin,
         };
-        (stamp, seen)
+        if self.can_follow(wall_ms, stamp.time) {
+            return (stamp, seen);
+        }
+        (stamp, self.anchored(wall_ms, before, after).unwrap_or(seen))
+    }
+
+    /// The time that a write with a future timestamp records as seen, if it descends from a valid
+    /// write: that write's time, made strictly increasing.
+    ///
+    /// The hub may already have planned a [`Shift`] without knowing of this write. The shift keeps
+    /// it after a valid `seen`, so successive overwrites stay after what they replaced and in order.
+    fn anchored(&mut self, wall_ms: u64, row: Option<(Stamp, Time)>, after: Time) -> Option<Time> {
+        let (stamp, seen) = row?;
+        let is_own = stamp.origin.life() == self.identity.origin.life();
+        let is_future = !self.can_follow(wall_ms, stamp.time);
+        let valid = if is_own && is_future {
+            seen
+        } else {
+            stamp.time
+        }
+        .max(after);
+        if !self.can_follow(wall_ms, self.anchor) {
+            self.anchor = Time::ZERO;
+        }
+        (valid > Time::ZERO && self.can_follow(wall_ms, valid)).then(|| {
+            self.anchor = self.anchor.max(valid).next();
+            self.anchor
+        })
     }
 
     /// Whether a write can be stamped after this time. If not, the session's writes must arrive

@@ -17,6 +17,8 @@ pub(crate) struct Pair {
     wrote: Vec<Change>,
     told: u64,
     joins: bool,
+    /// The actor's reports are delayed.
+    pub(crate) is_silent: bool,
     pub(crate) sent: Vec<(Box<str>, Bytes)>,
     /// Its log.
     pub(crate) log: Vec<Record>,
@@ -37,6 +39,7 @@ impl Pair {
             wrote: Vec::new(),
             told: 0,
             joins: true,
+            is_silent: false,
             sent: Vec::new(),
             log: Vec::new(),
             writer: life.raw(),
@@ -85,7 +88,7 @@ impl Pair {
         self.submit(change);
     }
 
-    pub(crate) fn tick(&mut self, moment: Moment) {
+    fn report(&mut self) {
         let up = Up {
             start: 1,
             origin: self.replica.origin(),
@@ -97,6 +100,12 @@ impl Pair {
         if up.joins || !up.changes.is_empty() || up.taken != self.told {
             self.told = up.taken;
             self.region.on_up(0, up);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, moment: Moment) {
+        if !self.is_silent {
+            self.report();
         }
         self.region.on_tick(moment);
         while let Some((ticket, record)) = self.region.poll_record() {

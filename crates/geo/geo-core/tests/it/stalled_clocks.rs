@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use geo_core::GAP;
+use geo_core::{GAP, Key, Replica, Space, Time};
 
 use crate::regions::World;
 
@@ -12,7 +12,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// The clocks of `a` and `b` jump ahead. The others outvote them, but `a` cannot tell that `b` has
 /// refused its timestamps, so it corrects them only after the clocks have been set.
-fn check(restarts: bool) {
+fn stalled() -> World {
     let mut world = World::new(&["a", "b", "c", "d"]);
     world.run(5 * SECOND);
     world.ahead_ms.insert("b".into(), HOUR_MS);
@@ -23,6 +23,18 @@ fn check(restarts: bool) {
     world.put("c", "k", Some("old"));
     world.run(SECOND);
     assert_eq!(world.pairs["c"].contents().len(), 1, "`a` is still refused");
+    world
+}
+
+fn assert_newest(world: &World) {
+    for (region, pair) in &world.pairs {
+        let values = pair.contents().into_iter().map(|(_, it)| it.value.unwrap());
+        assert_eq!(values.collect::<Vec<_>>(), ["newest", "v"], "{region}");
+    }
+}
+
+fn check(restarts: bool) {
+    let mut world = stalled();
     for value in ["newer", "newest"] {
         assert!(world.pairs["a"].replica.get(b"k").is_some());
         world.put("a", "k", Some(value));
@@ -34,10 +46,7 @@ fn check(restarts: bool) {
     world.run(5 * SECOND);
     world.ahead_ms.clear();
     world.run(30 * SECOND);
-    for (region, pair) in &world.pairs {
-        let values = pair.contents().into_iter().map(|(_, it)| it.value.unwrap());
-        assert_eq!(values.collect::<Vec<_>>(), ["newest", "v"], "{region}");
-    }
+    assert_newest(&world);
 }
 
 #[test]
@@ -48,4 +57,43 @@ fn overwrites_survive_the_correction() {
 #[test]
 fn overwrites_survive_a_restart_and_the_correction() {
     check(true);
+}
+
+/// The hub plans a correction from the writes that it knows, and an actor reports later.
+#[test]
+fn overwrites_that_the_correction_did_not_know_of_survive() {
+    let (mut corrected_in_flight, values) = (0, ["new", "newer", "newest"]);
+    for (ticks, is_pipelined) in (0..12).flat_map(|it| [(it, false), (it, true)]) {
+        let mut world = stalled();
+        world.run(5 * SECOND);
+        world.ahead_ms.clear();
+        world.run(ticks * 2 * GAP);
+        let wall_ms = world.moment_of("a").wall_ms;
+        let a = world.pairs.get_mut("a").unwrap();
+        let origin = a.replica.origin();
+        let write = |replica: &mut Replica, value: &'static str| {
+            let (space, name) = (Space::Value, "k".into());
+            replica.write(wall_ms, Key { space, name }, Some(value.into()), Time::ZERO)
+        };
+        a.is_silent = true;
+        if is_pipelined {
+            let changes = values.map(|value| write(&mut a.replica, value));
+            changes.into_iter().for_each(|change| a.submit(change));
+        } else {
+            for value in values {
+                let change = write(&mut a.replica, value);
+                a.submit(change);
+            }
+        }
+        world.run(2 * GAP);
+        let a = world.pairs.get_mut("a").unwrap();
+        a.is_silent = false;
+        corrected_in_flight += u32::from(a.replica.origin() != origin);
+        world.run(30 * SECOND);
+        assert_newest(&world);
+        world.restart("a");
+        world.run(5 * SECOND);
+        assert_newest(&world);
+    }
+    assert!(corrected_in_flight >= 2, "{corrected_in_flight}");
 }
