@@ -11,7 +11,7 @@ pub enum PlantedBug {
     WallClockOnly,
     /// Tombstones are collected before every region has them.
     EarlyCollection,
-    /// Packets are acknowledged before they are durable.
+    /// Packets are acknowledged, by number and in the version vector, before they are durable.
     EarlyReceipt,
     /// The sender does not retransmit a lost packet.
     LostSkipped,

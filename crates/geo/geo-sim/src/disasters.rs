@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use geo::actors::{Operation, QueryMessage};
-use geo_core::{Access, Session, Vector};
+use geo_core::{Access, Session, Space, Vector};
 use sim::replay::Topic;
 use sim::{PlanStep, World};
 use stdx::NodeId;
@@ -45,7 +45,7 @@ pub(crate) enum FollowUp {
 /// The state of these faults within one run.
 #[derive(Default)]
 pub(crate) struct Disasters {
-    /// Every region has loaded the store once.
+    /// Every region has loaded the store once, and has recorded all the others.
     is_formed: bool,
     /// A run loses one disk at most: a second could take the last replica of a write.
     has_lost: bool,
@@ -139,13 +139,22 @@ impl Disasters {
 
     fn observe(&mut self, world: &mut World<Node, Task>) {
         let mut is_formed = true;
-        for node in members(world) {
+        let all = members(world);
+        for &node in &all {
             let seen = world.act(node, |node, context| (node.health(context), node.writer));
             let Some((health, writer)) = seen else {
                 is_formed = false;
                 continue;
             };
             is_formed &= health.status.is_confirmed && health.access == Access::Full;
+            if is_formed && !self.is_formed {
+                // Tables hold only what is durable.
+                let tables = world.act(node, Node::tables).unwrap_or_default();
+                let mut names = all.iter().map(|it| it.get().to_string());
+                is_formed = names.all(|name| {
+                    (tables.iter()).all(|it| it.row(Space::Region, name.as_bytes()).is_some())
+                });
+            }
             if health.status.is_confirmed && !health.status.peers.is_empty() {
                 world.config(node).expect("it exists").proven_writer = Some(writer);
             }

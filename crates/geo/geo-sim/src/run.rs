@@ -5,8 +5,8 @@ use core::time::Duration;
 use sim::replay::Topic;
 use sim::scenario::catch;
 use sim::{
-    Failure, Fault, FaultEnd, NetworkOptions, Plan, PlanStep, Recording, Step, Violation, World,
-    WorldOptions, fault, shrink,
+    DiskOptions, Failure, Fault, FaultEnd, NetworkOptions, Plan, PlanStep, Recording, Step,
+    Violation, World, WorldOptions, fault, shrink,
 };
 use stdx::{Instant, NodeId};
 
@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
         world.schedule(Duration::ZERO, Task::FollowUp(FollowUp::Observe));
         let calm = Instant::EPOCH.after(scenario.trouble);
         self.step_until(calm, true)?;
-        end_trouble(&mut self.world);
+        end_trouble(&mut self.world, scenario.disk);
         let end = calm.after(scenario.peace);
         let mut why = Some("not checked yet".to_owned());
         while why.is_some() && self.world.now() < end {
@@ -220,8 +220,8 @@ fn start(world: &mut World<Node, Task>, node: NodeId) -> Result<(), Violation> {
     Ok(())
 }
 
-/// All nodes run, are connected, and have correct clocks.
-fn end_trouble(world: &mut World<Node, Task>) {
+/// All nodes run, are connected, and have correct clocks and fast disks.
+fn end_trouble(world: &mut World<Node, Task>, disk_options: DiskOptions) {
     let text = "Fault injection ends and clients stop. All regions must now converge.";
     world.narrate(Topic::Story, None, || text.to_owned());
     world.network_mut().heal();
@@ -235,6 +235,10 @@ fn end_trouble(world: &mut World<Node, Task>) {
     for node in world.hosts().collect::<Vec<_>>() {
         if let Some(disk) = world.disk(node) {
             disk.set_full(false);
+            disk.set_options(DiskOptions {
+                sync_mean: DiskOptions::QUICK.sync_mean,
+                ..disk_options
+            });
         }
         world.resume(node);
         set_clock(world, node, 0);

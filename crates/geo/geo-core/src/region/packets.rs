@@ -120,6 +120,7 @@ impl Region {
         {
             peer.coming.durable = arrival.number;
             peer.owes = true;
+            self.known.join(&known);
         }
         self.log_record(data.changes, data.repairs, known, Some(arrival));
     }

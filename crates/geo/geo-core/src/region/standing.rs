@@ -186,10 +186,15 @@ impl Region {
     }
 
     fn advance_joining(&mut self, has_met_all: bool) {
-        let is_source = |peer: &Peer| peer.stage == Stage::Established && self.has_met(peer);
+        // A peer's entry in the member list proves after a crash that both belong to one store. Its
+        // greeting may be older than that entry.
+        let is_listed = |name: &str| self.table.row(Space::Region, name.as_bytes()).is_some();
+        let has_met_all = has_met_all && self.peers.keys().all(|name| is_listed(name));
+        let mut listed = self.peers.iter().filter(|(name, _)| is_listed(name));
+        let has_source = listed.any(|(_, it)| it.stage == Stage::Established && self.has_met(it));
         // Regions that all start empty and join each other found the store together.
         let founds = has_met_all && self.peers.values().all(|peer| peer.stage != Stage::Joining);
-        let stage = if founds || self.peers.values().any(is_source) {
+        let stage = if founds || has_source {
             self.membership.standing = Standing::Recovering;
             Stage::Established
         } else if has_met_all {

@@ -6,6 +6,7 @@ mod unchanged;
 use core::time::Duration;
 
 use geo_sim::{Scenario, run, run_with};
+use sim::{Fault, PlanStep};
 
 /// Seeds of an ordinary test run. `cargo xtask sim geo` takes as many as one likes.
 const SEEDS: u64 = 300;
@@ -76,6 +77,24 @@ fn seeds_that_have_failed_on_a_slow_disk_pass() {
     for seed in SLOW_DISK_REGRESSIONS {
         let mut scenario = Scenario::draw(seed);
         scenario.disk.sync_mean = Duration::from_millis(50);
+        if let Err(failure) = run_with(&scenario) {
+            panic!("{failure}");
+        }
+    }
+}
+
+/// Slow syncs prolong the time in which regions have met, but not yet recorded each other.
+#[test]
+fn regions_that_crash_while_they_found_a_store_stay_together() {
+    for seed in 0..200 {
+        let mut scenario = Scenario::draw(seed);
+        (scenario.regions, scenario.trouble) = (2 + seed % 2, Duration::from_secs(8));
+        scenario.disk.sync_mean = Duration::from_secs(1);
+        scenario.plan.steps = vec![PlanStep {
+            at: Duration::from_millis(500 + 20 * seed),
+            fault: Fault::CrashAll,
+            lasts: Duration::from_secs(1),
+        }];
         if let Err(failure) = run_with(&scenario) {
             panic!("{failure}");
         }

@@ -13,7 +13,7 @@ fn finds(bug: PlantedBug, plant: Plant, expected: &[&str], seeds: u64) {
         scenario.plant = plant;
         if seed % 2 == 1 {
             // Slow syncs expose actions that do not wait for durability.
-            scenario.disk.sync_mean = Duration::from_millis(50);
+            scenario.disk.sync_mean = Duration::from_millis(1_500);
         }
         if let Err(failure) = run_with(&scenario) {
             let property = failure.violation.property;
