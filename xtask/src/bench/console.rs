@@ -1,5 +1,6 @@
 //! What open web consoles cost a busy cluster.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -14,11 +15,14 @@ use crate::bench::process::cpu_time;
 use crate::bench::report::{Row, Table};
 use crate::bench::systems::{Programs, Running, System};
 
-/// The least rate with open consoles, as a share of the rate without.
-const RATIO_MIN: f64 = 0.98;
+/// The share of the throughput that three consoles may cost, in percent.
+const LOSS_MAX: f64 = 2.0;
 
-/// Turns with consoles per round, and as many without.
+/// Turns of each kind per round.
 const TURNS: usize = 12;
+
+/// The pauses between refreshes: that of a browser, and one that magnifies their cost.
+const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_millis(10)];
 
 /// Refreshes of each console whose CPU time is measured.
 const REFRESHES: u32 = 300;
@@ -33,10 +37,41 @@ const LOAD: RedisLoad = RedisLoad {
 };
 
 const METHOD: &str = "Three nodes with three groups hold 1 M keys, and take `SET` from `redis-benchmark` \
-with 50\nconnections and pipeline 16. In alternating short turns, a console is open on every node: it \
-sends\nthe four requests of the Activity view at the start of the turn and then every second. The\n\
-browser's own CPU time is not included. Reports between nodes outlast a turn, so they are in both\n\
-rates; making one costs less than a refresh. The CPU time of a refresh is measured without load.";
+with 50\nconnections and pipeline 16, in short turns of three kinds in random order: without consoles, with \
+one\non every node, and with consoles that pause for only 10 ms. A console sends the four requests of the\n\
+Activity view every second. Turns vary more than three consoles cost, so that cost is derived from the\n\
+magnified one, by the number of refreshes. The browser's own CPU time is not included. Reports between\n\
+nodes outlast a turn, so they are in all rates; making one costs less than a refresh. The CPU time of a\n\
+refresh is measured without load.";
+
+/// The turns of one kind.
+#[derive(Default)]
+struct Turns {
+    seconds: Vec<f64>,
+    refreshes: u32,
+}
+
+impl Turns {
+    fn mean_seconds(&self) -> f64 {
+        self.seconds.iter().sum::<f64>() / self.seconds.len() as f64
+    }
+
+    fn rate(&self) -> f64 {
+        LOAD.requests as f64 / self.mean_seconds()
+    }
+
+    /// The standard error of the mean, relative to the mean.
+    fn error(&self) -> f64 {
+        let (mean, count) = (self.mean_seconds(), self.seconds.len() as f64);
+        let squares = self.seconds.iter().map(|it| (it / mean - 1.0).powi(2));
+        (squares.sum::<f64>() / (count - 1.0) / count).sqrt()
+    }
+
+    /// The number of browsers that would have made as many refreshes.
+    fn consoles(&self) -> f64 {
+        f64::from(3 * self.refreshes) / self.seconds.iter().sum::<f64>()
+    }
+}
 
 pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     let programs = Programs::build()?;
@@ -48,28 +83,28 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
 
     let tools = Tools::new(programs.loader);
     let load = || tools.redis_benchmark(&pids, port, &LOAD, None);
-    let (mut with, mut without) = (Vec::new(), Vec::new());
-    for is_open in [false, true, true, false].repeat(args.rounds * TURNS / 2) {
-        match is_open {
-            true => with.push(with_consoles(&running, load)?),
-            false => without.push(load()?),
+    let mut turns: [Turns; 3] = Default::default();
+    for round in 0..args.rounds * TURNS {
+        // A fixed order could coincide with the period of checkpoints.
+        let mut kinds = [0, 1, 2];
+        kinds.sort_by_key(|kind| {
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((round, *kind))
+        });
+        for kind in kinds {
+            let (sample, refreshes) = match PAUSES.get(kind) {
+                Some(pause) => with_consoles(&running, *pause, load)?,
+                None => (load()?, 0),
+            };
+            turns[kind]
+                .seconds
+                .push(LOAD.requests as f64 / sample.per_second);
+            turns[kind].refreshes += refreshes;
         }
     }
-    let rate = |turns: &[Sample]| {
-        let seconds: f64 = turns.iter().map(|it| it.per_second.recip()).sum();
-        Some(turns.len() as f64 / seconds)
-    };
     let before = cpu_time(&pids);
     (0..REFRESHES).try_for_each(|_| refresh_all(&running))?;
     let refresh = cpu_time(&pids).saturating_sub(before) / (3 * REFRESHES);
-    let (rates, refresh_ms) = ((rate(&with), rate(&without)), refresh.as_secs_f64() * 1e3);
-    let rows = vec![
-        Row {
-            aim: format!(">= {RATIO_MIN} x"),
-            ..Row::at_least("SET with three consoles", rates, "without", RATIO_MIN)
-        },
-        Row::at_most("CPU time of a refresh", (Some(refresh_ms), None), "", "ms").reported(),
-    ];
+    let rows = rows(&turns, refresh);
     Ok(Table {
         name: "console",
         title: "The web console",
@@ -79,21 +114,50 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
     })
 }
 
-fn with_consoles(running: &Running, load: impl FnOnce() -> Result<Sample>) -> Result<Sample> {
+fn rows([three, many, without]: &[Turns; 3], refresh: Duration) -> Vec<Row> {
+    let beside = |what: &str, turns: &Turns| {
+        let rates = (Some(turns.rate()), Some(without.rate()));
+        Row::at_least(what, rates, "without", 1.0).reported()
+    };
+    let figure = |what, value, unit| Row::at_most(what, (Some(value), None), "", unit).reported();
+    let error = 100.0 * three.error().hypot(without.error());
+    let loss = 100.0 * (many.mean_seconds() / without.mean_seconds() - 1.0) * 3.0 / many.consoles();
+    let magnified = format!("SET with the refreshes of {:.0} consoles", many.consoles());
+    vec![
+        beside("SET with three consoles", three),
+        figure("standard error of that ratio", error, "%"),
+        beside(&magnified, many),
+        Row {
+            aim: format!("< {LOSS_MAX} %"),
+            met: Some(loss < LOSS_MAX),
+            ..figure("cost of three consoles, derived", loss, "%")
+        },
+        figure("CPU time of a refresh", refresh.as_secs_f64() * 1e3, "ms"),
+    ]
+}
+
+/// Runs the load while a console on every node refreshes. Also returns how often each did.
+fn with_consoles(
+    running: &Running,
+    pause: Duration,
+    load: impl FnOnce() -> Result<Sample>,
+) -> Result<(Sample, u32)> {
     let (open, closed) = mpsc::sync_channel::<()>(0);
     thread::scope(|scope| {
         let consoles = scope.spawn(move || {
+            let mut refreshes = 0;
             loop {
                 refresh_all(running)?;
-                if closed.recv_timeout(Duration::from_secs(1)) != Err(RecvTimeoutError::Timeout) {
-                    return anyhow::Ok(());
+                refreshes += 1;
+                if closed.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+                    return anyhow::Ok(refreshes);
                 }
             }
         });
         let sample = load();
         drop(open);
-        (consoles.join()).map_err(|_| anyhow!("the consoles panicked"))??;
-        sample
+        let refreshes = (consoles.join()).map_err(|_| anyhow!("the consoles panicked"))??;
+        Ok((sample?, refreshes))
     })
 }
 
