@@ -161,7 +161,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
          1 % above scikit-learn's.\n\
          \n\
          The embeddings are synthetic: unit vectors around 5,000 overlapping topics,\n\
-         with a power-law spectrum.\n\
+         with a power-law spectrum. On them and on uniform points the bounds prune almost\n\
+         nothing, and [screening](internals/kmeans.md#why-it-is-fast) sets the speed. It needs\n\
+         AVX-512 VNNI, without which these rows are slower.\n\
          \n\
          Peers: {versions}."
     );
