@@ -496,11 +496,7 @@ impl Region {
                         self.tree.toggle(hash, hidden);
                     }
                     if hidden.origin.life() != stamp.origin.life() {
-                        // Without peers, the next round of upkeep would forget it anyway.
-                        if !self.peers.is_empty() {
-                            let all = self.hidden.entry(row.to_key()).or_default();
-                            all.raise(hidden.origin, hidden.time);
-                        }
+                        self.hide(&row, hidden);
                         if is_own && tracks {
                             self.exposed.raise(hidden.origin, hidden.time);
                         }
@@ -523,8 +519,8 @@ impl Region {
                 if tracks && !is_own {
                     self.exposed.raise(stamp.origin, stamp.time);
                 }
-                let winner = self.table.row(space, name);
-                winner.and_then(|winner| judge(&winner.to_change(), &row.to_change()))
+                let winner = self.table.row(space, name).map(|it| it.to_change());
+                winner.and_then(|winner| self.on_lost(&row, &winner))
             }
             Err(_) => None,
         };
@@ -534,6 +530,26 @@ impl Region {
             }
             self.remember(note);
         }
+    }
+
+    /// Records that the key of `row` has superseded a write of another region.
+    fn hide(&mut self, row: &Row<'_>, superseded: Stamp) {
+        // Without peers, the next round of upkeep would forget it anyway.
+        if !self.peers.is_empty() {
+            let all = self.hidden.entry(row.to_key()).or_default();
+            all.raise(superseded.origin, superseded.time);
+        }
+    }
+
+    /// Handles a write that is superseded on arrival. Peers will count it as known, so they must
+    /// get the winner first, even if the feed has passed it.
+    fn on_lost(&mut self, loser: &Row<'_>, winner: &Change) -> Option<Note> {
+        let is_foreign = winner.entry.stamp.origin.life() != loser.stamp.origin.life();
+        if is_foreign && !self.known.covers(loser.stamp) {
+            self.hide(loser, loser.stamp);
+            self.table.republish(winner);
+        }
+        judge(winner, &loser.to_change())
     }
 
     fn remember(&mut self, note: Note) {

@@ -414,6 +414,35 @@ fn a_session_goes_on_elsewhere_when_what_it_wrote_has_lost() {
     assert_eq!(world.pairs["a"].contents(), world.pairs["b"].contents());
 }
 
+/// The write of `a` waits for its disk while a newer one arrives from `b`, which `c` cannot reach.
+#[test]
+fn a_session_sees_the_winner_of_a_write_that_lost_on_arrival() {
+    let mut world = World::new(&["a", "b", "c"]);
+    world.run(Duration::from_secs(3));
+    world.put("c", "k", Some("old"));
+    world.run(Duration::from_secs(1));
+    let (space, name, wall_ms) = (Space::Value, "k".into(), world.moment().wall_ms);
+    let a = &mut world.pairs.get_mut("a").unwrap().replica;
+    let loser = a.write(
+        wall_ms,
+        Key { space, name },
+        Some("lost".into()),
+        Time::ZERO,
+    );
+    let stamp = loser.entry.stamp;
+    let seen = [(stamp.origin, stamp.time)].into_iter().collect();
+    let session = Session { seen };
+    world.run(GAP);
+    world.partitioned = Some(["b", "c"]);
+    world.put("b", "k", Some("won"));
+    world.run(5 * GAP);
+    world.pairs.get_mut("a").unwrap().submit(loser);
+    world.run(8 * GAP);
+    let c = &world.pairs["c"].replica;
+    assert!(c.covers(&session));
+    assert_eq!(c.get(b"k").unwrap().value.as_deref(), Some(&b"won"[..]));
+}
+
 #[test]
 fn regions_agree_a_few_seconds_after_an_hour_without_each_other() {
     let mut world = World::new(&["eu", "us"]);

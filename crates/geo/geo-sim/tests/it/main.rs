@@ -21,7 +21,7 @@ fn regions_converge_after_any_faults() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 23] = [
+const REGRESSIONS: [u64; 24] = [
     // A correction moved an earlier incarnation's stamps to a new origin, which never wrote again.
     // Its vector entry did not advance, and one of its tombstones was never collected.
     0x17c,
@@ -55,6 +55,8 @@ const REGRESSIONS: [u64; 23] = [
     // A tombstone arrived without its vector entry, its writer lost its disk, and no tombstone was
     // collected again.
     0xc65,
+    // A write lost on arrival, and a peer counted it as known before it had the winner.
+    0x80_4da0,
 ];
 
 #[test]
