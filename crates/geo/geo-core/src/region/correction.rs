@@ -36,9 +36,12 @@ struct Plan {
 impl Region {
     /// Corrects timestamps that are in the future.
     pub(super) fn correct_stamps(&mut self, moment: Moment) {
-        // Even a region that knows no peer may have served a session that comes from one.
+        // Even a region that knows no peer may have served a session that comes from one, or sent
+        // its writes to a `--join` address before a restart.
         let mut peers = self.peers.values();
-        let needs_peer = peers.len() > 0 || self.clocks.is_future(moment, self.followed);
+        let needs_peer = peers.len() > 0
+            || self.clocks.is_future(moment, self.followed)
+            || self.seeds.iter().any(|seed| self.awaits(seed));
         if needs_peer && peers.all(|peer| peer.offset_ms(moment).is_none()) {
             return;
         }

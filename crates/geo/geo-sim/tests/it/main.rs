@@ -21,7 +21,7 @@ fn regions_converge_after_any_faults() {
 }
 
 /// Seeds that have failed once.
-const REGRESSIONS: [u64; 24] = [
+const REGRESSIONS: [u64; 25] = [
     // A correction moved an earlier incarnation's stamps to a new origin, which never wrote again.
     // Its vector entry did not advance, and one of its tombstones was never collected.
     0x17c,
@@ -57,6 +57,9 @@ const REGRESSIONS: [u64; 24] = [
     0xc65,
     // A write lost on arrival, and a peer counted it as known before it had the winner.
     0x80_4da0,
+    // A region that had refused every packet of its peer restarted, and corrected timestamps that
+    // the peer held.
+    0x80_35eb,
 ];
 
 #[test]
