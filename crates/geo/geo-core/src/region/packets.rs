@@ -7,7 +7,9 @@
 //! A change goes directly from its region to every other: a region announces which regions it
 //! hears, and peers forward only the changes of the rest. One exception preserves session
 //! guarantees. A superseded write is never sent, so a peer that lacks it and does not hear its
-//! writer gets the superseding write from us.
+//! writer gets the superseding write from us. A region that forwards may never have seen the
+//! superseded write, so forwarded vector entries count only once the changes that it left out have
+//! arrived directly.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,20 +84,14 @@ impl Region {
         peer.refused = false;
         peer.coming.next += 1;
         peer.coming.told.join(&data.knows);
-        let told = &peer.coming.told;
         let known = match &data.gives {
-            Some(except) => {
-                let given = told
-                    .iter()
-                    .filter(|(origin, _)| !except.contains(&origin.life()));
-                given.collect::<Vector>().beyond(&self.known)
-            }
+            Some(except) => peer.coming.on_end_of_feed(life, except, &self.known),
             None => Vector::default(),
         };
         let is_resync = data.full || peer.coming.missing.is_some();
         if is_resync {
             let ends = data.gives.is_some();
-            let told = told.clone();
+            let told = peer.coming.told.clone();
             let gone = self.deleted_at_sender(&from, &data.changes, ends, &told);
             data.changes.extend(gone);
         }
@@ -123,6 +119,17 @@ impl Region {
             self.known.join(&known);
         }
         self.log_record(data.changes, data.repairs, known, Some(arrival));
+    }
+
+    /// Logs the forwarded vector entries that no longer have to wait.
+    pub(super) fn accept_forwarded(&mut self) {
+        let mut known = Vector::default();
+        for peer in self.peers.values_mut() {
+            known.join(&peer.coming.take_forwarded(&self.known));
+        }
+        if !known.is_empty() {
+            self.log_changes(Vec::new(), Some(known));
+        }
     }
 
     /// Ends a full resync. A key that the sender's vector covers but the sender did not send was

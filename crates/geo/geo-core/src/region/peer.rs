@@ -162,6 +162,47 @@ pub(super) struct Incoming {
     pub(super) told: Vector,
     /// The local keys that a full resync has not sent yet.
     pub(super) missing: Option<BTreeSet<Key>>,
+    /// The oldest and the newest that wait. Under load, the newest alone might wait forever.
+    forwarded: Vec<Forwarded>,
+}
+
+/// A peer's vector entries of other incarnations than its own.
+#[derive(Debug)]
+struct Forwarded {
+    entries: Vector,
+    /// The writes that it had by then but left out. They may have superseded those of `entries`.
+    left_out: Vector,
+}
+
+impl Incoming {
+    /// The stream has had all changes of the peer with this `life`, but those of `except`. Returns
+    /// the entries to add to `known` once they are durable.
+    pub(super) fn on_end_of_feed(&mut self, life: Life, except: &[Life], known: &Vector) -> Vector {
+        let new = self.told.beyond(known);
+        let part = |is_in: &dyn Fn(Life) -> bool| -> Vector {
+            let entries = new.iter().filter(|(origin, _)| is_in(origin.life()));
+            entries.collect()
+        };
+        let entries = part(&|it| it != life && !except.contains(&it));
+        if !entries.is_empty() {
+            let left_out = part(&|it| it != life && except.contains(&it));
+            self.forwarded.truncate(1);
+            self.forwarded.push(Forwarded { entries, left_out });
+        }
+        let mut given = self.take_forwarded(known);
+        given.join(&part(&|it| it == life && !except.contains(&it)));
+        given
+    }
+
+    /// Removes the forwarded entries for which `known` has all that was left out.
+    pub(super) fn take_forwarded(&mut self, known: &Vector) -> Vector {
+        let mut all = self.forwarded.iter();
+        let Some(last) = all.rposition(|it| known.dominates(&it.left_out)) else {
+            return Vector::default();
+        };
+        let ready = self.forwarded.drain(..=last).next_back();
+        ready.map_or_else(Vector::default, |it| it.entries.beyond(known))
+    }
 }
 
 /// A packet being written to disk.
@@ -346,5 +387,31 @@ impl Outgoing {
     /// Whether it has acknowledged an incarnation's write at a position in the feed.
     pub(super) fn has_had(&self, position: u64, life: Life) -> bool {
         position <= self.settled && !self.left_out.contains(&life)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stamp::Origin;
+
+    /// The entries of the sender, of a region that we hear, and of one that we do not.
+    fn vector(times: [u64; 3]) -> Vector {
+        let entries = (1..).zip(times).filter(|(_, ms)| *ms > 0);
+        let entry = |(life, ms)| (Origin::new(Life::new(life), 1), Time::of_millis(ms));
+        entries.map(entry).collect()
+    }
+
+    #[test]
+    fn forwarded_entries_wait_for_the_changes_that_were_left_out() {
+        let (mut coming, known) = (Incoming::default(), vector([1, 1, 1]));
+        for ms in 2..=4 {
+            coming.told = vector([ms; 3]);
+            let given = coming.on_end_of_feed(Life::new(1), &[Life::new(2)], &known);
+            assert_eq!(given, vector([ms, 0, 0]));
+        }
+        assert!(coming.take_forwarded(&known).is_empty());
+        assert_eq!(coming.take_forwarded(&vector([4, 3, 1])), vector([0, 0, 2]));
+        assert_eq!(coming.take_forwarded(&vector([4, 4, 2])), vector([0, 0, 4]));
     }
 }

@@ -41,6 +41,7 @@ impl Region {
         }
         self.correct_stamps(moment);
         self.settle();
+        self.accept_forwarded();
         self.inquire(moment);
         self.expire(moment);
         if moment.now.since(self.upkept) < PAUSE {
