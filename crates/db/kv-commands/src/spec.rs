@@ -109,6 +109,8 @@ pub struct Spec {
     pub op: Option<&'static Op>,
     /// It needs feature level 4 although it has no `op`.
     is_level_4: bool,
+    /// Its `op` needs feature level 5.
+    pub is_level_5: bool,
     /// The row to use instead until feature level 4 is enabled.
     pub fallback: Option<&'static Self>,
     /// Returns true if the options of a write make it reveal the old value.
@@ -129,6 +131,7 @@ impl Spec {
             handler,
             op: None,
             is_level_4: false,
+            is_level_5: false,
             fallback: None,
             reveals_value: |_| false,
         }
@@ -205,6 +208,11 @@ impl Spec {
     pub(crate) const fn since_level_4(mut self, fallback: Option<&'static Self>) -> Self {
         self.is_level_4 = true;
         self.fallback = fallback;
+        self
+    }
+
+    pub(crate) const fn since_level_5(mut self) -> Self {
+        self.is_level_5 = true;
         self
     }
 

@@ -39,6 +39,7 @@ mod hash_expiry;
 mod hashes;
 mod hyperloglog;
 mod lists;
+mod multi_set;
 mod sample;
 mod sets;
 mod sort;
@@ -76,6 +77,7 @@ use crate::value::Kind;
 /// | 1000 to 1099 | scripts |
 const MODULES: &[&[Op]] = &[
     generic::OPS,
+    multi_set::OPS,
     hashes::OPS,
     hash_expiry::OPS,
     lists::OPS,

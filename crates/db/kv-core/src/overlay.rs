@@ -70,6 +70,7 @@ pub struct Overlay {
     date_ms: u64,
     /// That date by the clock of each slot's group.
     clocks: BTreeMap<u16, ClusterTime>,
+    sends_clocks: bool,
     prng: Prng,
     /// The number of units so far. The last one is running.
     units: usize,
@@ -123,6 +124,7 @@ impl Overlay {
             positions: BTreeMap::new(),
             date_ms,
             clocks: BTreeMap::new(),
+            sends_clocks: false,
             prng: Prng::from_seed(seed),
             units: 0,
             links: Vec::new(),
@@ -137,6 +139,12 @@ impl Overlay {
     /// Selects the keyspace events that the commits emit. At first there are none.
     pub const fn select_events(&mut self, filter: EventFilter) {
         self.filter = filter;
+    }
+
+    /// Makes deadlines keep their dates if a slot migrates before the commit: see
+    /// [`Stored::clock`]. It is off by default.
+    pub const fn send_clocks(&mut self, is_supported: bool) {
+        self.sends_clocks = is_supported;
     }
 
     /// Begins a unit, with a savepoint. Units are numbered from 0.
@@ -255,11 +263,15 @@ impl Overlay {
     }
 
     fn insert(&mut self, key: &[u8], anchor: Option<usize>, seen: Seen) -> usize {
-        let Seen { time, record } = seen;
+        let Seen { time, mut record } = seen;
         let date_ms = i64::try_from(self.date_ms).unwrap_or(i64::MAX);
         let now_ms = u64::try_from(time.count_at(date_ms)).unwrap_or(0);
         let clock = ClusterTime::new(now_ms.max(time.now_ms()), time.calendar_ahead_ms());
-        self.clocks.entry(hash_slot(key)).or_insert(clock);
+        let clock = *self.clocks.entry(hash_slot(key)).or_insert(clock);
+        // The slot may have migrated since its first key was fetched.
+        if let Some((meta, _)) = record.as_mut().filter(|_| self.sends_clocks) {
+            meta.expires_ms = clock.adopt(meta.expires_ms, time);
+        }
         let read_version = record.as_ref().map_or(0, |(meta, _)| meta.version);
         let key = Bytes::copy_from_slice(key);
         self.held_bytes += key.len() + value_bytes(record.as_ref()) + size_of::<Entry>();

@@ -82,6 +82,22 @@ impl ClusterTime {
         date_ms.saturating_sub(self.calendar_ahead_ms)
     }
 
+    /// Converts a deadline to this clock from `other`, which the same slot had a moment before or
+    /// after. 0 still means never.
+    ///
+    /// The calendars differ after a correction, which keeps the count running and must not move a
+    /// deadline, or after a migration, which keeps the date running. The smaller step tells which,
+    /// so a wrong guess errs by at most twice the time between the two clocks.
+    pub(crate) fn adopt(self, deadline_ms: u64, other: Self) -> u64 {
+        let count_step_ms = self.now_ms.abs_diff(other.now_ms);
+        let date_step_ms = (self.date_of(self.now_ms)).abs_diff(other.date_of(other.now_ms));
+        if deadline_ms == 0 || count_step_ms <= date_step_ms {
+            return deadline_ms;
+        }
+        let shift_ms = (other.calendar_ahead_ms).saturating_sub(self.calendar_ahead_ms);
+        deadline_ms.saturating_add_signed(shift_ms).max(1)
+    }
+
     /// Goes on to an entry's time.
     pub(crate) fn advance(&mut self, stamp: Stamp) {
         self.now_ms = self.now_ms.max(stamp.now_ms);

@@ -38,7 +38,7 @@ use kv_commands::{Command, Control, Flags, Handler, ListingHandler, Lookup, Read
 use kv_core::Batch;
 use kv_node::node::Feature;
 use listen::{Held, Stream};
-use push_core::BlockingCommand;
+use push_core::{BlockingCommand, PopSession};
 use resp::{Decoder, Encoder, Protocol, Request};
 
 use self::auth::{Auth, Denial, admit};
@@ -96,14 +96,6 @@ enum Next {
     Sleep(Duration),
     /// The output is the last.
     Close,
-}
-
-/// The idempotency session of a connection's pops. Each reply replaces the saved one before it.
-#[derive(Debug, Default)]
-struct PopSession {
-    name: String,
-    sequence: u64,
-    slot: Option<u16>,
 }
 
 /// A client's connection.
@@ -457,7 +449,11 @@ fn check(frontend: &Frontend, request: &Request<'_>) -> Result<Command, Rejected
 
 /// Refuses or replaces a command that some node of the cluster could not decode.
 fn check_level(frontend: &Frontend, command: Command) -> Result<Command, Rejected> {
-    if frontend.handle.database().supports(Feature::Collections) {
+    let feature = match command.spec.is_level_5 {
+        true => Feature::Redis8Commands,
+        false => Feature::Collections,
+    };
+    if frontend.handle.database().supports(feature) {
         return Ok(command);
     }
     let fallback = command

@@ -231,6 +231,9 @@ for name, module in next, modules do
   env[name] = protect({}, module)
 end
 
+-- Valkey's name for the API.
+env.server, loading_env.server = env.redis, loading_env.redis
+
 for name in next, G do
   G[name] = nil
 end

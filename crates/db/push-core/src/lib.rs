@@ -5,6 +5,7 @@
 //! | [`Subscriptions`] | the receivers of a published message at one node |
 //! | [`WaitQueues`] | the order in which blocked clients of all nodes are served |
 //! | [`BlockingCommand`] | the reads and pops that a blocking command consists of |
+//! | [`PopSession`] | the idempotency keys of those pops |
 //! | [`Tracking`] | the clients that may have cached a key |
 //!
 //! [`wire`] is the protocol between nodes. None of this state is in the Raft log: it describes
@@ -12,6 +13,7 @@
 
 mod blocking;
 mod own_writes;
+mod session;
 mod subscriptions;
 mod tracking;
 mod waiters;
@@ -19,6 +21,7 @@ pub mod wire;
 
 pub use blocking::BlockingCommand;
 pub use own_writes::OwnWrites;
+pub use session::PopSession;
 pub use subscriptions::{Kind, Message, Subscriptions};
 pub use tracking::Tracking;
 pub use waiters::{Ticket, WaitQueues, Waiter, Wanted};

@@ -40,6 +40,16 @@ pub(crate) const SPECS: &[Spec] = &[
     call!("xdel")
         .flags(Flags::FAST)
         .docs("stream", "5.0.0", "Deletes entries."),
+    call!("xdelex").flags(Flags::FAST).since_level_5().docs(
+        "stream",
+        "8.2.0",
+        "Deletes entries, and may drop or respect the groups' references to them.",
+    ),
+    call!("xackdel").flags(Flags::FAST).since_level_5().docs(
+        "stream",
+        "8.2.0",
+        "Acknowledges pending entries and deletes them.",
+    ),
     call!("xtrim").docs("stream", "5.0.0", "Deletes the oldest entries."),
     call!("xsetid")
         .flags(Flags::FAST)

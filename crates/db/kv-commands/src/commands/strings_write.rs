@@ -7,6 +7,7 @@ use kv_core::{
 use resp::Request;
 
 use crate::arguments::{from, integer, is, key};
+use crate::call::call;
 use crate::error::CommandError;
 use crate::flags::{Flags, Keys};
 use crate::reply::Shape;
@@ -200,6 +201,14 @@ fn delex(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError
     Ok(Shape::Plain)
 }
 
+fn delifeq(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
+    batch.push(&Command::DeleteIf {
+        key: key(request, 1)?,
+        condition: Condition::IfMatches(Match::Equal(&request[2])),
+    });
+    Ok(Shape::Plain)
+}
+
 fn getdel(request: &Request<'_>, batch: &mut Batch) -> Result<Shape, CommandError> {
     batch.push(&Command::GetDelete {
         key: key(request, 1)?,
@@ -332,6 +341,10 @@ pub(crate) const SPECS: &[Spec] = &[
             "8.4.0",
             "Deletes a key if its value, or the value's digest, is as expected.",
         ),
+    Spec::write("delifeq", 3, delifeq)
+        .flags(Flags::FAST)
+        .keys(Keys::ONE)
+        .docs("string", "9.0.0", "Valkey's form of DELEX with IFEQ."),
     Spec::write("getex", -2, getex)
         .flags(Flags::FAST)
         .keys(Keys::ONE)
@@ -362,6 +375,11 @@ pub(crate) const SPECS: &[Spec] = &[
             "1.0.1",
             "Stores several values at the same moment.",
         ),
+    call!("msetex").since_level_5().docs(
+        "string",
+        "8.4.0",
+        "Stores several values, conditionally and with an expiry if asked.",
+    ),
     Spec::write("msetnx", -3, msetnx)
         .flags(Flags::DENYOOM)
         .keys(Keys::PAIRS)

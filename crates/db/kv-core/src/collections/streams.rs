@@ -4,6 +4,7 @@
 //! faults gets the same error.
 
 mod claim;
+mod delete;
 mod entries;
 mod groups;
 mod id;
@@ -24,7 +25,7 @@ pub(super) const OPS: &[Op] = &[
     Op::read(601, "xlen", 2, entries::xlen),
     Op::read(602, "xrange", -4, entries::xrange),
     Op::read(603, "xrevrange", -4, entries::xrevrange),
-    Op::free(604, "xdel", -3, entries::xdel),
+    Op::free(604, "xdel", -3, delete::xdel),
     Op::free(605, "xtrim", -4, entries::xtrim),
     Op::write(606, "xsetid", -3, entries::xsetid),
     Op::read(607, "xread", -4, read::xread).keys(KeySpec::Found(read::keys)),
@@ -44,6 +45,8 @@ pub(super) const OPS: &[Op] = &[
     Op::read(619, "xinfo|groups", 3, info::groups).keys(SECOND),
     // In the log for the same reason as `XPENDING`.
     Op::free(620, "xinfo|consumers", 4, info::consumers).keys(SECOND),
+    Op::free(621, "xdelex", -5, delete::xdelex),
+    Op::free(622, "xackdel", -6, delete::xackdel),
     // Used by blocking reads; clients cannot send them.
     Op::read(690, "stream.last-id", 2, read::last_id),
     Op::read(691, "stream.has-undelivered", 3, read::has_undelivered),

@@ -90,11 +90,12 @@ impl Overlay {
     }
 
     fn store<'a>(&self, key: &'a [u8], entry: &'a Entry) -> Command<'a> {
-        let now_ms = self.clocks[&hash_slot(key)].now_ms();
+        let clock = self.clocks[&hash_slot(key)];
         let record = entry.record.as_ref().map(|(meta, value)| Stored {
             kind: meta.kind,
             expires_ms: meta.expires_ms,
-            counted_from_ms: if entry.is_relative { now_ms } else { 0 },
+            counted_from_ms: if entry.is_relative { clock.now_ms() } else { 0 },
+            clock: (self.sends_clocks && meta.expires_ms != 0).then_some(clock),
             value,
         });
         let page = entry.anchor.map_or(&[][..], |_| &entry.key);

@@ -13,14 +13,18 @@ use crate::execution::Execution;
 use crate::opcode::{Description, Records, opcodes};
 use crate::reply::{Reply, Seen};
 use crate::table::Table;
+use crate::time::ClusterTime;
 use crate::value::{Kind, Meta};
 use crate::wire::{
-    DecodeError, Field, KEY, List, Number, Text, put_number, put_string, take_number, take_u8,
-    unknown,
+    DecodeError, Field, KEY, List, Number, Text, put_number, put_string, take_i64, take_number,
+    take_u8, unknown,
 };
 
 const RECORD: Text = Text("a value", crate::limits::BATCH_BYTES_MAX);
 const PAGE: Text = Text("a page", KEY.1);
+
+/// The bit of a stored record's type that says that a clock follows its times.
+const HAS_CLOCK: u8 = 0x80;
 
 opcodes! {
     on records {
@@ -137,14 +141,16 @@ fn store<T: Table>(
         let current = execution.table.get(key)?.map(|it| it.meta);
         execution.next_version(key, current)
     };
+    let clock = record.clock.unwrap_or(execution.time);
+    let convert = |ms: u64| execution.time.adopt(ms, clock);
     let delay_ms = match record.counted_from_ms {
         0 => 0,
-        from_ms => execution.time.now_ms().saturating_sub(from_ms),
+        from_ms => execution.time.now_ms().saturating_sub(convert(from_ms)),
     };
     let meta = Meta {
         kind: record.kind,
         version,
-        expires_ms: record.expires_ms.saturating_add(delay_ms),
+        expires_ms: convert(record.expires_ms).saturating_add(delay_ms),
     };
     if let Some(versions) = execution.versions {
         versions.reached(version);
@@ -153,30 +159,43 @@ fn store<T: Table>(
     Ok(Reply::Ok)
 }
 
-/// The type, or 0 for no record; then the two times and the value.
+/// The type, or 0 for no record; then the two times, any clock, and the value.
 struct RecordField;
 
 impl<'a> Field<'a> for RecordField {
     type Value = Option<Box<Stored<'a>>>;
 
     fn put(&self, buf: &mut BytesMut, record: &Self::Value) {
-        buf.put_u8(record.as_ref().map_or(0, |it| it.kind as u8));
+        let tag = |it: &Stored<'_>| it.kind as u8 | it.clock.map_or(0, |_| HAS_CLOCK);
+        buf.put_u8(record.as_deref().map_or(0, tag));
         if let Some(record) = record {
             put_number(buf, record.expires_ms);
             put_number(buf, record.counted_from_ms);
+            if let Some(clock) = record.clock {
+                put_number(buf, clock.now_ms());
+                buf.put_i64_le(clock.calendar_ahead_ms());
+            }
             put_string(buf, record.value);
         }
     }
 
     fn take(&self, input: &mut &'a [u8]) -> Result<Self::Value, DecodeError> {
-        let kind = match take_u8(input, "a type")? {
-            0 => return Ok(None),
-            tag => Kind::from_u8(tag).ok_or_else(|| unknown("type", tag))?,
-        };
+        let tag = take_u8(input, "a type")?;
+        if tag == 0 {
+            return Ok(None);
+        }
+        let kind = Kind::from_u8(tag & !HAS_CLOCK).ok_or_else(|| unknown("type", tag))?;
         Ok(Some(Box::new(Stored {
             kind,
             expires_ms: take_number(input, "a deadline")?,
             counted_from_ms: take_number(input, "a time")?,
+            clock: match tag & HAS_CLOCK {
+                0 => None,
+                _ => Some(ClusterTime::new(
+                    take_number(input, "a time")?,
+                    take_i64(input, "a calendar")?,
+                )),
+            },
             value: RECORD.take(input)?,
         })))
     }

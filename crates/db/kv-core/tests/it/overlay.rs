@@ -177,6 +177,63 @@ fn durations_count_from_the_commit_and_dates_stay() {
 }
 
 #[test]
+fn a_deadline_survives_a_migration_or_a_calendar_correction_before_the_commit() {
+    let date = Deadline::At(i64::try_from(DATE_MS + 100).unwrap());
+    for (deadline, left_ms) in [(Deadline::After(100), 100), (date, 70)] {
+        let mut group = Group {
+            behind_ms: 50_000,
+            ..Group::default()
+        };
+        let mut overlay = Overlay::new(DATE_MS, 1);
+        overlay.send_clocks(true);
+        overlay.begin_unit();
+        let put = Command::Put(Put {
+            expiry: kv_core::Expiry::Set(deadline),
+            ..Put::new(b"k", b"v")
+        });
+        overlay.execute(&mut group, &put).unwrap();
+        // Groups with an earlier and a later count; the same group after a step back and forward.
+        for (behind_ms, date_ms) in [
+            (90_000, DATE_MS),
+            (0, DATE_MS),
+            (40_000, DATE_MS - 10_000),
+            (60_000, DATE_MS + 10_000),
+        ] {
+            let mut target = Group {
+                behind_ms,
+                ..Group::default()
+            };
+            target.commit(date_ms + 30, &overlay);
+            let expires_ms = target.table.0[&b"k"[..]].0.expires_ms;
+            assert_eq!(expires_ms - target.machine.now_ms(), left_ms, "{behind_ms}");
+        }
+    }
+}
+
+#[test]
+fn a_deadline_survives_a_migration_between_two_reads_of_its_slot() {
+    for (source_ms, target_ms) in [(50_000, 0), (0, 50_000)] {
+        let [mut source, mut target] = [source_ms, target_ms].map(|behind_ms| Group {
+            behind_ms,
+            ..Group::default()
+        });
+        target.run(&Command::Put(Put {
+            expiry: kv_core::Expiry::Set(Deadline::After(100)),
+            ..Put::new(b"{a}second", b"1")
+        }));
+        let mut overlay = Overlay::new(DATE_MS, 1);
+        overlay.send_clocks(true);
+        overlay.begin_unit();
+        for (group, key) in [(&mut source, "{a}first"), (&mut target, "{a}second")] {
+            overlay.execute(group, &increment(key.as_bytes())).unwrap();
+        }
+        assert_eq!(target.commit(DATE_MS + 30, &overlay), [(vec![0], true)]);
+        let expires_ms = target.table.0[&b"{a}second"[..]].0.expires_ms;
+        assert_eq!(expires_ms - target.machine.now_ms(), 70);
+    }
+}
+
+#[test]
 fn a_deadline_keeps_its_date_between_groups() {
     /// Keys that begin with `b` are in the second group.
     struct Two([Group; 2]);

@@ -12,6 +12,10 @@ pub enum Feature {
     ComputedReads,
     /// Collections and their commands, scripts, blocking commands and publishing.
     Collections,
+    /// A script's commit names the clock of its deadlines, so they survive a slot migration.
+    CommitClocks,
+    /// The commands `MSETEX`, `XDELEX` and `XACKDEL`.
+    Redis8Commands,
 }
 
 impl Feature {
@@ -19,7 +23,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::Collections.level();
+    pub const LEVEL_MAX: u32 = Self::CommitClocks.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -28,6 +32,7 @@ impl Feature {
             Self::ScopedRequests | Self::ReplicaTargets => 2,
             Self::ComputedReads => 3,
             Self::Collections => 4,
+            Self::CommitClocks | Self::Redis8Commands => 5,
         }
     }
 }

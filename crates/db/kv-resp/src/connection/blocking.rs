@@ -11,16 +11,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_commands::{Command, Shape, write_reply};
-use kv_core::{Batch, Reply, ReplyError, RequestName, hash_slot};
+use kv_core::{Batch, Reply, ReplyError};
 use kv_node::accounts::Caller;
 use kv_node::push::Waiting;
-use push_core::{BlockingCommand, Wanted};
+use push_core::{BlockingCommand, PopSession, Wanted};
 use resp::{Decoder, Encoder};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::auth::{allows, explain};
-use super::{Connection, PopSession, listing};
+use super::{Connection, listing};
 use crate::clients::Client;
 use crate::error::CommandError;
 use crate::pushes::Unblock;
@@ -31,10 +31,6 @@ use crate::{limits, random};
 /// waits in the node until there is a new leader. Only refusals, such as overload, come at once.
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-
-/// The time for which the reply of a pop is saved. It must exceed [`limits::BLOCKED_OUTAGE_MAX`]
-/// and the last attempt.
-const REPLY_KEPT_MS: u64 = 120_000;
 
 /// One blocking command. It borrows nothing from the connection, which keeps reading meanwhile.
 struct Wait {
@@ -207,15 +203,15 @@ impl Wait {
                 return Ok(None);
             }
         }
-        let (take, mut plain) = (self.blocking.take(chosen), Batch::new());
-        plain.push(&take);
+        let take = self.blocking.take(chosen);
         if !take.is_read() {
-            let named = self.session.name(&plain, take.first_key());
-            drop(take);
-            return self.pop(named, false).await.map(Some);
+            let pop = self.session.wrap(take, || random::hex(32));
+            return self.pop(pop, false).await.map(Some);
         }
         let mut reply = listing::read(database, &take, None).await?;
         if reply == Reply::Error(ReplyError::AcrossGroups) {
+            let mut plain = Batch::new();
+            plain.push(&take);
             let mut replies = frontend.execute_alone(plain).await?;
             reply = replies.pop().ok_or(CommandError::NO_REPLY)?;
         }
@@ -235,6 +231,7 @@ impl Wait {
         };
         Err(refusal.filter(|_| !was_in_doubt).unwrap_or_else(|| {
             self.in_doubt = Some(batch);
+            self.session.restart();
             CommandError::UNKNOWN
         }))
     }
@@ -255,25 +252,6 @@ impl Wait {
             let (why, ..) = explain(known, self.command, &request, denied);
             CommandError::new(format!("NOPERM {why}"))
         })
-    }
-}
-
-impl PopSession {
-    /// Wraps a pop in the session's next idempotency key.
-    fn name(&mut self, pop: &Batch, key: Option<&[u8]>) -> Batch {
-        if self.name.is_empty() {
-            self.name = random::hex(32);
-        }
-        self.sequence += 1;
-        let name = RequestName {
-            bytes: self.name.as_bytes(),
-            sequence: self.sequence,
-            previous: core::mem::replace(&mut self.slot, key.map(hash_slot)),
-            keep_ms: REPLY_KEPT_MS,
-        };
-        let mut batch = Batch::new();
-        batch.push_once(name, pop);
-        batch
     }
 }
 

@@ -78,6 +78,7 @@ impl Libraries {
     ) -> Done {
         // These two must work even if a stored library no longer loads.
         match name {
+            "function|flush" if request.len() > 3 => return Err(too_many_arguments(request)),
             "function|flush" if !is_flush_mode(request) => {
                 let text = "ERR FUNCTION FLUSH only supports SYNC|ASYNC option";
                 return Err(CommandError::fixed(text));
@@ -241,4 +242,11 @@ fn delete(node: &Node, name: &[u8]) -> Done {
     }
     let text = "TRYAGAIN other clients are changing the libraries";
     Err(CommandError::fixed(text))
+}
+
+fn too_many_arguments(request: &Request<'_>) -> CommandError {
+    CommandError::generic(format!(
+        "unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
+        text(&request[1])
+    ))
 }

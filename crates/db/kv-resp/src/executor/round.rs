@@ -13,6 +13,7 @@ use kv_core::database::qualify;
 use kv_core::overlay::{Commit, Overlay};
 use kv_core::{Batch, Reply, ReplyError};
 use kv_node::api::Database;
+use kv_node::node::Feature;
 use kv_script::KillSwitch;
 use resp::{Decoder, Encoder, Request};
 use tokio::runtime::{Builder, Runtime};
@@ -101,6 +102,7 @@ impl Rounds {
         let date_ms = time.date_of(database.now_ms().max(time.now_ms()));
         let mut overlay = Overlay::new(date_ms, random::number());
         overlay.select_events(database.event_filter());
+        overlay.send_clocks(database.supports(Feature::CommitClocks));
         if database.is_sharded() {
             self.preload(frontend, &mut overlay);
         }

@@ -135,7 +135,9 @@ fn scripts_reach_neither_the_system_nor_each_other() {
 fn libraries_register_functions_and_cannot_call_while_they_load() {
     let mut interpreter = interpreter(GENEROUS);
     let source = "#!lua name=lib
-        redis.register_function('join', function(keys, args) return keys[1] .. args[1] end)
+        server.register_function('join', function(keys, args)
+          return server == redis and keys[1] .. args[1]
+        end)
         redis.register_function{function_name = 'peek', callback = function() return KEYS end,
           flags = {'no-writes'}}";
     let library = interpreter.load(&Script::new(source.as_bytes())).unwrap();

@@ -94,7 +94,7 @@ fn assert_replica(handle: &Handle) {
     assert_eq!(view.len(), 1);
 }
 
-fn keep_little(config: &mut Config) {
+pub(crate) fn keep_little(config: &mut Config) {
     config.engine_memory = ByteSize::kib(64);
     config.checkpoint_dirty = ByteSize::kib(64);
     config.checkpoint_log = ByteSize::kib(256);
@@ -177,16 +177,31 @@ async fn a_collection_migrates_while_it_is_written_and_is_restored_from_a_backup
     assert_eq!(back_up(&new.client).await.count, 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn collection_commands_are_refused_until_every_node_supports_them() {
+fn refusal(name: &str) -> String {
+    format!("-ERR '{name}' is not available until every node")
+}
+
+/// Sends requests to one node, and checks how the first line of each reply begins.
+async fn assert_replies(tune: fn(&mut Config), exchanges: &[(&str, String)]) {
     let mut cluster = TestCluster::new(1);
-    cluster.tune = |config| config.feature_level_max = Feature::Collections.level() - 1;
+    cluster.tune = tune;
     cluster.start(n(1)).await;
     cluster.leader().await;
     let server = listen(cluster.handle(n(1)), Options::default());
     let mut stream = BufReader::new(TcpStream::connect(server.local_addr()).await.unwrap());
-    let refusal = |name| format!("-ERR '{name}' is not available until every node");
-    for (request, expected) in [
+    for (request, expected) in exchanges {
+        let (request, mut reply) = (format!("{request}\r\n"), String::new());
+        stream.write_all(request.as_bytes()).await.unwrap();
+        within("a reply", stream.read_line(&mut reply))
+            .await
+            .unwrap();
+        assert!(reply.starts_with(expected), "{request}: {reply}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn collection_commands_are_refused_until_every_node_supports_them() {
+    let exchanges = [
         ("HSET h f v", refusal("hset")),
         ("HGET h f", refusal("hget")),
         ("SELECT 1", refusal("select")),
@@ -196,14 +211,27 @@ async fn collection_commands_are_refused_until_every_node_supports_them() {
         ("KONTIKI.ONCE token HSET h f v", refusal("hset")),
         ("SET s abc\r\nMEMORY USAGE s", "+OK".to_owned()),
         ("", ":60".to_owned()),
-    ] {
-        let (request, mut reply) = (format!("{request}\r\n"), String::new());
-        stream.write_all(request.as_bytes()).await.unwrap();
-        within("a reply", stream.read_line(&mut reply))
-            .await
-            .unwrap();
-        assert!(reply.starts_with(&expected), "{request}: {reply}");
-    }
+    ];
+    assert_replies(
+        |it| it.feature_level_max = Feature::Collections.level() - 1,
+        &exchanges,
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn newer_commands_are_refused_until_every_node_supports_them() {
+    let exchanges = [
+        ("MSETEX 1 k v", refusal("msetex")),
+        ("XDELEX s IDS 1 1", refusal("xdelex")),
+        ("XACKDEL s g IDS 1 1", refusal("xackdel")),
+        ("DELIFEQ k v", ":0".to_owned()),
+    ];
+    assert_replies(
+        |it| it.feature_level_max = Feature::Redis8Commands.level() - 1,
+        &exchanges,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

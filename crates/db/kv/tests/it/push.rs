@@ -9,6 +9,8 @@ mod diagnostics;
 mod events;
 mod permissions;
 mod pubsub;
+mod replicas;
+mod restored_code;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

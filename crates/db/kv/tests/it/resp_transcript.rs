@@ -54,6 +54,86 @@ async fn values_and_digests_are_compared() {
     frontends.close().await;
 }
 
+/// As Redis 8.8 has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn several_strings_share_a_condition_and_a_deadline() {
+    let frontends = Frontends::open().await;
+    play(
+        &mut frontends.connect(),
+        "
+        MSETEX 0 a b => -ERR invalid numkeys value
+        MSETEX 2 a b c => -ERR wrong number of key-value pairs
+        MSETEX 1 a b NX XX => -ERR syntax error
+        MSETEX 1 a b KEEPTTL EX 4 => -ERR syntax error
+        MSETEX 1 a b EX => -ERR syntax error
+        MSETEX 1 a b EX 0 => -ERR invalid expire time in 'msetex' command
+        MSETEX 1 a b PX 9223372036854775807 => -ERR invalid expire time in 'msetex' command
+        RPUSH a item => :1
+        MSETEX 1 a b XX XX EX 5 EXAT 5 => -ERR syntax error
+        MSETEX 1 a b XX XX EXAT 5 EXAT 4102444800 => :1
+        MSETEX 2 a x c d NX => :0
+        MSETEX 2 a x c d XX => :0
+        GET a => $1 b
+        MSETEX 2 a x c d KEEPTTL => :1
+        EXPIRETIME a => :4102444800
+        TTL c => :-1
+        MSETEX 1 a y => :1
+        TTL a => :-1
+        MSETEX 1 c e EX 900 => :1
+        PERSIST c => :1
+        MSETEX 2 a b e f PXAT 1 => :1
+        EXISTS a e => :0
+        MSETEX 2 z 1 z 2 NX => :1
+        DELIFEQ z 1 => :0
+        DELIFEQ z 2 => :1
+        ",
+    );
+    frontends.close().await;
+}
+
+/// As Redis 8.8 has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn entries_are_deleted_with_or_without_their_references() {
+    let frontends = Frontends::open().await;
+    let mut client = frontends.connect();
+    for id in 1..=8 {
+        client.line(&format!("XADD s {id}-1 f v"));
+    }
+    play(
+        &mut client,
+        "
+        XDELEX s IDS 0 1 => -ERR Number of IDs must be a positive integer
+        XDELEX s IDS 2 1 => -ERR The `numids` parameter must match the number of arguments
+        XDELEX s ACKED DELREF IDS 1 9 => -ERR syntax error
+        XDELEX s IDS 2 8-1 x => -ERR Invalid stream ID specified as stream command argument
+        XDELEX missing IDS 1 x => *1 :-1
+        XDELEX s IDS 1 8-1 ACKED => *1 :1
+        XACKDEL s g IDS 1 1-1 => *1 :-1
+        XGROUP CREATE s g 0 => +OK
+        XGROUP CREATE s h 0 => +OK
+        ",
+    );
+    client.line("XREADGROUP GROUP g c COUNT 5 STREAMS s >");
+    client.line("XREADGROUP GROUP h c COUNT 2 STREAMS s >");
+    play(
+        &mut client,
+        "
+        XDELEX s ACKED IDS 5 1-1 3-1 7-1 0-5 9-9 => *5 :2 :2 :2 :-1 :2
+        XACKDEL s g ACKED IDS 4 1-1 3-1 7-1 1-1 => *4 :2 :2 :-1 :-1
+        XACKDEL s h ACKED IDS 1 1-1 => *1 :1
+        XDELEX s IDS 2 2-1 2-1 => *2 :1 :-1
+        XACKDEL s g ACKED IDS 1 2-1 => *1 :2
+        XDELEX s DELREF IDS 1 2-1 => *1 :-1
+        XACK s h 2-1 => :0
+        XDEL s 4-1 => :1
+        XACKDEL s g IDS 1 4-1 => *1 :1
+        XACKDEL s g DELREF IDS 1 5-1 => *1 :1
+        XLEN s => :3
+        ",
+    );
+    frontends.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn strings_counters_and_keys() {
     let frontends = Frontends::open().await;

@@ -1,5 +1,6 @@
 //! Acknowledging pending entries, and moving them to another consumer.
 
+use super::delete::acknowledge;
 use super::id::Id;
 use super::stored::{Consumer, Group, Pending, Stream, write_entry};
 use super::{no_key_or_group, text};
@@ -104,11 +105,7 @@ pub(super) fn xack(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Outpu
     let mut acknowledged = 0;
     if let Some((mut stream, group)) = Stream::with_group(keyspace, args[1], args[2])? {
         for text in &args[3..] {
-            let id = Id::parse(text)?;
-            if let Some(old) = stream.pending(group, id)? {
-                stream.change_pending(group, id, Some(old), None)?;
-                acknowledged += 1;
-            }
+            acknowledged += u64::from(acknowledge(&mut stream, group, Id::parse(text)?)?);
         }
     }
     out.count(acknowledged);

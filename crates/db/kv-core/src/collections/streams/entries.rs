@@ -1,4 +1,4 @@
-//! Adding, listing and removing entries.
+//! Adding, listing and trimming entries.
 
 use std::ops::RangeInclusive;
 
@@ -245,25 +245,6 @@ fn range(
         stream.write_entries(ranks, direction, count, out)?;
     }
     out.end();
-    Ok(())
-}
-
-pub(super) fn xdel(keyspace: &mut Keyspace<'_>, args: &Args<'_>, out: &mut Output) -> Done {
-    let mut removed = 0;
-    if let Some(mut stream) = Stream::open(keyspace, args[1])? {
-        for text in &args[2..] {
-            let id = Id::parse(text)?;
-            if stream.keyspace.remove(stream.map(ENTRIES), &id.bytes())? {
-                stream.header.deleted_id_max = stream.header.deleted_id_max.max(id);
-                removed += 1;
-            }
-        }
-        if removed > 0 {
-            stream.save_header()?;
-            stream.notify("xdel");
-        }
-    }
-    out.count(removed);
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! The commands of optimistic execution.
 
+use crate::time::ClusterTime;
 use crate::value::Kind;
 
 /// A step of optimistic execution.
@@ -63,6 +64,9 @@ pub struct Stored<'a> {
     /// If the deadline was given as a duration, the time from which that was counted; otherwise 0.
     /// The deadline is postponed by the time until the commit, so that it is never early.
     pub counted_from_ms: u64,
+    /// The clock by which these two were computed, if known. They are converted if the slot has
+    /// migrated to a group with another clock since. Needs feature level 5.
+    pub clock: Option<ClusterTime>,
     /// Its value.
     pub value: &'a [u8],
 }

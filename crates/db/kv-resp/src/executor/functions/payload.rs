@@ -1,6 +1,6 @@
 //! `FUNCTION DUMP` and `FUNCTION RESTORE`.
 
-use kv_commands::arguments::{is, text};
+use kv_commands::arguments::is;
 use kv_core::SystemChange;
 use kv_core::limits::SYSTEM_NAME_BYTES_MAX;
 use kv_script::{Interpreter, Library, Script};
@@ -22,10 +22,7 @@ enum Policy {
 impl Policy {
     fn parse(request: &Request<'_>) -> Result<Self, CommandError> {
         match request.get(3) {
-            _ if request.len() > 4 => Err(CommandError::generic(format!(
-                "unknown subcommand or wrong number of arguments for '{}'. Try FUNCTION HELP.",
-                text(&request[1])
-            ))),
+            _ if request.len() > 4 => Err(super::too_many_arguments(request)),
             None => Ok(Self::Append),
             Some(word) if is(word, "append") => Ok(Self::Append),
             Some(word) if is(word, "replace") => Ok(Self::Replace),

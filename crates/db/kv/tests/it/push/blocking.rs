@@ -94,6 +94,17 @@ async fn pipelined_pops_are_all_answered_and_other_types_do_not_wake_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_pipelined_pops_get_two_pipelined_pushes() {
+    let site = Site::of(1).await;
+    let mut producer = site.connect(n(1)).await;
+    for second in ["a", "b"] {
+        let mut waiter = blocked(&site, n(1), &format!("BLPOP a 0\nBLPOP {second} 0")).await;
+        producer.send(&format!("RPUSH a 1\nRPUSH {second} 2")).await;
+        waiter.expect(&["[a 1]", &format!("[{second} 2]")]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_outlive_the_leader_and_dead_ones_take_nothing() {
     let mut site = Site::of(3).await;
     let [leader, other, last] = site.roles().await;

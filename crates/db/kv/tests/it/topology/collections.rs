@@ -7,7 +7,12 @@
 //! | --- | --- |
 //! | `~` | the order of the reply's elements is unspecified |
 //! | `?` | only success or failure is compared. The command's effect must still be deterministic |
-//! | `!` | Redis 7.0 lacks it or differs. It runs on separate keys, which only such lines write |
+//! | `+` | Redis 7 lacks it, so only Redis 8.4 or later gets it |
+//! | `!` | Redis differs, so it does not get it. Another line must have the same command |
+//!
+//! The lines with `+` have their own keys, and so do those with `!`.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use resp::Value;
@@ -49,14 +54,15 @@ pub(super) fn templates() -> impl Iterator<Item = Template> {
     let lines = FILES.iter().flat_map(|file| file.lines());
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| match line.split_once(' ') {
-        Some((marks, rest)) if line.starts_with(['~', '?', '!']) => Template(marks, rest),
+        Some((marks, rest)) if line.starts_with(['~', '?', '+', '!']) => Template(marks, rest),
         _ => Template("", line),
     })
 }
 
 impl Template {
-    fn is_portable(self) -> bool {
-        !self.0.contains('!')
+    /// The prefix of its keys.
+    fn space(self) -> &'static str {
+        self.0.matches(['+', '!']).next().unwrap_or_default()
     }
 
     fn fill(self, prng: &mut Prng) -> Request {
@@ -78,7 +84,7 @@ impl Template {
                 _ if word == "$any" || TYPES.contains(&word) => {
                     let is_any = word == "$any" || prng.chance(1, 20);
                     let kind = if is_any { pick(prng, &TYPES) } else { word };
-                    let space = if self.is_portable() { "" } else { "!" };
+                    let space = self.space();
                     request.push(format!("{space}{{{}}}{}", pick(prng, &TAGS), &kind[1..]));
                 }
                 // `LEFT/RIGHT` is either.
@@ -182,22 +188,52 @@ async fn run_wrapped(
 }
 
 /// Redis lacks the keys of the other templates, so it does not get listings either.
-fn suits_redis(template: Template, request: &Request) -> bool {
-    template.is_portable() && request[0] != "DBSIZE" && request[0] != "KEYS"
+fn suits_redis(redis: &CommandTable, template: Template, request: &Request) -> bool {
+    match template.space() {
+        "" => request[0] != "DBSIZE" && request[0] != "KEYS",
+        "+" => ["MSETEX", "XDELEX"]
+            .iter()
+            .all(|it| redis.find(&words(it)).is_some()),
+        _ => false,
+    }
+}
+
+/// [`CommandTable::uncovered`] requires a template for each command; this, one that Redis gets.
+fn assert_redis_gets_every_command(table: &CommandTable) {
+    let names = |is_withheld: bool| -> BTreeSet<_> {
+        let chosen = templates().filter(|it| (it.space() == "!") == is_withheld);
+        let commands = chosen.filter_map(|it| table.find(&words(it.1)));
+        commands.map(|it| &it.name).collect()
+    };
+    let missing = &names(true) - &names(false);
+    assert!(missing.is_empty(), "never sent to Redis: {missing:?}");
+}
+
+/// The servers to compare with, each with its name and its commands.
+async fn oracles(
+    reference: &Deployment,
+    redis: Option<&Redis>,
+) -> Vec<(&'static str, Server, CommandTable)> {
+    let mut servers = vec![("one node", Server::of(reference).await)];
+    if let Some(redis) = redis {
+        let addresses = [redis.address()].into_iter();
+        servers.push(("Redis", Server::connect(addresses).await));
+    }
+    let mut oracles = Vec::new();
+    for (name, mut server) in servers {
+        let table = CommandTable::new(&server.run(0, &[words("COMMAND")]).await[0]);
+        oracles.push((name, server, table));
+    }
+    oracles
 }
 
 async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::Sender<usize>) {
     let reference = Deployment::start(Shape::OneNode, Transport::Plain).await;
     let redis = Redis::start();
-    let mut oracles = vec![("one node", Server::of(&reference).await)];
-    if let Some(redis) = &redis {
-        oracles.push((
-            "Redis",
-            Server::connect([redis.address()].into_iter()).await,
-        ));
-    }
+    let mut oracles = oracles(&reference, redis.as_ref()).await;
     let (mut server, mut prng) = (Server::of(deployment).await, Prng::from_seed(seed));
     let table = CommandTable::new(&oracles[0].1.run(0, &[words("COMMAND")]).await[0]);
+    assert_redis_gets_every_command(&table);
     let mut left: Vec<_> = (0..rounds).flat_map(|_| templates()).collect();
     prng.shuffle(&mut left);
     let (mut interruptions, mut is_reset) = (0, false);
@@ -230,8 +266,8 @@ async fn check(deployment: &Deployment, seed: u64, rounds: usize, steps: watch::
             {
                 continue;
             }
-            for (name, oracle) in &mut oracles {
-                if *name != "Redis" || suits_redis(*template, request) {
+            for (name, oracle, commands) in &mut oracles {
+                if *name != "Redis" || suits_redis(commands, *template, request) {
                     let expected = oracle.run(connection, std::slice::from_ref(request)).await;
                     let oracle = format!("seed {seed}, {name}");
                     template.assert_same(request, &expected[0], found, &oracle);

@@ -47,8 +47,8 @@ impl Model {
             "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => {
                 self.expire(name, arguments)
             }
-            "del" | "unlink" | "getdel" | "delex" | "rename" | "renamenx" | "flushall"
-            | "flushdb" => self.remove(name, arguments),
+            "del" | "unlink" | "getdel" | "delex" | "delifeq" | "rename" | "renamenx"
+            | "flushall" | "flushdb" => self.remove(name, arguments),
             "kontiki.extend" | "kontiki.unlock" => self.change_lock(name, arguments),
             _ => return None,
         };
@@ -293,6 +293,10 @@ impl Model {
         if name == "getdel" {
             self.delete(key);
             return Ok(Expect::bulk(old));
+        }
+        if name == "delifeq" {
+            let is_deleted = old.as_ref() == Some(&arguments[1]) && self.delete(key);
+            return Ok(Expect::integer(is_deleted));
         }
         if name == "delex" {
             let is_deleted = holds(&arguments[1..], old.as_ref()) && self.delete(key);

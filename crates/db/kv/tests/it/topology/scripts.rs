@@ -240,6 +240,7 @@ async fn errors_limits_watches_and_permissions() {
             &["EVAL|redis.call('set', 'k', 1) error('x')|0", "EXISTS k"],
             ":1",
         ),
+        (&["FUNCTION FLUSH SYNC x"], "wrong number of arguments"),
         (&[huge], "nothing was written"),
         (&[huge, "EXISTS big1"], ":0"),
         (&[&mine, huge, &theirs, "DEL mine big1 theirs"], ":2"),
