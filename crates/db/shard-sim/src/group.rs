@@ -5,10 +5,12 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kv_core::{
-    Kind, ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
+    ListPage, ListQuery, MapTable, Meta, Planted, Recorded, Recording, Reply, SlotSet,
     StateMachine, View, hash_slot,
 };
 use stdx::{GroupId, Instant};
+
+use crate::queues::reseeded;
 
 /// Replicas of a group.
 pub const REPLICAS: usize = 3;
@@ -68,29 +70,22 @@ struct Snapshot {
 }
 
 impl Replica {
-    fn apply(&mut self, entry: &[u8]) -> Vec<Reply> {
-        let mut replies = Vec::new();
+    /// Applies an entry. As on a node, a follower computes no replies.
+    fn apply(&mut self, entry: &[u8], replies: Option<&mut Vec<Reply>>) {
         let mut table = Recorded {
             table: &mut self.table,
             changes: &mut self.changes,
         };
-        let applied = self
-            .machine
-            .apply_entry(&mut table, entry, Some(&mut replies));
+        let applied = self.machine.apply_entry(&mut table, entry, replies);
         applied.expect("it was encoded here");
         // There are no watches.
         drop(self.changes.take());
         self.applied += 1;
-        replies
     }
 
     /// The records that users see, in key order.
     fn records(&self) -> impl Iterator<Item = (&[u8], Meta, &[u8])> {
-        let records = self
-            .table
-            .0
-            .iter()
-            .filter(|(_, it)| it.0.kind != Kind::Answer);
+        let records = self.table.0.iter().filter(|(_, it)| !it.0.kind.is_hidden());
         records.map(|(key, (meta, value))| (&key[..], *meta, &value[..]))
     }
 
@@ -162,6 +157,8 @@ pub(crate) struct Group {
     election: Instant,
     /// When it has served the requests queued so far.
     pub(crate) busy_until: Instant,
+    /// Plants [`crate::QueueBug::FollowerReseeds`].
+    pub(crate) reseeds: bool,
 }
 
 impl Group {
@@ -173,6 +170,7 @@ impl Group {
             leads: true,
             election: Instant::EPOCH,
             busy_until: Instant::EPOCH,
+            reseeds: false,
         }
     }
 
@@ -188,7 +186,8 @@ impl Group {
 
     /// Adds an entry to the log; the leader applies it.
     pub(crate) fn append(&mut self, entry: Bytes) -> Vec<Reply> {
-        let replies = self.replicas[self.front].apply(&entry);
+        let mut replies = Vec::new();
+        self.replicas[self.front].apply(&entry, Some(&mut replies));
         self.log.push(entry);
         replies
     }
@@ -206,7 +205,11 @@ impl Group {
     fn replay(&mut self, replica: usize) {
         let replica = &mut self.replicas[replica];
         for entry in &self.log[replica.applied..] {
-            replica.apply(entry);
+            if self.reseeds {
+                replica.apply(&reseeded(entry), None);
+            } else {
+                replica.apply(entry, None);
+            }
         }
     }
 

@@ -16,6 +16,7 @@
 //! | [`run_pipelines`] | send pipelines, and compare the replies with a sequential model |
 //! | [`run_keyspace`] | clear, count and list the keyspace while keys are renamed |
 //! | [`run_model`] | send every data command in every way, and check each reply and each error |
+//! | [`run_queues`] | pass jobs between collections with scripts and blocking pops, and account for each |
 //!
 //! A [`Story`] does what a test tells it: `tests/SCENARIOS.md` has a list.
 
@@ -31,6 +32,7 @@ mod leader;
 mod model;
 mod narration;
 mod pipelines;
+mod queues;
 mod scale;
 mod settings;
 mod story;
@@ -47,6 +49,7 @@ use stdx::GroupId;
 
 pub use group::{REPLICAS, Reach, Server};
 pub use model::RoutingBug;
+pub use queues::{QueueBug, QueueSummary, run_queues};
 pub use scale::Scale;
 pub use settings::{Network, Settings};
 pub use story::Story;

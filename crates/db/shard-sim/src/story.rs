@@ -149,6 +149,10 @@ impl Story {
         self.tasks.push(Task { owner, future });
     }
 
+    pub(crate) fn shared(&self) -> Shared {
+        Arc::clone(&self.world)
+    }
+
     fn world(&self) -> MutexGuard<'_, World> {
         lock(&self.world)
     }

@@ -6,7 +6,7 @@ use stdx::Instant;
 
 use crate::{
     Story, Summary, TRANSACTION_FAULT_DURATION, bank_settings, run, run_bank, run_keyspace,
-    run_model, run_pipelines,
+    run_model, run_pipelines, run_queues,
 };
 
 /// The property of every violation. The detail names the invariant.
@@ -28,7 +28,8 @@ impl sim::Scenario for Swarm {
         for seed in seeds.iter() {
             let runs = [run, run_bank, run_pipelines, run_keyspace].into_iter();
             let runs = runs.map(|run| run(seed, None));
-            let runs: Result<Vec<_>, _> = runs.chain([run_model(seed, None)]).collect();
+            let queues = run_queues(seed, None).map(|it| it.cluster);
+            let runs: Result<Vec<_>, _> = runs.chain([run_model(seed, None), queues]).collect();
             match runs {
                 Ok(all) => all.into_iter().for_each(|summary| sum += summary),
                 Err(detail) => failures.push(failure(seed, detail)),

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use kv_core::batch::begin_payload_with_calendar;
 use kv_core::system::SHARDS;
 use kv_core::{Batch, Command, Reply, ReplyError, SystemChange, begin_payload};
 use shard_core::{CONTROLLER, Configuration, Known};
@@ -32,6 +33,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of half of the retry loops in an unreliable world, so that more work is abandoned.
 const TIMEOUT_SHORT: Duration = Duration::from_millis(10);
 
+/// The date at which a run begins.
+pub(crate) const FIRST_DATE_MS: u64 = 2_000_000_000_000;
+
 /// All simulated state.
 pub(crate) struct World {
     pub(crate) settings: Settings,
@@ -56,6 +60,8 @@ pub(crate) struct World {
     pub(crate) is_calm: bool,
     /// See [`Self::speedup`].
     pub(crate) resolves_early: bool,
+    /// Entries map their group's clock to [`Self::date_ms`].
+    pub(crate) has_calendar: bool,
     /// The expected value of each counter.
     pub(crate) sums: BTreeMap<String, i64>,
     /// Writes that [`crate::Story::write`] began.
@@ -90,6 +96,7 @@ impl World {
             ending: BTreeSet::new(),
             is_calm: false,
             resolves_early: false,
+            has_calendar: false,
             sums: BTreeMap::new(),
             written: 0,
             history: History::new(),
@@ -338,6 +345,11 @@ impl World {
         self.now.as_nanos() / 1_000_000 + 1 + 1_000_000 * id.get()
     }
 
+    /// The date, which all groups agree on if they have a calendar.
+    pub(crate) const fn date_ms(&self) -> u64 {
+        self.now.as_nanos() / 1_000_000 + FIRST_DATE_MS
+    }
+
     /// The factor by which leaders resolve prepared parts sooner than a node does, so that they
     /// race with coordinators that are still running.
     pub(crate) const fn speedup(&self) -> u32 {
@@ -353,10 +365,16 @@ impl World {
     }
 
     /// A group runs commands, if it has a leader.
-    fn arrive(&mut self, id: GroupId, batch: &Batch) -> Option<Vec<Reply>> {
+    pub(crate) fn arrive(&mut self, id: GroupId, batch: &Batch) -> Option<Vec<Reply>> {
         self.groups[&id].leader()?;
         let mut entry = BytesMut::new();
-        begin_payload(&mut entry, self.clock_ms(id));
+        let count_ms = self.clock_ms(id);
+        if self.has_calendar {
+            let ahead_ms = (self.date_ms() - count_ms).cast_signed();
+            begin_payload_with_calendar(&mut entry, count_ms, ahead_ms);
+        } else {
+            begin_payload(&mut entry, count_ms);
+        }
         entry.extend_from_slice(batch.bytes());
         let replies = self.group(id).append(entry.freeze());
         let is_refused = match batch.each().next() {

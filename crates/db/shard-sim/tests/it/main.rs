@@ -8,6 +8,7 @@ mod controllers;
 mod failures;
 mod groups;
 mod model;
+mod queues;
 mod routing;
 mod wild;
 

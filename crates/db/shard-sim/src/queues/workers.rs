@@ -1,0 +1,148 @@
+//! Workers that wait for jobs as a connection does, and may die at any point.
+
+use core::time::Duration;
+
+use kv_core::Reply;
+use push_core::{BlockingCommand, PopSession, Ticket, Wanted};
+
+use super::containers::{STREAM, batch_of, elements, op, require_success, take};
+use super::{QueueBug, Queues};
+use crate::coordinator::retry_until_reply;
+use crate::{lock, turn};
+
+/// The longest wait, after which the client times out or disconnects.
+const WAIT_MAX: Duration = Duration::from_millis(800);
+
+enum Outcome {
+    Served(Reply),
+    Empty,
+    Died,
+}
+
+impl Queues {
+    /// Runs one worker after the other, until faults stop.
+    pub(super) async fn work(self) {
+        while !self.is_calm() {
+            let processing = format!("list:processing-{}", self.ledger().processing.len());
+            self.ledger().processing.push(processing.clone());
+            let mut session = PopSession::default();
+            while !self.is_calm() && self.fetch(&mut session, &processing).await {}
+        }
+    }
+
+    /// Runs one blocking command. Returns false if the worker has died.
+    async fn fetch(&self, session: &mut PopSession, processing: &str) -> bool {
+        let line = match self.draw(|it| it.below(6)) {
+            0 => "blpop list:urgent list:ready 0".to_owned(),
+            1 => "blmpop 0 2 list:ready list:urgent RIGHT COUNT 2".to_owned(),
+            2 => "bzpopmin zset:ready 0".to_owned(),
+            3 => format!("xreadgroup GROUP g c COUNT 2 BLOCK 0 STREAMS {STREAM} >"),
+            _ => format!("blmove list:ready {processing} LEFT RIGHT 0"),
+        };
+        let reply = match self.block(session, &line).await {
+            Outcome::Served(reply) => reply,
+            Outcome::Empty => return true,
+            Outcome::Died => return false,
+        };
+        self.check(require_success(&line, &reply));
+        let jobs = elements(&reply);
+        if line.starts_with("blmove") {
+            let moved = elements(&self.call(session, &take(processing, 9)).await);
+            if moved != jobs {
+                self.check(Err(format!(
+                    "{line} returned {jobs:?}, but moved {moved:?}"
+                )));
+            }
+        }
+        let delivered = self.ledger().deliver(&jobs);
+        self.check(delivered);
+        true
+    }
+
+    async fn block(&self, session: &mut PopSession, line: &str) -> Outcome {
+        let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let mut blocking = BlockingCommand::parse(op(line), &words).expect("it is valid");
+        let (wanted, keys) = (blocking.wanted().clone(), blocking.keys().to_vec());
+        let ticket = self.ledger().waiters.arrive(0, wanted, keys);
+        let timeout = self.draw(|it| it.duration(Duration::ZERO..WAIT_MAX));
+        let deadline = lock(&self.world).now.after(timeout);
+        let mut outcome = self.attempt(session, &mut blocking, (ticket, true)).await;
+        while matches!(outcome, Outcome::Empty) {
+            blocking.found_nothing();
+            turn().await;
+            self.notify();
+            if self.ledger().woken.remove(&ticket) {
+                outcome = self.attempt(session, &mut blocking, (ticket, false)).await;
+                self.ledger().summary.woken += u64::from(matches!(outcome, Outcome::Served(_)));
+            } else if lock(&self.world).now >= deadline {
+                self.check(self.require_nothing_for(ticket, &blocking));
+                break;
+            }
+        }
+        let mut ledger = self.ledger();
+        let successors = ledger.waiters.leave(ticket);
+        if self.bug != Some(QueueBug::SuccessorSleeps) {
+            ledger.woken.extend(successors);
+        }
+        outcome
+    }
+
+    /// Probes the keys, and takes from one if it is this waiter's turn.
+    async fn attempt(
+        &self,
+        session: &mut PopSession,
+        blocking: &mut BlockingCommand,
+        (ticket, is_new): (Ticket, bool),
+    ) -> Outcome {
+        let mut chosen = None;
+        if let Some(probe) = blocking.probe().map(|it| batch_of(&it)) {
+            let available = match blocking.probed(retry_until_reply(&self.world, &probe).await) {
+                Ok(available) => available,
+                Err(reply) => return Outcome::Served(reply),
+            };
+            chosen = self.ledger().waiters.choose(ticket, &available, is_new);
+            if chosen.is_none() {
+                return Outcome::Empty;
+            }
+        }
+        let mut pop = self.wrap(session, blocking.take(chosen));
+        let reply = loop {
+            if let Some(reply) = self.send(&pop).await {
+                break reply;
+            }
+            if self.draw(|it| it.chance(1, 10)) {
+                let mut ledger = self.ledger();
+                ledger.summary.deaths += 1;
+                ledger.abandoned.push(pop);
+                return Outcome::Died;
+            }
+            if self.bug != Some(QueueBug::ReplyDropped) {
+                session.restart();
+            }
+            if self.bug == Some(QueueBug::PopRepeated) {
+                pop = self.wrap(session, blocking.take(chosen));
+            }
+        };
+        if blocking.is_served(&reply) {
+            return Outcome::Served(reply);
+        }
+        // Another client was faster, but a later key may have an element.
+        if matches!(blocking.wanted(), Wanted::List | Wanted::SortedSet) {
+            self.ledger().woken.insert(ticket);
+        }
+        Outcome::Empty
+    }
+
+    /// A waiter that has not been woken heads the queue of no key that has an element.
+    fn require_nothing_for(&self, ticket: Ticket, command: &BlockingCommand) -> Result<(), String> {
+        let ledger = self.ledger();
+        let pops = matches!(command.wanted(), Wanted::List | Wanted::SortedSet);
+        for (key, version) in &ledger.versions {
+            let mut heads = ledger.waiters.changed(key.as_bytes());
+            if pops && version.is_some() && heads.any(|it| it == ticket) {
+                return Err(format!("the first waiter of {key} was not woken"));
+            }
+        }
+        Ok(())
+    }
+}
