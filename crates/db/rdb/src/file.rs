@@ -134,6 +134,12 @@ fn parse_header(header: &[u8]) -> Result<u16> {
         [] => "it is empty",
         [0x1f, 0x8b, ..] => "it is compressed with gzip",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed with zstd",
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => "it is compressed with xz",
+        [b'B', b'Z', b'h', ..] => "it is compressed with bzip2",
+        [0x04, 0x22, 0x4d, 0x18, ..] => "it is compressed with lz4",
+        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] => {
+            "it begins with a byte order mark, so an editor or a shell has converted it to text"
+        }
         [b'P', b'K', 3, 4, ..] => "it is a ZIP archive",
         [b'*', b'0'..=b'9', ..] => "it is an append-only file; load it into Redis and run SAVE",
         _ => "it does not begin with REDIS or VALKEY",

@@ -58,6 +58,10 @@ fn other_files_are_named() {
     for (bytes, expected) in [
         (&b""[..], "it is empty"),
         (b"\x1f\x8b\x08", "gzip"),
+        (b"\xfd7zXZ\0", "xz"),
+        (b"BZh9", "bzip2"),
+        (b"\x04\x22\x4d\x18", "lz4"),
+        (b"\xff\xfeR\0E\0", "byte order mark"),
         (b"*2\r\n$6\r\nSELECT\r\n", "append-only"),
         (b"key,value\n", "does not begin with REDIS"),
         (b"REDIS00", "truncated"),

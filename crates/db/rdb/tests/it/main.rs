@@ -12,7 +12,7 @@ macro_rules! fixtures {
 }
 
 const FIXTURES: &[(&str, &[u8])] =
-    fixtures!("redis-5.0" "redis-6.2" "redis-7.0" "redis-7.2" "redis-8.8" "valkey-9.1");
+    fixtures!("redis-5.0" "redis-6.2" "redis-7.0" "redis-7.2" "redis-7.4" "redis-8.8" "valkey-9.1");
 
 /// Runs of a repeated byte or pair, shortened to their length.
 fn text(bytes: &[u8]) -> String {

@@ -41,7 +41,7 @@ fn expected(server: &str) -> Vec<String> {
     if server >= "redis-7" {
         lines.push("library #!lua name=lib");
     }
-    if server >= "redis-8" {
+    if server >= "redis-7.4" {
         lines.push("0/expiry:small {a=1@4102444800001} {b=2}");
         lines.push("0/expiry:large {a=xx*70@4102444800001} {b=2@4102444900002} {c=3}");
     }
