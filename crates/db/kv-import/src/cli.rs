@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::compare::compare;
+use crate::compare::{Repair, Scope, compare};
 use crate::convert::{Converter, Expiry};
 use crate::deadlines::{Holds, now_ms};
 use crate::dump::Dump;
@@ -23,6 +23,7 @@ use crate::translate::Translator;
 const PARTIAL: &str = "the target has a part of the data: run the import again with --flush";
 const UNRELEASED: &str = "keys in the target may never expire: run the import again with --flush";
 const OUTDATED: &str = "the target lacks the latest writes: to copy again, use --flush";
+const UNREPAIRED: &str = "keys in the target may differ: run the import again with --flush";
 const UNCOMPARED: &str = "the import is complete, but was not compared";
 
 /// Copy data from Redis or Valkey: a dump file, or a running server.
@@ -99,6 +100,13 @@ pub async fn run(
     args: ImportArgs,
     password: Option<String>,
 ) -> std::result::Result<ExitCode, Error> {
+    if args.target.iter().any(|it| it.contains("://")) {
+        // The URL is not repeated, because it may contain a password.
+        let error = Error::new("--target takes HOST:PORT, not a URL");
+        return Err(error.with_hint(
+            "write for example --target db1:6379; --user and --tls-dir give the user and TLS",
+        ));
+    }
     let security = args.tls_dir.as_deref().map(Security::of_directory);
     let import = Import {
         target: Endpoint {
@@ -196,6 +204,7 @@ impl Import {
         };
         drop(dump);
         let mut translator = Translator::new(holds, converter.stream_database);
+        target.expects_repair = !args.no_compare;
         report.begin(Stage::Following);
         let mut followed = Ok(());
         if !args.no_follow {
@@ -220,19 +229,52 @@ impl Import {
             return Err(followed.err().unwrap_or(error).with_hint(UNRELEASED));
         }
         followed.map_err(|it| it.with_hint(OUTDATED))?;
-        if !args.no_compare {
-            let compared = compare((&source, &self.target), translator.holds.has_fields, report);
-            signals
-                .interrupt(compared)
-                .await
-                .map_err(|it| it.with_hint(UNCOMPARED))?;
-            let progress = *report.progress();
-            let (keys, found) = (
-                counted(progress.done, "key"),
-                counted(progress.differences, "difference"),
-            );
-            report.say(&format!("compared {keys}: {found}"));
+        if args.no_compare {
+            return Ok(());
         }
+        self.compare(&source, target, &translator, signals).await
+    }
+
+    /// Compares the sides. If the replay may have been inexact, it first copies the keys that
+    /// differ again; the second comparison then still notices writers that were not stopped.
+    async fn compare(
+        &self,
+        source: &Endpoint,
+        mut target: Target,
+        translator: &Translator,
+        signals: &mut Signals,
+    ) -> Result {
+        let (sides, report) = ((source, &self.target), &self.report);
+        let has_fields = translator.holds.has_fields;
+        let scope = if translator.is_inexact || report.progress().refusals > 0 {
+            Some(Scope::All)
+        } else {
+            has_fields.then_some(Scope::Hashes)
+        };
+        let mut may_differ = true;
+        if let Some(scope) = scope {
+            target.expects_repair = false;
+            let repair = Repair::new(scope, target);
+            let repaired = signals.interrupt(async move {
+                compare(sides, has_fields, Some(&repair), report).await?;
+                repair.finish().await
+            });
+            may_differ = repaired.await.map_err(|it| it.with_hint(UNREPAIRED))?;
+        }
+        if may_differ {
+            let compared = signals.interrupt(compare(sides, has_fields, None, report));
+            compared.await.map_err(|it| it.with_hint(UNCOMPARED))?;
+        }
+        let progress = *report.progress();
+        if progress.copied_again > 0 {
+            let keys = counted(progress.copied_again, "key");
+            report.say(&format!("copied {keys} again"));
+        }
+        let (keys, found) = (
+            counted(progress.done, "key"),
+            counted(progress.differences, "difference"),
+        );
+        report.say(&format!("compared {keys}: {found}"));
         Ok(())
     }
 

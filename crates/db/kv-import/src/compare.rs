@@ -3,19 +3,21 @@
 //! It reads both sides page by page with ordinary commands, so it depends on none of the code that
 //! copied them, and no collection has to fit in memory or in one reply.
 
+mod repair;
 mod values;
 
 use bytes::Bytes;
 use kv_core::database::DATABASES;
 use resp::Value;
 
+pub(crate) use self::repair::{Repair, Scope};
 use self::values::{Mismatch, Pair, are_close, is_near};
 use crate::deadlines::now_ms;
 use crate::endpoint::Endpoint;
 use crate::error::Result;
 use crate::keys::Keys;
 use crate::report::{Report, Stage};
-use crate::request::{Request, info, quoted, unsigned};
+use crate::request::{Request, info, quoted, string, unsigned};
 
 const PAGE_ELEMENTS: usize = 256;
 
@@ -23,16 +25,20 @@ struct Database<'a> {
     number: u8,
     source: Keys,
     target: Keys,
+    /// The source has keys here. Otherwise it may not even have this database.
+    is_used: bool,
     /// The source has `PEXPIRETIME`, and replicates deadlines as dates.
     has_dates: bool,
     has_field_deadlines: bool,
+    repair: Option<&'a Repair>,
     report: &'a Report,
 }
 
-/// Reports each key that differs.
+/// Reports each key that differs, or hands it to `repair`.
 pub(crate) async fn compare(
     (source, target): (&Endpoint, &Endpoint),
     has_field_deadlines: bool,
+    repair: Option<&Repair>,
     report: &Report,
 ) -> Result {
     report.begin(Stage::Comparing);
@@ -48,20 +54,20 @@ pub(crate) async fn compare(
             number,
             source: Keys::open(source, number),
             target: Keys::open(target, number),
+            is_used: info(&keyspace, &format!("db{number}")).is_some(),
             has_dates: major.is_some_and(|it| it >= 7),
             has_field_deadlines,
+            repair,
             report,
         };
-        // The source may not even have a database that it does not list.
-        let is_used = info(&keyspace, &format!("db{number}")).is_some();
-        if is_used {
+        if database.is_used {
             let visit = async |key: Bytes| {
                 report.progress().done += 1;
                 database.check(&key).await
             };
             database.source.for_each(visit).await?;
         }
-        let visit = async |key: Bytes| database.check_surplus(&key, is_used).await;
+        let visit = async |key: Bytes| database.check_surplus(&key).await;
         database.target.for_each(visit).await?;
     }
     Ok(())
@@ -89,26 +95,41 @@ impl Database<'_> {
             Err(Mismatch::TooLarge) => "it has elements that are too large to compare".to_owned(),
             Err(Mismatch::Differs(reason)) => reason,
         };
-        // The two sides remove an expiring key at slightly different times.
-        if !theirs.or(ours).flatten().is_some_and(is_near) {
-            self.differ(key, &reason);
+        if self.is_excused(theirs.or(ours).flatten()) {
+            return Ok(());
         }
-        Ok(())
+        self.differ(key, &reason).await
     }
 
     /// Checks a key of the target, unless the source has it too.
-    async fn check_surplus(&self, key: &Bytes, is_used: bool) -> Result {
-        if is_used {
+    async fn check_surplus(&self, key: &Bytes) -> Result {
+        if self.repair.is_some_and(|it| it.marker == key) {
+            return Ok(());
+        }
+        // The source may have emptied the database by deleting a hash whose fields had expired.
+        if self.is_used || self.has_field_deadlines && self.is_hash(key).await? {
             let exists = self.source.call(Request::of("EXISTS").key(key)).await?;
             if exists == Value::Integer(0) {
                 self.check(key).await?;
             }
         } else if let Some(date_ms) = deadline(&self.target, key, true).await?
-            && !date_ms.is_some_and(is_near)
+            && !self.is_excused(date_ms)
         {
-            self.differ(key, "the source has no keys in this database");
+            let reason = "the source has no keys in this database";
+            self.differ(key, reason).await?;
         }
         Ok(())
+    }
+
+    /// The two sides remove an expiring key at slightly different times. But after a refused write
+    /// the target's key may have no deadline at all.
+    fn is_excused(&self, date_ms: Deadline) -> bool {
+        date_ms.is_some_and(is_near) && self.repair.is_none_or(|it| it.scope != Scope::All)
+    }
+
+    async fn is_hash(&self, key: &Bytes) -> Result<bool> {
+        let kind = self.target.call(Request::of("TYPE").key(key)).await?;
+        Ok(string(&kind) == "hash")
     }
 
     const fn pair<'a>(&'a self, key: &'a Bytes, page: usize) -> Pair<'a> {
@@ -121,10 +142,16 @@ impl Database<'_> {
         }
     }
 
-    fn differ(&self, key: &[u8], reason: &str) {
-        let (key, database) = (quoted(key), self.number);
-        self.report
-            .differ(&format!("key {key} in database {database}: {reason}"));
+    async fn differ(&self, key: &Bytes, reason: &str) -> Result {
+        if let Some(repair) = self.repair {
+            return repair.copy(self, key, reason).await;
+        }
+        self.report.differ(&format!("{}: {reason}", self.name(key)));
+        Ok(())
+    }
+
+    fn name(&self, key: &[u8]) -> String {
+        format!("key {} in database {}", quoted(key), self.number)
     }
 }
 

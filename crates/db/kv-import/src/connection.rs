@@ -59,7 +59,11 @@ impl Connection {
             address: address.to_owned(),
             timeout: endpoint.timeout,
         };
-        let socket = peer.within(connect(&endpoint.security, address)).await;
+        let stream = peer.within(TcpStream::connect(address)).await;
+        let stream = stream.map_err(|it| it.with_hint(peer.address_advice()))?;
+        let socket = peer
+            .within(secure(&endpoint.security, stream, address))
+            .await;
         let (reader, writer) = tokio::io::split(socket.map_err(|it| it.with_hint(peer.advice()))?);
         let mut connection = Self {
             peer,
@@ -166,6 +170,18 @@ impl Peer {
         format!("the {} {}: {cause}", self.side.name(), self.address)
     }
 
+    /// The hint for a server that cannot be reached at all.
+    const fn address_advice(&self) -> &'static str {
+        match self.side {
+            Side::Source => {
+                "check the URL's host and port, that the server runs, and that its `bind` \
+                 setting and the firewall admit this machine"
+            }
+            Side::Target => "--target names the RESP ports of a running cluster",
+        }
+    }
+
+    /// The hint for a server that has accepted the connection.
     const fn advice(&self) -> &'static str {
         match self.side {
             Side::Source => {
@@ -187,8 +203,11 @@ impl Peer {
     }
 }
 
-async fn connect(security: &Security, address: &str) -> io::Result<Box<dyn Socket>> {
-    let stream = TcpStream::connect(address).await?;
+async fn secure(
+    security: &Security,
+    stream: TcpStream,
+    address: &str,
+) -> io::Result<Box<dyn Socket>> {
     stream.set_nodelay(true)?;
     Ok(match security {
         Security::Plain => Box::new(stream),

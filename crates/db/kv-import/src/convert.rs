@@ -109,8 +109,20 @@ impl Converter {
         }
     }
 
+    /// Converts a payload of `DUMP`. `key` is its [`Event::Key`].
+    pub(crate) fn convert_payload(&mut self, key: Event<'_>, payload: &[u8], plan: &mut Plan) {
+        self.convert(key, plan);
+        let read = rdb::read_payload(payload, NODE_BYTES_MAX, &mut |event| {
+            self.convert(event, plan);
+            true
+        });
+        if let Err(error) = read {
+            self.abandon(error, plan);
+        }
+    }
+
     /// Leaves the current key out, and deletes the chunks that it has so far.
-    pub(crate) fn abandon(&mut self, reason: impl Display, plan: &mut Plan) {
+    fn abandon(&mut self, reason: impl Display, plan: &mut Plan) {
         if let State::Converting(key) = std::mem::replace(&mut self.state, State::Skipping) {
             plan.losses.push(format!("{key}: {reason}"));
             if key.has_chunks {

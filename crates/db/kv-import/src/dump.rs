@@ -108,10 +108,12 @@ impl Dump {
         let mut source = BufReader::with_capacity(READ_BYTES, Cursor(self, 0));
         let read = rdb::read_file(&mut source, NODE_BYTES_MAX, visit);
         read.map_err(|error| match error.cause {
-            rdb::Error::NotRdb(_) => Error::new(format!("{}: {}", self.name, error.cause))
-                .with_hint(
-                    "pipe a compressed dump, as in `gunzip -c dump.rdb.gz | kontiki import -`",
-                ),
+            rdb::Error::NotRdb(format) => Error::new(format!("{}: {}", self.name, error.cause))
+                .with_hint(if format.starts_with("it is compressed") {
+                    "pipe a compressed dump, as in `gunzip -c dump.rdb.gz | kontiki import -`"
+                } else {
+                    "name the file that `SAVE` or `redis-cli --rdb dump.rdb` writes"
+                }),
             _ => Error::new(format!("{}: {error}", self.name)),
         })
     }

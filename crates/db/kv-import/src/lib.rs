@@ -9,7 +9,8 @@
 //!
 //! `convert`, `translate` and `deadlines` are pure: they decide which commands the cluster gets.
 //! `target` applies each of them exactly once. At the cut-over, `release` restores the deadlines
-//! and `compare` checks the result. `docs/guide/migrating-from-redis.md` is the user's guide.
+//! and `compare` checks the result, and copies keys again where the replay was not exact.
+//! `docs/guide/migrating-from-redis.md` is the user's guide.
 
 pub mod cli;
 

@@ -13,6 +13,9 @@ use crate::plan::Plan;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The lines of one kind, except for losses. One refused `SWAPDB` can make every key differ.
+const LINES_MAX: u64 = 1_000;
+
 #[derive(Clone)]
 pub(crate) struct Report {
     progress: Arc<Mutex<Progress>>,
@@ -45,6 +48,9 @@ pub(crate) struct Progress {
     pub(crate) expired: u64,
     pub(crate) losses: u64,
     pub(crate) differences: u64,
+    /// Replicated commands that failed at the target, and whose keys the cut-over repairs.
+    pub(crate) refusals: u64,
+    pub(crate) copied_again: u64,
 }
 
 impl Report {
@@ -78,8 +84,30 @@ impl Report {
     }
 
     pub(crate) fn differ(&self, text: &str) {
-        self.progress().differences += 1;
-        self.warn(&format!("differs: {text}"));
+        self.list("differs", text, |it| &mut it.differences);
+    }
+
+    pub(crate) fn refuse(&self, text: &str) {
+        let text = format!("{text}; its keys are copied again at the cut-over");
+        self.list("refused", &text, |it| &mut it.refusals);
+    }
+
+    pub(crate) fn copy_again(&self, text: &str) {
+        self.list("copied again", text, |it| &mut it.copied_again);
+    }
+
+    /// Counts a line, and prints it unless there have been too many.
+    fn list(&self, label: &str, text: &str, counter: fn(&mut Progress) -> &mut u64) {
+        let mut progress = self.progress();
+        let count = counter(&mut progress);
+        let before = *count;
+        *count += 1;
+        drop(progress);
+        match before {
+            ..LINES_MAX => self.warn(&format!("{label}: {text}")),
+            LINES_MAX => self.warn(&format!("further `{label}` lines are only counted")),
+            _ => {}
+        }
     }
 
     pub(crate) fn say(&self, text: &str) {

@@ -8,6 +8,9 @@ use resp::Value;
 /// The bytes of a key or value that a message shows.
 const QUOTED_BYTES_MAX: usize = 200;
 
+/// The commands whose first argument does not say what they change.
+const SECOND_MATTERS: [&str; 4] = ["BITOP", "MSETEX", "SWAPDB", "XGROUP"];
+
 /// A command's name and arguments. It is never empty.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Request(pub(crate) Vec<Bytes>);
@@ -53,11 +56,21 @@ impl Request {
         self.0.iter().map(|it| it.len() + 16).sum()
     }
 
-    /// Its name and first argument, for a message.
+    /// Its name and its arguments up to the first key, or a library's first line, for a message.
     pub(crate) fn summary(&self) -> String {
-        let first = self.0.get(1).map(|it| format!(" {}", quoted(it)));
         let name = &self.0[0][..self.0[0].len().min(QUOTED_BYTES_MAX)];
-        format!("{}{}", name.escape_ascii(), first.unwrap_or_default())
+        let count = 1 + usize::from(self.has(0, &SECOND_MATTERS));
+        let mut shown: Vec<_> = self.0[1..]
+            .iter()
+            .take(count)
+            .map(|it| quoted(it))
+            .collect();
+        if self.has(0, &["FUNCTION"]) && self.has(1, &["LOAD"]) {
+            let code = self.0[2..].last();
+            shown.extend(code.and_then(|it| it.split(|byte| *byte == b'\n').next().map(quoted)));
+        }
+        shown.insert(0, name.escape_ascii().to_string());
+        shown.join(" ")
     }
 }
 
@@ -123,4 +136,18 @@ pub(crate) fn page(reply: &Value) -> (Option<Bytes>, Vec<Bytes>) {
     };
     let cursor = Some(string(cursor)).filter(|it| it != "0");
     (cursor, items(elements).iter().map(string).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_names_the_key_or_the_library() {
+        let load = Request::of("FUNCTION LOAD REPLACE").arg("#!lua name=lib\nreturn");
+        assert_eq!(load.summary(), r##"FUNCTION "LOAD" "#!lua name=lib""##);
+        assert_eq!(Request::of("bitop one k a").summary(), r#"bitop "one" "k""#);
+        assert_eq!(Request::of("SET k secret").summary(), r#"SET "k""#);
+        assert_eq!(Request::of("FLUSHALL").summary(), "FLUSHALL");
+    }
 }

@@ -37,6 +37,8 @@ const CROSSING: [&str; 5] = ["COPY", "MOVE", "EVAL", "EVALSHA", "FCALL"];
 pub(crate) struct Target {
     client: Client,
     report: Report,
+    /// The cut-over will copy the keys of a refused command again.
+    pub(crate) expects_repair: bool,
     marker: Bytes,
     sequence: u64,
     /// The commands that wait for a transaction, by database, and their bytes. Collecting them
@@ -63,11 +65,16 @@ impl Target {
         Ok(Self {
             client: Client::connect(endpoint).await?,
             report: report.clone(),
+            expects_repair: false,
             marker: format!("kontiki:import:{id:016x}").into(),
             sequence: 0,
             waiting: Default::default(),
             waiting_bytes: 0,
         })
+    }
+
+    pub(crate) const fn marker(&self) -> &Bytes {
+        &self.marker
     }
 
     pub(crate) async fn require_empty(&mut self) -> Result {
@@ -236,8 +243,13 @@ impl Target {
     }
 
     fn lose(&self, database: u8, request: &Request, reason: &str) {
-        let summary = request.summary();
-        self.report
-            .lose(&format!("{summary} in database {database}: {reason}"));
+        let text = format!("{} in database {database}: {reason}", request.summary());
+        // An unknown command may have changed more than keys, such as a module's index.
+        let changes_only_keys = !request.has(0, &CODE) && !reason.starts_with("ERR unknown");
+        if self.expects_repair && changes_only_keys {
+            self.report.refuse(&text);
+        } else {
+            self.report.lose(&text);
+        }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rdb::Event;
 use resp::parse_i64;
 
-use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE, NODE_BYTES_MAX, database_of};
+use crate::convert::{Converter, Expiry, NO_SUCH_DATABASE, database_of};
 use crate::deadlines::Holds;
 use crate::plan::Plan;
 use crate::request::Request;
@@ -23,6 +23,17 @@ const SCALES: [(&[&str], Scale); 4] = [
     (&["PXAT", "PEXPIREAT", "HPEXPIREAT"], Scale::Date(1)),
 ];
 
+/// Commands whose result may differ between servers: it depends on the math library or the locale,
+/// or, for a range of members with unequal scores, is unspecified.
+const INEXACT: [&str; 6] = [
+    "GEORADIUS",
+    "GEORADIUSBYMEMBER",
+    "GEOSEARCHSTORE",
+    "SORT",
+    "ZRANGESTORE",
+    "ZREMRANGEBYLEX",
+];
+
 /// The kind of a time, and the milliseconds of its unit.
 #[derive(Clone, Copy)]
 enum Scale {
@@ -36,6 +47,8 @@ pub(crate) struct Translator {
     database: u64,
     /// The stream is between `MULTI` and `EXEC`.
     pub(crate) is_in_transaction: bool,
+    /// The stream had one of the [`INEXACT`] commands.
+    pub(crate) is_inexact: bool,
 }
 
 impl Translator {
@@ -44,6 +57,7 @@ impl Translator {
             holds,
             database,
             is_in_transaction: false,
+            is_inexact: false,
         }
     }
 
@@ -63,6 +77,7 @@ impl Translator {
                 self.restore(&request, now_ms, plan);
             }
             name => {
+                self.is_inexact |= request.has(0, &INEXACT);
                 // A malformed command is passed on, and the target's error names it.
                 self.rewrite(name, &mut request, now_ms);
                 let Some(database) = database_of(self.database) else {
@@ -116,14 +131,7 @@ impl Translator {
             expires_ms: time_ms.map(|it| it.saturating_add(origin_ms)),
         };
         let mut converter = Converter::new(Expiry::Held(self.holds));
-        converter.convert(key, plan);
-        let read = rdb::read_payload(&request.0[3], NODE_BYTES_MAX, &mut |event| {
-            converter.convert(event, plan);
-            true
-        });
-        if let Err(error) = read {
-            converter.abandon(error, plan);
-        }
+        converter.convert_payload(key, &request.0[3], plan);
         if let Expiry::Held(holds) = converter.expiry {
             self.holds = holds;
         }

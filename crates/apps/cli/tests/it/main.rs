@@ -23,6 +23,7 @@ mod faults;
 mod geo;
 mod geo_users;
 mod import;
+mod import_sources;
 mod kmeans;
 mod kmeans_resume;
 mod kmeans_shared_tables;
