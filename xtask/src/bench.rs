@@ -34,6 +34,7 @@ mod mud;
 mod plot;
 mod process;
 mod program;
+mod queues;
 mod redis_cluster;
 pub(crate) mod report;
 mod restart;
@@ -50,6 +51,8 @@ enum Bench {
     Kv,
     /// Prefix listings, KEYS and DBSIZE on many keys, and what they cost writers.
     Listing,
+    /// Two job queues beside Valkey; installs the frameworks as `compat` does.
+    Queues,
     /// MapReduce beside DuckDB, Polars, Spark and GNU sort.
     Mapreduce,
     /// The consensus core beside raft-rs and openraft.
@@ -152,6 +155,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<()> {
         Bench::All => return all::run(args),
         Bench::Kv => kv::run(args)?,
         Bench::Listing => vec![listing::run(args)?],
+        Bench::Queues => vec![queues::run(args)?],
         Bench::Mapreduce => mapreduce::run(args)?,
         Bench::Raft => vec![cores::run(args)?],
         Bench::Lsp => vec![lsp::run(args)?],

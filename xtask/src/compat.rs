@@ -1,6 +1,7 @@
 //! `cargo xtask compat`: installs Redis applications, and runs `compat/harness.py` on them.
 
 use std::fs;
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
@@ -20,7 +21,7 @@ const NODE_PACKAGES: [&str; 5] = [
 ];
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-enum Application {
+pub(crate) enum Application {
     Celery,
     Rq,
     Dramatiq,
@@ -63,7 +64,7 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
     ];
     let names = applications.iter().filter_map(ValueEnum::to_possible_value);
     words.extend(names.map(|it| it.get_name().to_owned()));
-    let modules = sh::root().join(NODE_PREFIX).join("node_modules");
+    let modules = node_modules();
     sh::run(
         "python3",
         &words,
@@ -71,7 +72,12 @@ pub(crate) fn run(args: &CompatArgs) -> Result<()> {
     )
 }
 
-fn install(application: Application) -> Result<()> {
+/// The value of `NODE_PATH` for the Node.js applications.
+pub(crate) fn node_modules() -> PathBuf {
+    sh::root().join(NODE_PREFIX).join("node_modules")
+}
+
+pub(crate) fn install(application: Application) -> Result<()> {
     use Application::{Bullmq, Celery, DjangoRedis, Dramatiq, Laravel, Rq, Sidekiq, SocketIo};
     match application {
         Celery | Rq | Dramatiq | DjangoRedis => {
@@ -114,17 +120,14 @@ fn install_debian(packages: &[&str]) -> Result<()> {
         "{} can only be installed on Debian or Ubuntu: name the other applications",
         packages.join(", ")
     );
-    let apt = [
-        "apt-get",
-        "install",
-        "--yes",
-        "-qq",
-        "--no-install-recommends",
-    ];
     let runner = if rustix::process::geteuid().is_root() {
         "env"
     } else {
         "sudo"
     };
+    // A fresh system has no package lists. An unreachable third-party source fails the update
+    // although the packages are available, so only the installation decides.
+    sh::status(runner, &["apt-get", "-qq", "update"], &[])?;
+    let apt = ["apt-get", "-qq", "install", "-y", "--no-install-recommends"];
     sh::run(runner, &[&apt[..], packages].concat(), &[])
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::bench::report::{Row, number};
 use crate::bench::summary::{self, Headline};
 use crate::bench::{
-    Bench, BenchArgs, actors, cores, geo_store, kmeans, kv, lsp, mapreduce, market, miner,
+    Bench, BenchArgs, actors, cores, geo_store, kmeans, kv, lsp, mapreduce, market, miner, queues,
 };
 use crate::sh;
 
@@ -91,6 +91,7 @@ fn select(headlines: &[Headline], wanted: &[Bench]) -> Result<Vec<(Bench, Measur
 fn measure_of(bench: Bench) -> Option<Measure> {
     Some(match bench {
         Bench::Kv => kv::headlines,
+        Bench::Queues => |args| Ok(queues::run(args)?.rows),
         Bench::Raft => |args| Ok(cores::run(args)?.rows),
         Bench::Mapreduce => mapreduce::headlines,
         Bench::Kmeans => kmeans::headlines,

@@ -136,6 +136,7 @@ class Run:
         interpreters = {".py": options.python, ".js": "node", ".rb": "ruby", ".php": "php"}
         self.command = [interpreters[driver.suffix], str(driver)]
         self.jobs: int = options.jobs
+        self.has_backlog: bool = options.backlog
         self.directory = directory
         self.tally = Tally()
         self.unread = b""
@@ -171,17 +172,19 @@ class Run:
     def run(self, nodes: list[Node]) -> Tally:
         tally, victim = self.tally, next((node for node in nodes if node.leads()), nodes[0])
         survivors = [node for node in nodes if node is not victim]
-        workers = [self.start("work", node, nth) for nth, node in enumerate(survivors)]
+        workers: list[Process] = []
         producer, is_killed = None, False
         progress, began = (0, 0), time.monotonic()
         progressed = began
         try:
             while not tally.passes(self.jobs) and time.monotonic() < progressed + STALL_SECONDS:
+                if not workers and (not self.has_backlog or len(tally.acknowledged) == self.jobs):
+                    workers = [self.start("work", node, nth) for nth, node in enumerate(survivors)]
+                if not producer and (self.has_backlog or tally.ready >= len(workers)):
+                    producer, began = self.start("produce", survivors[0], 0), time.monotonic()
                 self.read_events()
                 if progress != (now := (len(tally.acknowledged), len(tally.done))):
                     progress, progressed = now, time.monotonic()
-                if not producer and tally.ready >= len(workers):
-                    producer, began = self.start("produce", survivors[0], 0), time.monotonic()
                 if not is_killed and len(tally.acknowledged) >= self.jobs // 2:
                     os.kill(victim.pid, signal.SIGKILL)
                     is_killed = True
@@ -190,7 +193,9 @@ class Run:
                         stop(worker)
                         workers[nth] = self.start("work", survivors[nth], nth)
                         tally.restarts += 1
-                if (producer and producer.poll()) or (not producer and tally.restarts):
+                if producer and producer.poll():
+                    break
+                if tally.restarts and not (producer and tally.ready):
                     break
         finally:
             for process in [*workers, *filter(None, [producer])]:
@@ -206,6 +211,11 @@ def main() -> int:
     parser.add_argument("--python", default=sys.executable)
     parser.add_argument("--groups", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=1000)
+    parser.add_argument(
+        "--backlog",
+        action="store_true",
+        help="start the workers after the last submission, so the leader dies with jobs queued",
+    )
     parser.add_argument("applications", nargs="+", choices=DRIVERS)
     options = parser.parse_args()
     titles = ["application", "version", "acknowledged", "lost", "ran twice"]

@@ -10,6 +10,7 @@
     reason = "tests: helpers are not recognised as such, and the demo tells what it does"
 )]
 
+mod applications;
 mod backup;
 mod bad_input;
 mod chaos;
