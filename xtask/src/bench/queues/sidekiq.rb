@@ -30,6 +30,8 @@ def measure
   exit! 0
 end
 
+# Sidekiq 6 with redis-rb 4.8 would print two warnings for each job.
+Redis.silence_deprecations = true if Redis.respond_to?(:silence_deprecations=)
 Thread.abort_on_exception = true
 Sidekiq.logger.level = Logger::WARN
 Sidekiq.error_handlers << lambda do |error, _context|
