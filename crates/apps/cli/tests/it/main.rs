@@ -10,6 +10,7 @@
     reason = "tests: helpers are not recognised as such, and the demo tells what it does"
 )]
 
+mod applications;
 mod backup;
 mod bad_input;
 mod chaos;
@@ -23,6 +24,7 @@ mod faults;
 mod geo;
 mod geo_users;
 mod import;
+mod import_sources;
 mod kmeans;
 mod kmeans_resume;
 mod kmeans_shared_tables;
