@@ -191,6 +191,16 @@ pub trait Output {
     /// When the task can't go on: return it.
     fn write_line(&mut self, line: &[u8]) -> Result<(), Stopped>;
 
+    /// Writes the line that these parts form.
+    ///
+    /// # Errors
+    ///
+    /// When the task can't go on: return it.
+    #[doc(hidden)]
+    fn write_parts(&mut self, parts: &[&[u8]]) -> Result<(), Stopped> {
+        self.write_line(&parts.concat())
+    }
+
     /// Appends bytes that hold `records` records to a Parquet output file. For the built-in job
     /// `convert`; a task writes either lines or this.
     ///

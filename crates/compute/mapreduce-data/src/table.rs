@@ -29,12 +29,12 @@ use crate::error::SpecError;
 pub use batch::Batch;
 #[cfg(feature = "parquet")]
 pub(crate) use batch::Texts;
-pub(crate) use batch::Vector;
+pub(crate) use batch::{Dictionary, Entries, Vector};
 pub use cell::{Cell, Dialect, Row};
 pub use decoder::Decoder;
 #[cfg(feature = "parquet")]
 pub(crate) use json::cell as json_cell;
-pub(crate) use mapper::{RowMapper, RowView, Rows, SingleRow, TableMapper};
+pub(crate) use mapper::{RowMapper, RowOf, RowView, Rows, SingleRow, TableMapper};
 pub(crate) use sample::{
     first_part, first_record, keep_headers_whole, may_have_header, skip_headers,
 };

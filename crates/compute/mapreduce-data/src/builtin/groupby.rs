@@ -155,7 +155,6 @@ impl Job for GroupBy {
                 .collect(),
             states: Vec::new(),
             fragment: Vec::new(),
-            line: Vec::new(),
         }))
     }
 
@@ -185,7 +184,6 @@ struct GroupReducer {
     aggregates: Vec<(Function, Vec<u8>)>,
     states: Vec<State>,
     fragment: Vec<u8>,
-    line: Vec<u8>,
 }
 
 impl Reducer for GroupReducer {
@@ -208,8 +206,7 @@ impl Reducer for GroupReducer {
             self.dialect.write_separator(separator, &mut self.fragment);
             state.write(*function, self.dialect, &mut self.fragment);
         }
-        self.dialect.line(&[key, &self.fragment], &mut self.line);
-        Ok(out.write_line(&self.line)?)
+        Ok(self.dialect.write_line([key, &self.fragment, b""], out)?)
     }
 
     fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {

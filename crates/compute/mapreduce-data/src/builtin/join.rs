@@ -4,6 +4,7 @@
 //! second. As in SQL, a null key matches nothing. Mappers render their rows in the output dialect,
 //! so reducers only concatenate fragments.
 
+use core::ops::Range;
 use std::sync::Arc;
 
 use crate::builtin::Arguments;
@@ -14,10 +15,14 @@ use crate::limits;
 use crate::progress::Cancel;
 use crate::spec::{Args, plan_args, read_plan};
 use crate::split::{Format, Split};
-use crate::table::{Cell, Decoder, Header, Kind, Row, RowMapper, RowView, TableMapper};
+use crate::table::{
+    Cell, Decoder, Header, Kind, Row, RowMapper, RowOf, RowView, Rows, TableMapper,
+};
 
+mod columns;
 mod plan;
 
+use columns::{Fragments, Rendered};
 use plan::{JoinArgs, JoinPlan};
 
 /// The first byte of a shuffled value: a row of the first or of the second input.
@@ -25,6 +30,9 @@ const TAGS: [u8; 2] = [b'L', b'R'];
 /// The first byte of a shuffled value that is a finished line: a row with a null key.
 const FINISHED: u8 = b'N';
 const SIDES: [&str; 2] = ["first", "second"];
+/// The pairs that are assembled before they are emitted. Reading bytes that were just written in
+/// pieces stalls the CPU.
+const PAIRS_BYTES: usize = 8 << 10;
 
 pub(crate) fn make(arguments: &Arguments<'_>) -> Result<Arc<dyn Job>, SpecError> {
     let args = JoinArgs::parse(arguments)?;
@@ -88,7 +96,6 @@ impl Job for Join {
             unmatched: [0; 2],
             left: Vec::new(),
             ends: Vec::new(),
-            line: Vec::new(),
         }))
     }
 
@@ -160,6 +167,8 @@ struct JoinMapper {
     key_prefix_len: usize,
     key: Vec<u8>,
     value: Vec<u8>,
+    /// For columnar batches: the keys, then the other columns.
+    rendered: Vec<Rendered>,
     rows: i64,
     null_keys: i64,
 }
@@ -186,9 +195,84 @@ impl JoinMapper {
             key_prefix_len: plan.key_prefix().len(),
             key: Vec::new(),
             value: Vec::new(),
+            rendered: Vec::new(),
             rows: 0,
             null_keys: 0,
         }
+    }
+
+    /// Renders the key columns of a columnar batch, then the others. A null key has no text.
+    fn render<'a>(&self, batch: &'a impl Rows, cache: &'a mut Vec<Rendered>) -> Vec<Fragments<'a>> {
+        let dialect = self.plan.dialect;
+        cache.resize_with(self.keys.len() + self.others.len(), Rendered::default);
+        let (keys, others) = cache.split_at_mut(self.keys.len());
+        let keys = (keys.iter_mut().zip(&self.keys)).map(|(rendered, (column, kind))| {
+            rendered.update(
+                batch,
+                column.index,
+                #[inline(always)]
+                |value, out| {
+                    if !value.is_null() {
+                        dialect.write_separator(&column.separator, out);
+                        value.write_key(column.kind, *kind, dialect, out);
+                    }
+                },
+            )
+        });
+        let others = (others.iter_mut().zip(&self.others)).map(|(rendered, column)| {
+            rendered.update(
+                batch,
+                column.index,
+                #[inline(always)]
+                |value, out| {
+                    dialect.write_separator(&column.separator, out);
+                    value.write(column.kind, dialect, out);
+                },
+            )
+        });
+        keys.chain(others).collect()
+    }
+
+    /// Maps rows of a columnar batch, given the result of [`Self::render`].
+    fn map_rendered(
+        &mut self,
+        batch: &impl Rows,
+        columns: &[Fragments<'_>],
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        let (keys, others) = columns.split_at(self.keys.len());
+        let (mut pairs, mut ranges) = (Vec::with_capacity(2 * PAIRS_BYTES), Vec::new());
+        while rows.start < rows.end {
+            pairs.clear();
+            for row in rows.clone() {
+                let (start, mut has_null) = (pairs.len(), false);
+                for column in keys {
+                    has_null |= column.append(row, &mut pairs) == 0;
+                }
+                let middle = pairs.len();
+                pairs.push(TAGS[self.side]);
+                for column in others {
+                    column.append(row, &mut pairs);
+                }
+                ranges.push((!has_null).then_some([start, middle, pairs.len()]));
+                if pairs.len() >= PAIRS_BYTES {
+                    break;
+                }
+            }
+            for (range, row) in ranges.drain(..).zip(&mut *rows) {
+                let Some([start, middle, end]) = range else {
+                    self.map_row(batch.position(row), &RowOf(batch, row), out)?;
+                    continue;
+                };
+                self.rows += 1;
+                out.emit(
+                    &pairs[start + self.key_prefix_len..middle],
+                    &pairs[middle..end],
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Emits the current row, whose key is null, as a finished line.
@@ -251,6 +335,23 @@ impl RowMapper for JoinMapper {
         Ok(())
     }
 
+    fn map_rows<R: Rows>(
+        &mut self,
+        batch: &R,
+        rows: &mut Range<usize>,
+        out: &mut dyn Emit,
+    ) -> Result<(), UserError> {
+        if !R::IS_COLUMNAR {
+            return rows
+                .try_for_each(|at| self.map_row(batch.position(at), &RowOf(batch, at), out));
+        }
+        let mut cache = core::mem::take(&mut self.rendered);
+        let columns = self.render(batch, &mut cache);
+        let mapped = self.map_rendered(batch, &columns, rows, out);
+        self.rendered = cache;
+        mapped
+    }
+
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
         let side = SIDES[self.side];
         for (count, what) in [(self.rows, ""), (self.null_keys, " with an empty key")] {
@@ -274,7 +375,6 @@ struct JoinReducer {
     /// The key's rows of the first input, and the end of each.
     left: Vec<u8>,
     ends: Vec<usize>,
-    line: Vec<u8>,
 }
 
 impl Reducer for JoinReducer {
@@ -288,10 +388,7 @@ impl Reducer for JoinReducer {
         self.key.truncate(self.key_prefix_len);
         self.key.extend_from_slice(key);
         let (dialect, sides) = (self.plan.dialect, &self.plan.sides);
-        let mut write = |left: &[u8], right: &[u8], out: &mut dyn Output| {
-            dialect.line(&[&self.key, left, right], &mut self.line);
-            out.write_line(&self.line)
-        };
+        let (key, nulls) = (&self.key[..], &self.nulls);
         // Values come in the order of map tasks, so all rows of the first input come first.
         let (left, ends, mut has_right) = (&mut self.left, &mut self.ends, false);
         left.clear();
@@ -311,10 +408,10 @@ impl Reducer for JoinReducer {
                     has_right = true;
                     self.unmatched[1] += usize::from(ends.is_empty());
                     if ends.is_empty() && sides[1].is_kept {
-                        write(&self.nulls[0], right, out)?;
+                        dialect.write_line([key, &nulls[0], right], out)?;
                     }
                     for left in fragments(left, ends) {
-                        write(left, right, out)?;
+                        dialect.write_line([key, left, right], out)?;
                     }
                 }
                 _ => {
@@ -327,7 +424,7 @@ impl Reducer for JoinReducer {
         if !has_right {
             self.unmatched[0] += ends.len();
             for left in fragments(left, ends).filter(|_| sides[0].is_kept) {
-                write(left, &self.nulls[1], out)?;
+                dialect.write_line([key, left, &nulls[1]], out)?;
             }
         }
         Ok(())

@@ -14,13 +14,15 @@ use crate::table::Column;
 
 mod batches;
 mod chunks;
+mod entries;
 mod file;
 mod footer;
 mod fuzz;
+mod hybrid;
 mod json;
 pub(super) mod lists;
 mod numbers;
-mod strings;
+mod pages;
 mod subdivide;
 mod time;
 

@@ -67,22 +67,22 @@ impl<'a> Lines<'a> {
         self.failure.take()
     }
 
-    /// Counts the line that starts at `start` in the buffer.
     #[inline]
-    fn end_line(&mut self, start: usize) -> Result<(), Stopped> {
-        let mut rest = &self.buffer[start..];
-        // A field in quotes may have line feeds: who reads the file finds that many lines.
-        while let Some(end) = memchr::memchr(b'\n', rest) {
-            self.written
-                .digest
-                .add(Digest::of_joined(&rest[..end], end));
-            self.written.records += 1;
-            rest = &rest[end + 1..];
-        }
-        self.written.digest.add(Digest::of_joined(rest, rest.len()));
-        self.written.records += 1;
+    fn end_line(&mut self) -> Result<(), Stopped> {
         self.buffer.push(b'\n');
         self.write_if_full()
+    }
+
+    /// Counts the lines in the buffer. Doing so line by line would stall on the bytes just written.
+    /// A quoted field with line feeds counts as several lines, as it does for `verify`.
+    fn count_lines(&mut self) {
+        let mut start = 0;
+        for end in memchr::memchr_iter(b'\n', &self.buffer) {
+            let line = &self.buffer[start..end];
+            self.written.digest.add(Digest::of_joined(line, line.len()));
+            self.written.records += 1;
+            start = end + 1;
+        }
     }
 
     #[inline]
@@ -97,6 +97,9 @@ impl<'a> Lines<'a> {
     }
 
     fn write_out(&mut self) -> Result<(), TaskError> {
+        if self.binary.is_none() {
+            self.count_lines();
+        }
         self.file
             .write_all(&self.buffer)
             .map_err(|error| TaskError::disk(&self.task.output, "write", error))?;
@@ -197,19 +200,24 @@ fn sync_and_evict(file: &File) -> io::Result<()> {
 impl Output for Lines<'_> {
     #[inline]
     fn write(&mut self, key: &[u8], value: &[u8]) -> Result<(), Stopped> {
-        let start = self.buffer.len();
         self.buffer.extend_from_slice(key);
         if !value.is_empty() {
             self.buffer.push(self.task.options.separator);
             self.buffer.extend_from_slice(value);
         }
-        self.end_line(start)
+        self.end_line()
     }
 
     fn write_line(&mut self, line: &[u8]) -> Result<(), Stopped> {
-        let start = self.buffer.len();
         self.buffer.extend_from_slice(line);
-        self.end_line(start)
+        self.end_line()
+    }
+
+    fn write_parts(&mut self, parts: &[&[u8]]) -> Result<(), Stopped> {
+        for part in parts {
+            self.buffer.extend_from_slice(part);
+        }
+        self.end_line()
     }
 
     fn write_binary(&mut self, bytes: &[u8], records: u64) -> Result<(), Stopped> {

@@ -69,7 +69,13 @@ impl<W: Write> RunWriter<W> {
         let start = self.buffer.len();
         self.buffer.extend_from_slice(key);
         self.buffer.extend_from_slice(value);
-        self.count(start, key.len());
+        self.block_records += 1;
+        count(
+            &mut self.extent,
+            &self.buffer[start..],
+            key.len(),
+            self.digests,
+        );
         Ok(())
     }
 
@@ -78,21 +84,10 @@ impl<W: Write> RunWriter<W> {
     pub(crate) fn push_encoded(&mut self, pair: &[u8]) -> io::Result<()> {
         self.make_room(pair.len())?;
         let (key, value, _) = decode_record(pair, 0).expect("this process encoded the pair");
-        let at = self.buffer.len();
         self.buffer.extend_from_slice(pair);
-        self.count(at + key, value - key);
-        Ok(())
-    }
-
-    #[inline]
-    fn count(&mut self, start: usize, key_len: usize) {
-        let pair = &self.buffer[start..];
         self.block_records += 1;
-        self.extent.records += 1;
-        self.extent.bytes += pair.len() as u64;
-        if self.digests {
-            self.extent.digest.add(Digest::of_joined(pair, key_len));
-        }
+        count(&mut self.extent, &pair[key..], value - key, self.digests);
+        Ok(())
     }
 
     #[inline]
@@ -206,6 +201,16 @@ impl<W: Write> RunWriter<W> {
         self.write_out()?;
         self.sink.flush()?;
         Ok(self.sink)
+    }
+}
+
+/// Adds a key and the value that follows it to an extent's totals.
+#[inline(always)]
+fn count(extent: &mut Extent, pair: &[u8], key_len: usize, has_digest: bool) {
+    extent.records += 1;
+    extent.bytes += pair.len() as u64;
+    if has_digest {
+        extent.digest.add(Digest::of_joined(pair, key_len));
     }
 }
 

@@ -1,4 +1,7 @@
 //! Consecutive rows of a Parquet file, stored by column.
+//!
+//! Every column is dictionary-encoded here, however its pages were. So a value of the file's
+//! dictionary is converted, hashed or rendered once per row group instead of once per row.
 #![cfg_attr(
     not(feature = "parquet"),
     expect(dead_code, reason = "only Parquet is read in batches")
@@ -13,50 +16,122 @@ pub struct Batch {
     /// The position of the first row; the others follow by one.
     pub(crate) position: u64,
     pub(crate) rows: usize,
-    /// Changes whenever the dictionaries do.
-    pub(crate) row_group: usize,
-    /// In the order in which the mapper named them.
-    pub(crate) columns: Vec<Vector>,
+    /// In the order in which the mapper named them; `None` if the file has no such column.
+    pub(crate) columns: Vec<Option<Vector>>,
 }
 
 /// The values of one column in a batch.
 #[derive(Debug)]
-pub(crate) enum Vector {
-    /// The file has no such column.
-    Absent,
-    Integers(Vec<Option<i64>>),
-    Floats(Vec<Option<f64>>),
+pub(crate) struct Vector {
+    /// The row group's dictionary, then the values that this batch has outside it.
+    pub(crate) entries: Entries,
+    pub(crate) dictionary: Dictionary,
+    /// For each row, the index of its entry, or [`Vector::NULL`].
+    pub(crate) indexes: Vec<u32>,
+}
+
+/// Identifies the leading entries that all batches of a row group share.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Dictionary {
+    pub(crate) row_group: usize,
+    pub(crate) len: usize,
+}
+
+/// Values of one type. None is null.
+#[derive(Debug)]
+pub(crate) enum Entries {
+    Integers(Vec<i64>),
+    Floats(Vec<f64>),
     Texts(Texts),
     Cells(Vec<Cell<'static>>),
 }
 
-/// Strings in one buffer. Rows may share their bytes.
+/// Strings in one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct Texts {
     pub(crate) bytes: Vec<u8>,
-    /// The start and end of each row's string, or [`Texts::NULL`].
+    /// The start and end of each string, in ascending order.
     pub(crate) ranges: Vec<(usize, usize)>,
-    /// Each row's index in the row group's dictionary. Shorter than `ranges` unless all have one.
-    pub(crate) codes: Vec<u32>,
-}
-
-impl Texts {
-    pub(crate) const NULL: (usize, usize) = (1, 0);
 }
 
 impl Vector {
-    /// The value in a row; `None` if the file lacks the column.
+    /// Beyond every entry. Adding one with wrapping makes it 0.
+    pub(crate) const NULL: u32 = u32::MAX;
+
+    /// The value in a row.
     #[inline(always)]
-    pub(super) fn get(&self, row: usize) -> Option<Value<'_>> {
-        Some(match self {
-            Self::Absent => return None,
-            Self::Integers(values) => values[row].map_or(Value::Null, Value::Integer),
-            Self::Floats(values) => values[row].map_or(Value::Null, Value::Float),
-            Self::Texts(texts) => {
-                let (start, end) = texts.ranges[row];
-                texts.bytes.get(start..end).map_or(Value::Null, Value::Text)
+    pub(crate) fn get(&self, row: usize) -> Value<'_> {
+        let at = self.indexes[row] as usize;
+        let value = match &self.entries {
+            Entries::Integers(values) => values.get(at).copied().map(Value::Integer),
+            Entries::Floats(values) => values.get(at).copied().map(Value::Float),
+            Entries::Texts(Texts { bytes, ranges }) => {
+                (ranges.get(at)).map(|(start, end)| Value::Text(&bytes[*start..*end]))
             }
-            Self::Cells(cells) => Value::Stored(&cells[row]),
-        })
+            Entries::Cells(cells) => cells.get(at).map(Value::Stored),
+        };
+        value.unwrap_or(Value::Null)
+    }
+
+    /// For a cache of results by entry that was last filled from `cached`, how many are still valid.
+    pub(crate) fn reuse(&self, cached: &mut Dictionary) -> usize {
+        let is_same = core::mem::replace(cached, self.dictionary) == self.dictionary;
+        if is_same { self.dictionary.len } else { 0 }
+    }
+}
+
+impl Entries {
+    pub(crate) const fn len(&self) -> usize {
+        match self {
+            Self::Integers(values) => values.len(),
+            Self::Floats(values) => values.len(),
+            Self::Texts(texts) => texts.ranges.len(),
+            Self::Cells(cells) => cells.len(),
+        }
+    }
+
+    pub(crate) fn truncate(&mut self, len: usize) {
+        match self {
+            Self::Integers(values) => values.truncate(len),
+            Self::Floats(values) => values.truncate(len),
+            Self::Texts(texts) => texts.truncate(len),
+            Self::Cells(cells) => cells.truncate(len),
+        }
+    }
+
+    /// Appends a result for each entry that `results` lacks, in one loop per type.
+    #[inline(always)]
+    pub(crate) fn map_into<T>(&self, results: &mut Vec<T>, mut map: impl FnMut(Value<'_>) -> T) {
+        let first = results.len();
+        match self {
+            Self::Integers(values) => {
+                results.extend(values[first..].iter().map(|it| map(Value::Integer(*it))));
+            }
+            Self::Floats(values) => {
+                results.extend(values[first..].iter().map(|it| map(Value::Float(*it))));
+            }
+            Self::Texts(Texts { bytes, ranges }) => {
+                let text = |(start, end): &(usize, usize)| map(Value::Text(&bytes[*start..*end]));
+                results.extend(ranges[first..].iter().map(text));
+            }
+            Self::Cells(cells) => {
+                results.extend(cells[first..].iter().map(|it| map(Value::Stored(it))));
+            }
+        }
+    }
+}
+
+impl Texts {
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.ranges.truncate(len);
+        (self.bytes).truncate(self.ranges.last().map_or(0, |last| last.1));
+    }
+
+    /// Adds the string that `write` appends to the buffer.
+    #[inline(always)]
+    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.bytes.len();
+        write(&mut self.bytes);
+        self.ranges.push((start, self.bytes.len()));
     }
 }

@@ -5,8 +5,9 @@ use std::str::FromStr;
 
 use serde::de::IgnoredAny;
 
-use crate::error::SpecError;
+use crate::error::{SpecError, Stopped};
 use crate::fields;
+use crate::function::Output;
 use crate::table::Kind;
 use crate::table::number::Number;
 
@@ -263,6 +264,22 @@ impl Dialect {
             line.extend_from_slice(&fragment[usize::from(at == 0)..]);
         }
         line.extend((self == Self::Json).then_some(b'}'));
+    }
+
+    /// Writes the [`Self::line`] of some fragments, without building it first.
+    #[inline]
+    pub(crate) fn write_line(
+        self,
+        mut fragments: [&[u8]; 3],
+        out: &mut dyn Output,
+    ) -> Result<(), Stopped> {
+        if let Some(first) = fragments.iter_mut().find(|fragment| !fragment.is_empty()) {
+            *first = &first[1..];
+        }
+        match (self, fragments) {
+            (Self::Csv(_), _) => out.write_parts(&fragments),
+            (Self::Json, [a, b, c]) => out.write_parts(&[b"{", a, b, c, b"}"]),
+        }
     }
 
     /// A whole row as a line.

@@ -27,14 +27,12 @@ pub(crate) trait Rows {
     /// A value in a column of the schema, which the mapper must have asked for.
     fn get(&self, row: usize, column: usize) -> Value<'_>;
 
-    /// A whole column, if the rows are stored by column.
+    /// Whether the rows are stored by column. A column without a vector is then a constant.
+    const IS_COLUMNAR: bool = false;
+
+    /// A whole column, if the file stores it as one.
     fn vector(&self, _column: usize) -> Option<&Vector> {
         None
-    }
-
-    /// Changes whenever the dictionaries of the vectors do.
-    fn row_group(&self) -> usize {
-        0
     }
 }
 
@@ -49,17 +47,12 @@ pub(crate) trait RowMapper {
     ) -> Result<(), UserError>;
 
     /// Maps some rows of a batch. After an error, `rows` starts behind the row that failed.
-    fn map_rows(
+    fn map_rows<R: Rows>(
         &mut self,
-        batch: &impl Rows,
+        batch: &R,
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
-    ) -> Result<(), UserError> {
-        for at in rows {
-            self.map_row(batch.position(at), &RowOf(batch, at), out)?;
-        }
-        Ok(())
-    }
+    ) -> Result<(), UserError>;
 
     /// Called after the last row.
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError>;
@@ -236,6 +229,8 @@ struct Columns<'a> {
 }
 
 impl Rows for Columns<'_> {
+    const IS_COLUMNAR: bool = true;
+
     #[inline(always)]
     fn position(&self, row: usize) -> u64 {
         self.batch.position + row as u64
@@ -243,23 +238,20 @@ impl Rows for Columns<'_> {
 
     #[inline(always)]
     fn get(&self, row: usize, column: usize) -> Value<'_> {
-        match self.batch.columns[self.sources[column]].get(row) {
-            Some(value) => value,
+        match self.vector(column) {
+            Some(vector) => vector.get(row),
             None => Value::Cell(&self.defaults[column]),
         }
     }
 
+    #[inline(always)]
     fn vector(&self, column: usize) -> Option<&Vector> {
-        Some(&self.batch.columns[self.sources[column]])
-    }
-
-    fn row_group(&self) -> usize {
-        self.batch.row_group
+        self.batch.columns[self.sources[column]].as_ref()
     }
 }
 
 /// One row of a batch.
-struct RowOf<'a, R>(&'a R, usize);
+pub(crate) struct RowOf<'a, R>(pub(crate) &'a R, pub(crate) usize);
 
 impl<R: Rows> RowView for RowOf<'_, R> {
     #[inline(always)]

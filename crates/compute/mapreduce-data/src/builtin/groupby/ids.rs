@@ -23,6 +23,8 @@ const CELL: u64 = 6;
 /// A table with more slots than this does not stay in the CPU's cache.
 const CACHED_SLOTS_MAX: usize = 1 << 16;
 const SLOTS_MIN: usize = 64;
+/// In [`Ids::by_index`], an index that has no id yet.
+const UNSEEN: u32 = u32::MAX;
 
 /// A value, or a pair of ids, as two integers.
 pub(super) type Code = [u64; 2];
@@ -44,6 +46,8 @@ pub(super) struct Ids {
     texts: Vec<u8>,
     hasher: foldhash::quality::RandomState,
     hashes: Vec<u64>,
+    /// A cache in front of the table, for values that the caller knows by small indexes.
+    by_index: Vec<u32>,
 }
 
 impl Ids {
@@ -64,10 +68,44 @@ impl Ids {
         [low, high | (text.len() as u64) << 56 | tag << 60]
     }
 
-    pub(super) fn of_value(&mut self, value: Value<'_>) -> u32 {
-        let code = self.code(value);
-        self.reserve(1);
-        self.find_or_insert(code, hash(&self.hasher, code))
+    /// How many ids there are.
+    pub(super) const fn len(&self) -> usize {
+        self.codes.len()
+    }
+
+    /// Reserves address space for `factor` times as many more values.
+    pub(super) fn reserve_factor(&mut self, factor: usize) {
+        self.codes.reserve_exact(self.codes.len() * factor);
+    }
+
+    /// Gives the indexes of [`Self::of_indexes`] a new meaning. They are below `len` from now on.
+    pub(super) fn reset_indexes(&mut self, len: usize) {
+        self.by_index.clear();
+        self.by_index.resize(len, UNSEEN);
+    }
+
+    /// Replaces `ids` with the id of each index. `code` is called with the position of an index
+    /// that was not seen before.
+    pub(super) fn of_indexes(
+        &mut self,
+        indexes: impl Iterator<Item = u32> + Clone,
+        mut code: impl FnMut(&mut Self, usize) -> Code,
+        ids: &mut Vec<u32>,
+    ) {
+        let by_index = &self.by_index[..];
+        ids.clear();
+        ids.extend(indexes.clone().map(|index| by_index[index as usize]));
+        if !ids.contains(&UNSEEN) {
+            return;
+        }
+        let unseen = (indexes.enumerate()).filter(|(at, _)| ids[*at] == UNSEEN);
+        let unseen: Vec<(usize, u32)> = unseen.collect();
+        let codes: Vec<Code> = unseen.iter().map(|(at, _)| code(self, *at)).collect();
+        let mut found = Vec::new();
+        self.of_codes(&codes, &mut found);
+        for ((at, index), id) in unseen.into_iter().zip(found) {
+            (ids[at], self.by_index[index as usize]) = (id, id);
+        }
     }
 
     /// Replaces `ids` with the id of each code.
@@ -171,6 +209,7 @@ impl Ids {
     /// Forgets all values and keeps the memory.
     pub(super) fn clear(&mut self) {
         self.slots.fill(0);
+        self.by_index.fill(UNSEEN);
         self.codes.clear();
         self.long.clear();
         self.texts.clear();
@@ -222,8 +261,10 @@ mod tests {
             .collect();
         let mut ids = Ids::default();
         for _ in 0..2 {
-            let found = values.iter().map(|value| ids.of_value(*value) as usize);
-            assert!(found.eq(0..values.len()));
+            let codes: Vec<Code> = values.iter().map(|value| ids.code(*value)).collect();
+            let mut found = Vec::new();
+            ids.of_codes(&codes, &mut found);
+            assert!(found.iter().map(|id| *id as usize).eq(0..values.len()));
         }
     }
 

@@ -12,14 +12,16 @@ use crate::builtin::groupby::{Aggregate, Function};
 use crate::builtin::tables;
 use crate::error::UserError;
 use crate::function::Emit;
-use crate::table::{Column, Dialect, Kind, RowMapper, RowView, Rows, SingleRow, Value, Vector};
+use crate::table::{
+    Column, Dialect, Dictionary, Entries, Kind, RowMapper, RowView, Rows, SingleRow, Value,
+};
 
 /// The most memory for groups, whatever the task has. It keeps ids within 32 bits.
 const GROUPS_BYTES_MAX: usize = 2 << 30;
 /// With more states than this, address space for all is reserved, so that growing copies nothing.
 const COPIED_STATES_MAX: usize = 1 << 16;
-/// In [`Key::by_entry`], a dictionary entry that has no id yet.
-const UNSEEN: u32 = u32::MAX;
+/// Pairs of ids with at most this many bits together are looked up in an array, without hashing.
+const DIRECT_BITS_MAX: u32 = 16;
 
 /// A key column.
 struct Key {
@@ -29,9 +31,17 @@ struct Key {
     values: Ids,
     /// Numbers the pairs of an id of all earlier keys and an id of this one.
     pairs: Ids,
-    /// The ids of the dictionary's entries in this row group.
-    by_entry: Vec<u32>,
-    row_group: usize,
+    /// The dictionary whose indexes `values` caches.
+    dictionary: Dictionary,
+    /// The bits of the two ids in an index that `pairs` caches.
+    pair_bits: Option<[u32; 2]>,
+}
+
+/// The terms of a column's entries.
+#[derive(Default)]
+struct EntryTerms {
+    dictionary: Dictionary,
+    terms: Vec<Term>,
 }
 
 /// Groups are numbered by the ids of their keys, and the key is rendered once for each group. Two
@@ -52,11 +62,14 @@ pub(super) struct GroupMapper {
     heap_bytes: usize,
     /// The groups are emitted when they take this much memory.
     bytes_max: Option<usize>,
+    is_reserved: bool,
     /// For the rows of a batch: their groups, and their codes, ids and terms in one column.
     groups: Vec<u32>,
     codes: Vec<Code>,
     ids: Vec<u32>,
     terms: Vec<Term>,
+    /// By aggregate.
+    entry_terms: Vec<EntryTerms>,
 }
 
 impl GroupMapper {
@@ -72,8 +85,8 @@ impl GroupMapper {
             column,
             values: Ids::default(),
             pairs: Ids::default(),
-            by_entry: Vec::new(),
-            row_group: 0,
+            dictionary: Dictionary::default(),
+            pair_bits: None,
         };
         let mut order: Vec<usize> = (0..aggregates.len()).collect();
         order.sort_by_key(|at| aggregates[*at].1.as_ref().map(|(index, _)| *index));
@@ -81,6 +94,7 @@ impl GroupMapper {
             dialect,
             is_grouped: keys.is_some(),
             keys: keys.into_iter().flatten().map(key).collect(),
+            entry_terms: order.iter().map(|_| EntryTerms::default()).collect(),
             aggregates,
             order,
             fragments: Vec::new(),
@@ -88,6 +102,7 @@ impl GroupMapper {
             states: Vec::new(),
             heap_bytes: 0,
             bytes_max: None,
+            is_reserved: false,
             groups: Vec::new(),
             codes: Vec::new(),
             ids: Vec::new(),
@@ -99,19 +114,18 @@ impl GroupMapper {
     fn find_groups(&mut self, batch: &impl Rows, rows: Range<usize>) {
         self.groups.clear();
         self.groups.resize(rows.len(), 0);
+        let mut count = rows.len().min(1);
         for (at, key) in self.keys.iter_mut().enumerate() {
             key.find_ids(batch, rows.clone(), &mut self.codes, &mut self.ids);
             if at == 0 {
                 core::mem::swap(&mut self.groups, &mut self.ids);
-                continue;
+                count = key.values.len();
+            } else {
+                key.find_pairs(count, &self.ids, &mut self.codes, &mut self.groups);
+                count = key.pairs.len();
             }
-            let pairs = self.groups.iter().zip(&self.ids);
-            self.codes.clear();
-            (self.codes).extend(pairs.map(|(group, id)| [*group, *id].map(u64::from)));
-            key.pairs.of_codes(&self.codes, &mut self.groups);
         }
-        let last = self.groups.iter().copied().max();
-        if last.is_none_or(|last| (last as usize) < self.ends.len()) {
+        if count == self.ends.len() {
             return;
         }
         for (row, group) in rows.zip(&self.groups) {
@@ -166,7 +180,7 @@ impl GroupMapper {
                 continue;
             }
             if terms_column.replace(*index) != Some(*index) {
-                find_terms(batch, rows.clone(), *index, &mut self.terms);
+                self.entry_terms[*at].find(batch, rows.clone(), *index, &mut self.terms);
             }
             let mut next = 0;
             loop {
@@ -180,6 +194,21 @@ impl GroupMapper {
             }
         }
         Ok(())
+    }
+
+    /// Reserves address space for as many groups as fit, if they are like those so far.
+    fn reserve(&mut self, bytes_max: usize) {
+        if core::mem::replace(&mut self.is_reserved, true) {
+            return;
+        }
+        let factor = bytes_max / self.bytes();
+        self.states.reserve_exact(self.states.len() * factor);
+        self.ends.reserve_exact(self.ends.len() * factor);
+        self.fragments.reserve_exact(self.fragments.len() * factor);
+        for key in &mut self.keys {
+            key.values.reserve_factor(factor);
+            key.pairs.reserve_factor(factor);
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -205,7 +234,6 @@ impl GroupMapper {
         for key in &mut self.keys {
             key.values.clear();
             key.pairs.clear();
-            key.by_entry.clear();
         }
         self.fragments.clear();
         self.ends.clear();
@@ -225,13 +253,19 @@ impl Key {
         ids: &mut Vec<u32>,
     ) {
         codes.clear();
-        match batch.vector(self.index) {
-            Some(Vector::Texts(texts)) if texts.codes.len() == texts.ranges.len() => {
-                return self.find_entry_ids(batch, rows.start, &texts.codes[rows], ids);
+        let vector = batch.vector(self.index);
+        match vector.map(|vector| (vector, &vector.entries)) {
+            Some((vector, entries)) if entries.len() == vector.dictionary.len => {
+                if vector.reuse(&mut self.dictionary) == 0 {
+                    self.values.reset_indexes(entries.len() + 1);
+                }
+                let code = |ids: &mut Ids, at| ids.code(vector.get(rows.start + at));
+                let indexes = vector.indexes[rows.clone()].iter();
+                return (self.values).of_indexes(indexes.map(|at| at.wrapping_add(1)), code, ids);
             }
-            Some(Vector::Integers(values)) => {
-                let values = values[rows].iter();
-                let values = values.map(|value| value.map_or(Value::Null, Value::Integer));
+            Some((vector, Entries::Integers(values))) => {
+                let values = (vector.indexes[rows].iter()).map(|at| values.get(*at as usize));
+                let values = values.map(|it| it.copied().map_or(Value::Null, Value::Integer));
                 codes.extend(values.map(|value| self.values.code(value)));
             }
             _ => codes.extend(rows.map(|row| self.values.code(batch.get(row, self.index)))),
@@ -239,52 +273,48 @@ impl Key {
         self.values.of_codes(codes, ids);
     }
 
-    /// Likewise for the rows from `first` on, given their indexes in a dictionary.
-    fn find_entry_ids(
+    /// Replaces each of `groups`, which are below `count`, with the id of its pair with `ids`.
+    fn find_pairs(
         &mut self,
-        batch: &impl Rows,
-        first: usize,
-        entries: &[u32],
-        ids: &mut Vec<u32>,
+        count: usize,
+        ids: &[u32],
+        codes: &mut Vec<Code>,
+        groups: &mut Vec<u32>,
     ) {
-        if core::mem::replace(&mut self.row_group, batch.row_group()) != batch.row_group() {
-            self.by_entry.clear();
+        let bits = [count, self.values.len()].map(|count| count.next_power_of_two().ilog2());
+        if bits[0] + bits[1] > DIRECT_BITS_MAX {
+            codes.clear();
+            codes.extend((groups.iter().zip(ids)).map(|(group, id)| [*group, *id].map(u64::from)));
+            return self.pairs.of_codes(codes, groups);
         }
-        let known = |entry: &u32| {
-            self.by_entry
-                .get(*entry as usize)
-                .copied()
-                .unwrap_or(UNSEEN)
-        };
-        ids.clear();
-        ids.extend(entries.iter().map(known));
-        if !ids.contains(&UNSEEN) {
-            return;
+        if self.pair_bits.replace(bits) != Some(bits) {
+            self.pairs.reset_indexes(1 << (bits[0] + bits[1]));
         }
-        for ((row, entry), id) in (first..).zip(entries).zip(ids) {
-            if *id == UNSEEN {
-                *id = self.values.of_value(batch.get(row, self.index));
-                let entry = *entry as usize;
-                (self.by_entry).resize(self.by_entry.len().max(entry + 1), UNSEEN);
-                self.by_entry[entry] = *id;
-            }
-        }
+        let earlier = groups.clone();
+        let indexes = (earlier.iter().zip(ids)).map(|(group, id)| group << bits[1] | id);
+        let code = |_: &mut Ids, at: usize| [earlier[at], ids[at]].map(u64::from);
+        self.pairs.of_indexes(indexes, code, groups);
     }
 }
 
-/// Replaces `terms` with those of a column's values in some rows.
-fn find_terms(batch: &impl Rows, rows: Range<usize>, column: usize, terms: &mut Vec<Term>) {
-    terms.clear();
-    match batch.vector(column) {
-        Some(Vector::Integers(values)) => {
-            let term = |value: &Option<i64>| Term::of(value.map_or(Value::Null, Value::Integer));
-            terms.extend(values[rows].iter().map(term));
-        }
-        Some(Vector::Floats(values)) => {
-            let term = |value: &Option<f64>| Term::of(value.map_or(Value::Null, Value::Float));
-            terms.extend(values[rows].iter().map(term));
-        }
-        _ => terms.extend(rows.map(|row| Term::of(batch.get(row, column)))),
+impl EntryTerms {
+    /// Replaces `terms` with those of a column's values in some rows.
+    fn find(
+        &mut self,
+        batch: &impl Rows,
+        rows: Range<usize>,
+        column: usize,
+        terms: &mut Vec<Term>,
+    ) {
+        terms.clear();
+        let Some(vector) = batch.vector(column) else {
+            return terms.extend(rows.map(|row| Term::of(batch.get(row, column))));
+        };
+        self.terms.truncate(vector.reuse(&mut self.dictionary));
+        vector.entries.map_into(&mut self.terms, Term::of);
+        let by_entry = &self.terms[..];
+        let term = |at: &u32| *by_entry.get(*at as usize).unwrap_or(&Term::NULL);
+        terms.extend(vector.indexes[rows].iter().map(term));
     }
 }
 
@@ -298,9 +328,9 @@ impl RowMapper for GroupMapper {
         self.map_rows(&SingleRow(position, row), &mut (0..1), out)
     }
 
-    fn map_rows(
+    fn map_rows<R: Rows>(
         &mut self,
-        batch: &impl Rows,
+        batch: &R,
         rows: &mut Range<usize>,
         out: &mut dyn Emit,
     ) -> Result<(), UserError> {
@@ -310,8 +340,7 @@ impl RowMapper for GroupMapper {
         let lend = || out.lend_memory().min(GROUPS_BYTES_MAX);
         let bytes_max = *self.bytes_max.get_or_insert_with(lend);
         if self.states.len() > COPIED_STATES_MAX {
-            let states_max = bytes_max / size_of::<State>();
-            (self.states).reserve_exact(states_max.saturating_sub(self.states.len()));
+            self.reserve(bytes_max);
         }
         self.find_groups(batch, rows.clone());
         if let Err((row, error)) = self.aggregate(batch, rows.clone()) {

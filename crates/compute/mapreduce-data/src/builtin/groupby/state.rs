@@ -17,7 +17,7 @@ const CONTINUED: u64 = u64::from_le_bytes([0x80; 8]);
 pub(super) struct Term(i128);
 
 impl Term {
-    const NULL: Self = Self(i128::MIN);
+    pub(super) const NULL: Self = Self(i128::MIN);
     /// A value without a fixed-point form.
     const OTHER: Self = Self(i128::MIN + 1);
 

@@ -1,27 +1,21 @@
 //! Reading chosen columns of a Parquet split in batches.
-//!
-//! The values are those that a table job would decode from the rows as JSON.
 
 use std::io;
 
-use parquet::basic::{ConvertedType, Repetition, Type as Physical};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_typed_column_reader};
-use parquet::data_type::{DataType, Int32Type};
-use parquet::errors::{ParquetError, Result};
+use parquet::basic::Repetition;
+use parquet::column::reader::ColumnReader;
+use parquet::errors::Result;
 use parquet::file::reader::{ChunkReader as _, FileReader as _, RowGroupReader};
-use parquet::record::Field;
 use parquet::schema::types::ColumnDescPtr;
 
 use crate::digest::StreamDigest;
 use crate::error::InputError;
 use crate::input::Contents;
-use crate::input::parquet::strings::Strings;
-use crate::input::parquet::time::Dates;
-use crate::input::parquet::{Chunks, TableFile, chosen, guarded, json};
+use crate::input::parquet::pages::Pages;
+use crate::input::parquet::{Chunks, TableFile, chosen, entries, guarded};
 use crate::input::together::ROW_POSITIONS;
 use crate::split::Split;
-use crate::table::number::write_scaled;
-use crate::table::{Batch, Cell, Kind, Texts, Vector, json_cell};
+use crate::table::{Batch, Dictionary, Vector};
 
 /// The rows of one batch. Its columns stay in the CPU's cache.
 const BATCH_ROWS: usize = 1_024;
@@ -139,7 +133,7 @@ impl Batches {
         self.left -= batch.rows;
         self.contents.records += batch.rows as u64;
         for (reader, vector) in self.readers.iter_mut().zip(&mut batch.columns) {
-            if let Some(reader) = reader {
+            if let (Some(reader), Some(vector)) = (reader, vector) {
                 reader.read(batch.rows, vector)?;
             }
         }
@@ -149,7 +143,6 @@ impl Batches {
     fn open_group(&mut self) -> Result<()> {
         let group = self.file.get_row_group(self.next_group)?;
         self.next_group += 1;
-        self.batch.row_group = self.next_group;
         self.left = usize::try_from(group.metadata().num_rows())?;
         for (chunk, is_hashed) in group.metadata().columns().iter().zip(&self.hashed) {
             let (start, len) = chunk.byte_range();
@@ -165,10 +158,10 @@ impl Batches {
         }
         (self.readers, self.batch.columns) = (Vec::new(), Vec::new());
         for leaf in &self.leaves {
-            let opened = leaf.map(|leaf| Reader::open(&*group, leaf)).transpose()?;
-            let (reader, vector) = opened.unzip();
+            let opened = leaf.map(|leaf| Reader::open(&*group, self.next_group, leaf));
+            let (reader, vector) = opened.transpose()?.unzip();
             self.readers.push(reader);
-            self.batch.columns.push(vector.unwrap_or(Vector::Absent));
+            self.batch.columns.push(vector);
         }
         Ok(())
     }
@@ -176,175 +169,38 @@ impl Batches {
 
 /// Reads one column chunk.
 enum Reader {
-    Strings(Box<Strings>),
-    Dates(Box<ColumnReaderImpl<Int32Type>>, ColumnDescPtr, Dates),
+    Pages(Box<Pages>),
     Library(Box<ColumnReader>, ColumnDescPtr),
 }
 
 impl Reader {
     /// Returns the reader, and the empty vector that it fills.
-    fn open(group: &dyn RowGroupReader, leaf: usize) -> Result<(Self, Vector)> {
+    fn open(group: &dyn RowGroupReader, row_group: usize, leaf: usize) -> Result<(Self, Vector)> {
         let chunk = group.metadata().column(leaf);
         let column = chunk.column_descr_ptr();
-        let is_number = json::kind(column.self_type()) == Kind::Number;
-        let texts = || Vector::Texts(Texts::default());
-        let vector = match (column.physical_type(), column.converted_type()) {
-            (Physical::BYTE_ARRAY, ConvertedType::UTF8) if Strings::can_read(chunk) => {
-                let pages = group.get_column_page_reader(leaf)?;
-                let strings = Strings::new(pages, column.max_def_level() > 0);
-                return Ok((Self::Strings(Box::new(strings)), texts()));
-            }
-            (Physical::INT32, ConvertedType::DATE) => {
-                let reader = get_typed_column_reader(group.get_column_reader(leaf)?);
-                return Ok((Self::Dates(Box::new(reader), column, Dates::new()), texts()));
-            }
-            (Physical::INT32 | Physical::INT64, ConvertedType::DECIMAL)
-                if (1..=18).contains(&column.type_scale()) =>
-            {
-                texts()
-            }
-            (
-                Physical::INT32 | Physical::INT64,
-                ConvertedType::NONE
-                | ConvertedType::INT_8
-                | ConvertedType::INT_16
-                | ConvertedType::INT_32
-                | ConvertedType::INT_64,
-            ) if is_number => Vector::Integers(Vec::new()),
-            (Physical::FLOAT | Physical::DOUBLE, _) => Vector::Floats(Vec::new()),
-            _ => Vector::Cells(Vec::new()),
+        let vector = Vector {
+            entries: entries::for_column(&column),
+            dictionary: Dictionary { row_group, len: 0 },
+            indexes: Vec::new(),
         };
-        let reader = Box::new(group.get_column_reader(leaf)?);
-        Ok((Self::Library(reader, column), vector))
-    }
-
-    fn read(&mut self, count: usize, vector: &mut Vector) -> Result<()> {
-        use ColumnReader::{
-            DoubleColumnReader, FloatColumnReader, Int32ColumnReader, Int64ColumnReader,
-        };
-        let (reader, column) = match (self, &mut *vector) {
-            (Self::Strings(strings), Vector::Texts(texts)) => return strings.read(count, texts),
-            (Self::Dates(reader, column, dates), Vector::Texts(texts)) => {
-                let rows = Rows { count, column };
-                return rows.texts(reader, texts, |day, out| dates.write(day, out));
-            }
-            (Self::Strings(_) | Self::Dates(..), _) => unreachable!("they are read into texts"),
-            (Self::Library(reader, column), _) => (&mut **reader, &*column),
-        };
-        let rows = Rows { count, column };
-        let scale = || column.type_scale().unsigned_abs();
-        match (reader, vector) {
-            (Int32ColumnReader(reader), Vector::Integers(out)) => rows.read(reader, out, i64::from),
-            (Int64ColumnReader(reader), Vector::Integers(out)) => rows.read(reader, out, |n| n),
-            (FloatColumnReader(reader), Vector::Floats(out)) => rows.read(reader, out, f64::from),
-            (DoubleColumnReader(reader), Vector::Floats(out)) => rows.read(reader, out, |n| n),
-            (Int32ColumnReader(reader), Vector::Texts(out)) => {
-                rows.texts(reader, out, |n, out| write_scaled(n.into(), scale(), out))
-            }
-            (Int64ColumnReader(reader), Vector::Texts(out)) => {
-                rows.texts(reader, out, |n, out| write_scaled(n, scale(), out))
-            }
-            (reader, Vector::Cells(out)) => rows.cells(reader, out),
-            _ => unreachable!("the vector was chosen for this reader"),
-        }
-    }
-}
-
-/// The next rows of a column that the library decodes.
-#[derive(Clone, Copy)]
-struct Rows<'a> {
-    count: usize,
-    column: &'a ColumnDescPtr,
-}
-
-impl Rows<'_> {
-    /// Replaces `out` with the rows' values.
-    fn read<T: DataType, V>(
-        self,
-        reader: &mut ColumnReaderImpl<T>,
-        out: &mut Vec<Option<V>>,
-        convert: impl Fn(T::T) -> V,
-    ) -> Result<()> {
-        let mut values = Vec::with_capacity(self.count);
-        let mut levels = Vec::with_capacity(self.count);
-        let wanted = (self.column.max_def_level() > 0).then_some(&mut levels);
-        let (rows, stored, _) = reader.read_records(self.count, wanted, None, &mut values)?;
-        let mut values = values.into_iter().map(convert);
-        out.clear();
-        if stored == self.count {
-            out.extend(values.map(Some));
+        let reader = if Pages::can_read(chunk) {
+            let pages = group.get_column_page_reader(leaf)?;
+            Self::Pages(Box::new(Pages::new(pages, column)))
         } else {
-            let value = |level: &i16| (*level > 0).then(|| values.next()).flatten();
-            out.extend(levels.iter().map(value));
-        }
-        if rows == self.count && out.len() == self.count {
-            return Ok(());
-        }
-        let text = "a column has fewer values than its row group has rows";
-        Err(ParquetError::EOF(text.to_owned()))
+            Self::Library(Box::new(group.get_column_reader(leaf)?), column)
+        };
+        Ok((reader, vector))
     }
 
-    /// Dates and decimals.
-    fn texts<T: DataType>(
-        self,
-        reader: &mut ColumnReaderImpl<T>,
-        out: &mut Texts,
-        mut write: impl FnMut(T::T, &mut Vec<u8>),
-    ) -> Result<()> {
-        let mut values = Vec::with_capacity(self.count);
-        self.read(reader, &mut values, |value| value)?;
-        out.bytes.clear();
-        out.ranges.clear();
-        out.ranges.extend(values.into_iter().map(|value| {
-            let Some(value) = value else {
-                return Texts::NULL;
-            };
-            let start = out.bytes.len();
-            write(value, &mut out.bytes);
-            (start, out.bytes.len())
-        }));
-        Ok(())
-    }
-
-    /// Any type, by way of its JSON text.
-    fn cells(self, reader: &mut ColumnReader, out: &mut Vec<Cell<'static>>) -> Result<()> {
-        let (column, mut fields) = (self.column, Vec::new());
-        match reader {
-            ColumnReader::BoolColumnReader(reader) => {
-                self.read(reader, &mut fields, |value| Ok(Field::Bool(value)))
+    /// Replaces the rows of `vector` with the next `count`.
+    fn read(&mut self, count: usize, vector: &mut Vector) -> Result<()> {
+        vector.entries.truncate(vector.dictionary.len);
+        vector.indexes.clear();
+        match self {
+            Self::Pages(pages) => pages.read(count, vector),
+            Self::Library(reader, column) => {
+                entries::read_with_library(reader, column, count, vector)
             }
-            ColumnReader::Int32ColumnReader(reader) => self.read(reader, &mut fields, |value| {
-                Ok(Field::convert_int32(column, value))
-            }),
-            ColumnReader::Int64ColumnReader(reader) => self.read(reader, &mut fields, |value| {
-                Ok(Field::convert_int64(column, value))
-            }),
-            ColumnReader::Int96ColumnReader(reader) => self.read(reader, &mut fields, |value| {
-                Ok(Field::convert_int96(column, value))
-            }),
-            ColumnReader::ByteArrayColumnReader(reader) => {
-                self.read(reader, &mut fields, |value| {
-                    Field::convert_byte_array(column, value)
-                })
-            }
-            ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-                self.read(reader, &mut fields, |value| {
-                    Field::convert_byte_array(column, value.into())
-                })
-            }
-            ColumnReader::FloatColumnReader(_) | ColumnReader::DoubleColumnReader(_) => {
-                unreachable!("floats have their own vector")
-            }
-        }?;
-        out.clear();
-        let mut text = Vec::new();
-        for field in fields {
-            text.clear();
-            let field = field.unwrap_or(Ok(Field::Null))?;
-            json::write_value(&field, Some(column.self_type()), &mut text)?;
-            let cell = json_cell(&text).expect("it was just written as JSON");
-            out.push(Cell::new(cell.kind(), cell.text().to_vec()));
         }
-        Ok(())
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn date(day: i64) -> String {
 }
 
 /// Appends [`date`].
-fn write_date(day: i64, out: &mut Vec<u8>) {
+pub(super) fn write_date(day: i64, out: &mut Vec<u8>) {
     let (year, month, day) = stdx::calendar::date_of_day(day);
     let two = |number: u32| [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8];
     match u32::try_from(year) {
@@ -39,31 +39,4 @@ fn write_date(day: i64, out: &mut Vec<u8>) {
     }
     let ([a, b], [c, d]) = (two(month), two(day));
     out.extend_from_slice(&[b'-', a, b, b'-', c, d]);
-}
-
-/// A direct-mapped cache of dates as text. A column has few distinct days, and a lookup takes a
-/// tenth of the time of the calendar.
-pub(super) struct Dates(Vec<Option<(i32, [u8; 10])>>);
-
-impl Dates {
-    /// Eleven years.
-    const DAYS: usize = 4_096;
-
-    pub(super) fn new() -> Self {
-        Self(vec![None; Self::DAYS])
-    }
-
-    /// Appends [`date`].
-    #[inline]
-    pub(super) fn write(&mut self, day: i32, out: &mut Vec<u8>) {
-        let slot = &mut self.0[day.cast_unsigned() as usize % Self::DAYS];
-        match slot {
-            Some((known, text)) if *known == day => out.extend_from_slice(text),
-            _ => {
-                let start = out.len();
-                write_date(day.into(), out);
-                *slot = out[start..].try_into().ok().map(|text| (day, text));
-            }
-        }
-    }
 }
