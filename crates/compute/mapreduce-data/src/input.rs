@@ -33,7 +33,8 @@ pub use together::{
 
 #[cfg(feature = "parquet")]
 pub(crate) use parquet::{
-    Batches, fuzz as fuzz_parquet, fuzz_samples as fuzz_parquet_samples, subdivide,
+    Batches, decimals as parquet_decimals, fuzz as fuzz_parquet,
+    fuzz_samples as fuzz_parquet_samples, subdivide,
 };
 
 use crate::error::UserError;

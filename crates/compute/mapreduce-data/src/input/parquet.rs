@@ -1,16 +1,19 @@
 //! Reading Parquet rows as JSON Lines, in batches of columns, or as numbers.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use parquet::basic::ConvertedType;
 use parquet::errors::ParquetError;
 use parquet::file::reader::FileReader as _;
 use parquet::record::reader::RowIter;
+use parquet::schema::types::Type;
 
 use crate::error::InputError;
 use crate::guard;
 use crate::input::hive;
 use crate::split::Split;
-use crate::table::Column;
+use crate::table::{Column, Kind};
 
 mod batches;
 mod chunks;
@@ -63,6 +66,23 @@ pub(super) fn columns(split: &Split) -> Result<Vec<Column>, InputError> {
         Ok(columns.collect())
     });
     columns.map_err(|error| InputError::io(&split.location, error))
+}
+
+/// The precision and scale of a file's top-level decimal columns, by name.
+pub(crate) fn decimals(split: &Split) -> Result<BTreeMap<String, (i32, i32)>, InputError> {
+    let chunks = Chunks::open(&split.location, split.file_len)?;
+    let decimals = guarded(|| {
+        let reader = TableFile::open(chunks, |_| false)?;
+        let fields = reader.metadata().file_metadata().schema().get_fields();
+        let decimals = fields.iter().filter(|field| {
+            json::kind(field) == Kind::Number
+                && field.get_basic_info().converted_type() == ConvertedType::DECIMAL
+        });
+        let digits = |field: &Type| (field.get_precision(), field.get_scale());
+        let named = decimals.map(|field| (field.name().to_owned(), digits(field)));
+        Ok(named.collect())
+    });
+    decimals.map_err(|error| InputError::io(&split.location, error))
 }
 
 /// The rows of a split's row groups as lines.

@@ -5,6 +5,8 @@
 #[cfg(feature = "parquet")]
 mod batches;
 mod damage;
+#[cfg(feature = "parquet")]
+mod decimals;
 mod fuzzing;
 mod generated;
 mod inputs;

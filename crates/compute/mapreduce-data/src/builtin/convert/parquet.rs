@@ -3,12 +3,15 @@
 //! All files of a job need one schema, and a sample cannot tell whether every number is an integer.
 //! So planning reads the whole table once to choose the column types.
 
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::thread;
 
 use parquet::basic::{Compression, ConvertedType, Repetition, Type as Physical};
-use parquet::data_type::{BoolType, ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
+use parquet::data_type::{
+    BoolType, ByteArray, ByteArrayType, DataType, DoubleType, FixedLenByteArrayType, Int64Type,
+};
 use parquet::errors::ParquetError;
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
@@ -17,9 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{TaskError, UserError};
 use crate::function::{Output, Reducer, Values};
-use crate::input::Reader;
+use crate::input::{Reader, parquet_decimals};
 use crate::progress::Cancel;
-use crate::split::Split;
+use crate::split::{Format, Split};
 use crate::table::number::Number;
 use crate::table::{Cell, Decoder, Kind, Row, Schema};
 
@@ -27,6 +30,9 @@ use crate::table::{Cell, Decoder, Kind, Row, Schema};
 const ROW_GROUP_BYTES: usize = 16 << 20;
 /// The length that marks a null in an encoded row.
 const NULL: u32 = u32::MAX;
+/// The most digits of a decimal that is stored as `INT64`, and of one that is stored in 16 bytes.
+const INT64_DIGITS_MAX: i32 = 18;
+const DECIMAL_DIGITS_MAX: i32 = 38;
 
 /// The type of a column. Each numeric type can hold the values of those before it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -39,6 +45,8 @@ enum ColumnType {
     BigInteger,
     Double,
     String,
+    /// The precision and scale. Never the type of one value: see [`Observed::column_type`].
+    Decimal(i32, i32),
 }
 
 impl ColumnType {
@@ -72,11 +80,111 @@ impl ColumnType {
             Self::Null | Self::BigInteger | Self::String => {
                 (Physical::BYTE_ARRAY, ConvertedType::UTF8)
             }
+            Self::Decimal(..=INT64_DIGITS_MAX, _) => (Physical::INT64, ConvertedType::DECIMAL),
+            Self::Decimal(..) => (Physical::FIXED_LEN_BYTE_ARRAY, ConvertedType::DECIMAL),
         };
         let builder = Type::primitive_type_builder(name, physical);
-        let builder = builder.with_repetition(Repetition::OPTIONAL);
+        let mut builder = builder.with_repetition(Repetition::OPTIONAL);
+        if let Self::Decimal(precision, scale) = self {
+            builder = builder.with_precision(precision).with_scale(scale);
+        }
+        if physical == Physical::FIXED_LEN_BYTE_ARRAY {
+            builder = builder.with_length(16);
+        }
         builder.with_converted_type(converted).build().map(Arc::new)
     }
+}
+
+/// A summary of the values of one column.
+#[derive(Clone, Copy, Debug)]
+struct Observed {
+    kind: ColumnType,
+    /// The most digits before and after the decimal point.
+    whole: usize,
+    scale: usize,
+    /// Whether a `DOUBLE` would change the digits of a value.
+    is_too_precise: bool,
+    /// Whether a value has an exponent, or is not finite.
+    is_float: bool,
+}
+
+impl Observed {
+    const NOTHING: Self = Self {
+        kind: ColumnType::Null,
+        whole: 0,
+        scale: 0,
+        is_too_precise: false,
+        is_float: false,
+    };
+
+    fn of(cell: &Cell<'_>, column: Kind) -> Self {
+        let (kind, text) = (ColumnType::of(cell, column), cell.text().trim_ascii());
+        if !(ColumnType::Int64..=ColumnType::Double).contains(&kind) {
+            return Self {
+                kind,
+                ..Self::NOTHING
+            };
+        }
+        let [whole, fraction] = split_point(text.strip_prefix(b"-").unwrap_or(text));
+        let is_float = !whole.iter().chain(fraction).all(u8::is_ascii_digit);
+        Self {
+            kind,
+            whole: whole.len(),
+            scale: fraction.len(),
+            is_too_precise: !is_float && !fits_double(text),
+            is_float,
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.kind = self.kind.unify(other.kind);
+        self.whole = self.whole.max(other.whole);
+        self.scale = self.scale.max(other.scale);
+        self.is_too_precise |= other.is_too_precise;
+        self.is_float |= other.is_float;
+    }
+
+    /// `declared` is the column's precision and scale, if it is a decimal in the input.
+    fn column_type(self, declared: Option<(i32, i32)>) -> ColumnType {
+        let digits = [self.whole + self.scale, self.scale].map(i32::try_from);
+        let needs_decimal =
+            self.kind == ColumnType::Double && self.is_too_precise && !self.is_float;
+        match (declared, digits) {
+            (Some((precision @ ..=DECIMAL_DIGITS_MAX, scale)), _) => {
+                ColumnType::Decimal(precision, scale)
+            }
+            (_, [Ok(precision @ ..=DECIMAL_DIGITS_MAX), Ok(scale)]) if needs_decimal => {
+                ColumnType::Decimal(precision, scale)
+            }
+            (Some(_), _) if needs_decimal => ColumnType::String,
+            _ => self.kind,
+        }
+    }
+}
+
+/// Whether the nearest double is written as this number, in its shortest form or with as many
+/// decimals (as `%.17g` does). The text is in plain notation.
+fn fits_double(text: &[u8]) -> bool {
+    if text.len() <= f64::DIGITS as usize {
+        return true;
+    }
+    let canonical = |text: &[u8]| {
+        let mut out = Vec::new();
+        Number::parse(text)?.write(&mut out);
+        Some(out)
+    };
+    let (Ok(double), Some(own)) = (parse::<f64>(text), canonical(text)) else {
+        return false;
+    };
+    let is_own = |written: String| canonical(written.as_bytes()).as_ref() == Some(&own);
+    let decimals = split_point(&own)[1].len();
+    serde_json::to_string(&double).is_ok_and(is_own) || is_own(format!("{double:.decimals$}"))
+}
+
+/// The text before and after the decimal point.
+fn split_point(text: &[u8]) -> [&[u8]; 2] {
+    let mut parts = text.splitn(2, |byte| *byte == b'.');
+    [parts.next(), parts.next()].map(Option::unwrap_or_default)
 }
 
 /// Reads all rows and returns the column types as JSON.
@@ -87,7 +195,7 @@ pub(super) fn infer_types(
 ) -> Result<String, TaskError> {
     let schema = Arc::new(schema.clone());
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    let mut types = vec![ColumnType::Null; schema.columns().len()];
+    let mut types = vec![Observed::NOTHING; schema.columns().len()];
     thread::scope(|scope| {
         let shares = splits.chunks(splits.len().div_ceil(threads).max(1));
         let scans = shares.map(|share| scope.spawn(|| scan(&schema, share, cancel)));
@@ -96,20 +204,46 @@ pub(super) fn infer_types(
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             for (known, found) in types.iter_mut().zip(found) {
-                *known = known.unify(found);
+                known.merge(found);
             }
         }
         Ok::<_, TaskError>(())
     })?;
+    let decimals = declared_decimals(splits)?;
+    let types: Vec<ColumnType> = (types.into_iter().zip(schema.names()))
+        .map(|(observed, name)| observed.column_type(decimals.get(name).copied()))
+        .collect();
     Ok(serde_json::to_string(&types).expect("types are plain data"))
+}
+
+/// The columns that are Parquet decimals in every file, with a precision and scale that hold all.
+fn declared_decimals(splits: &[Split]) -> Result<BTreeMap<String, (i32, i32)>, TaskError> {
+    let mut common: Option<BTreeMap<String, (i32, i32)>> = None;
+    for file in splits.chunk_by(|a, b| a.location == b.location) {
+        if file[0].format != Format::Parquet || common.as_ref().is_some_and(BTreeMap::is_empty) {
+            return Ok(BTreeMap::new());
+        }
+        let own = parquet_decimals(&file[0])?;
+        let common = common.get_or_insert_with(|| own.clone());
+        common.retain(|name, (precision, scale)| {
+            let Some(&(own_precision, own_scale)) = own.get(name) else {
+                return false;
+            };
+            let whole = (*precision - *scale).max(own_precision - own_scale);
+            *scale = own_scale.max(*scale);
+            *precision = whole.saturating_add(*scale);
+            true
+        });
+    }
+    Ok(common.unwrap_or_default())
 }
 
 fn scan(
     schema: &Arc<Schema>,
     splits: &[Split],
     cancel: &Cancel,
-) -> Result<Vec<ColumnType>, TaskError> {
-    let mut types = vec![ColumnType::Null; schema.columns().len()];
+) -> Result<Vec<Observed>, TaskError> {
+    let mut types = vec![Observed::NOTHING; schema.columns().len()];
     for split in splits {
         let decoder = Decoder::open(Arc::clone(schema), split)?;
         let mut reader = Reader::open(split)?;
@@ -123,7 +257,7 @@ fn scan(
                 for ((known, cell), column) in
                     types.iter_mut().zip(&row.cells).zip(schema.columns())
                 {
-                    *known = known.unify(ColumnType::of(cell, column.kind));
+                    known.merge(Observed::of(cell, column.kind));
                 }
             }
         }
@@ -198,6 +332,17 @@ impl Writer {
                 ColumnType::Boolean => write::<BoolType>(&mut column, cells, parse),
                 ColumnType::Int64 => write::<Int64Type>(&mut column, cells, parse),
                 ColumnType::Double => write::<DoubleType>(&mut column, cells, parse),
+                ColumnType::Decimal(..=INT64_DIGITS_MAX, scale) => {
+                    write::<Int64Type>(&mut column, cells, |text| unscaled(text, *scale))
+                }
+                ColumnType::Decimal(_, scale) => {
+                    write::<FixedLenByteArrayType>(&mut column, cells, |text| {
+                        Ok(unscaled::<i128>(text, *scale)?
+                            .to_be_bytes()
+                            .to_vec()
+                            .into())
+                    })
+                }
                 ColumnType::Null | ColumnType::BigInteger | ColumnType::String => {
                     write::<ByteArrayType>(&mut column, cells, |text| {
                         Ok(ByteArray::from(text.to_vec()))
@@ -278,6 +423,16 @@ fn parse<T: core::str::FromStr>(text: &[u8]) -> Result<T, ParquetError> {
             "`{text:.80}` does not fit its column: has the input changed?"
         ))
     })
+}
+
+/// A number in plain notation times 10^`scale`.
+fn unscaled<T: core::str::FromStr>(text: &[u8], scale: i32) -> Result<T, ParquetError> {
+    let [whole, fraction] = split_point(text.trim_ascii());
+    match (scale.unsigned_abs() as usize).checked_sub(fraction.len()) {
+        Some(zeros) => parse(&[whole, fraction, &vec![b'0'; zeros]].concat()),
+        // It has too many decimals, so this fails.
+        None => parse(text),
+    }
 }
 
 fn failed(error: impl core::fmt::Display) -> UserError {
