@@ -65,9 +65,10 @@ pub use input::{
 };
 pub use progress::{Cancel, Progress, ProgressSnapshot};
 pub use spec::{Args, FunctionSpec, JobFactory, Registry, StreamingSpec, plan_job, prepare};
-pub use split::{Compression, CsvOptions, Format, InputOptions, Split, plan_splits};
+pub use split::{Compression, CsvOptions, Format, InputOptions, Split, plan_splits, plan_waves};
 pub use streaming::split_command;
 pub use task::{
-    Body, Consumed, Durability, Extent, Fetched, MapOutput, MapTask, OutputOptions, ReduceOutput,
-    ReduceTask, ShuffleCompression, ShuffleSource, run_map, run_map_of, run_reduce,
+    Body, Consumed, Durability, Extent, Fetched, Located, MAP_OUTPUT_FILE, MapOutput, MapTask,
+    OutputOptions, ReduceOutput, ReduceTask, ShuffleCompression, ShuffleSource, run_map,
+    run_map_of, run_reduce,
 };

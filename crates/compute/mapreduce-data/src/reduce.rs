@@ -106,7 +106,7 @@ fn reduce_groups(
 /// A part failed: whose fault is it?
 fn failed_part(part: &Part, error: RunError) -> TaskError {
     match part {
-        Part::Fetched { map_task, .. } => TaskError::Source {
+        Part::Fetched { map_task, .. } | Part::InPlace { map_task, .. } => TaskError::Source {
             map_task: *map_task,
             source: match error {
                 RunError::Io(error) => SourceError::Io(error),

@@ -2,7 +2,8 @@
 
 use core::fmt::Debug;
 use std::collections::BTreeSet;
-use std::io::Read;
+use std::fs::File;
+use std::io::{Read, Seek as _, SeekFrom};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,6 +15,9 @@ use crate::error::{SourceError, TaskError};
 use crate::function::Job;
 use crate::progress::{Cancel, Progress};
 use crate::split::Split;
+
+/// The name of a map task's output in its directory.
+pub const MAP_OUTPUT_FILE: &str = "map.run";
 
 /// One attempt of a map task.
 #[derive(Clone, Debug)]
@@ -146,6 +150,62 @@ pub trait ShuffleSource {
     ///
     /// The map task whose output can't be had, and why. Errors of the reader end the task likewise.
     fn next(&mut self) -> Result<Option<Fetched<'_>>, (u32, SourceError)>;
+
+    /// Like [`Self::next`], but an extent that is in a local file may be left there. The reduce
+    /// task calls this.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::next`].
+    fn next_located(&mut self) -> Result<Option<Located<'_>>, (u32, SourceError)> {
+        Ok(self.next()?.map(Located::Fetched))
+    }
+}
+
+/// The output of one map task for one partition, wherever it is.
+#[derive(Debug)]
+pub enum Located<'a> {
+    /// The reduce task keeps a copy.
+    Fetched(Fetched<'a>),
+    /// The reduce task reads it block by block while it merges.
+    InFile {
+        /// Which map task.
+        map_task: u32,
+        /// As the map task reported it.
+        extent: Extent,
+        /// It must not change until the reduce task ends.
+        file: File,
+        /// The extent's offset in `file`.
+        start: u64,
+    },
+}
+
+impl<'a> Located<'a> {
+    /// The extent as bytes to copy.
+    ///
+    /// # Errors
+    ///
+    /// The map task whose file cannot be read, and why.
+    pub fn into_fetched(self) -> Result<Fetched<'a>, (u32, SourceError)> {
+        match self {
+            Self::Fetched(fetched) => Ok(fetched),
+            Self::InFile {
+                map_task,
+                extent,
+                mut file,
+                start,
+            } => {
+                let sought = file.seek(SeekFrom::Start(start));
+                sought.map_err(|error| (map_task, SourceError::Io(error)))?;
+                let body = Body::Read(Box::new(file.take(extent.len)));
+                Ok(Fetched {
+                    map_task,
+                    extent,
+                    body,
+                })
+            }
+        }
+    }
 }
 
 /// The output of one map task for one partition.

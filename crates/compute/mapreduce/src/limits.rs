@@ -36,6 +36,8 @@ pub const FRAME_BYTES: u32 = 512 << 10;
 pub const CHUNKS_MAX: usize = 4;
 /// An extent up to this is fetched into memory, a larger one into a file.
 pub const FETCH_MEMORY_MAX: u64 = 16 << 20;
+/// From this size on, an extent of another worker on this host is read from that worker's file.
+pub(crate) const HOST_LOCAL_BYTES_MIN: u64 = 1 << 20;
 /// Extents that one reduce fetches at once.
 pub const FETCHES_MAX: usize = 3;
 /// One message of a fetch must arrive within this.

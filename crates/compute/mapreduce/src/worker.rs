@@ -11,6 +11,7 @@ mod http;
 mod outputs;
 mod session;
 mod shuffle;
+mod threads;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -80,7 +81,7 @@ pub(crate) async fn run_with_http(
     let arrivals = config.door.open(&config.listen.to_string())?;
     let address = ShuffleAddress::find(&config, arrivals.local_addr()).await;
     let id = WorkerId(random());
-    let dir = config.dir.join(format!("worker-{:x}", id.0));
+    let dir = outputs::worker_dir(&config.dir, id);
     files::make_private_dir(&dir).context(format!("cannot create {}", dir.display()))?;
     let door = config.door.clone();
     let mut worker = Worker::new(id, address, dir.clone(), config);

@@ -20,6 +20,9 @@ const METADATA: [&str; 5] = [
     "_common_metadata",
 ];
 
+/// Smaller splits are not resized: their tasks are too short for an idle slot to matter.
+const BALANCED_BYTES_MIN: u64 = 32 << 20;
+
 /// A file or object that an input names.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
@@ -75,7 +78,35 @@ pub fn len_now(location: &str) -> Result<Option<u64>, InputError> {
 }
 
 pub(crate) fn plan(inputs: &[String], options: &InputOptions) -> Result<Vec<Split>, InputError> {
+    cut_all(find_inputs(inputs)?, options)
+}
+
+pub(crate) fn plan_in_waves(
+    inputs: &[String],
+    options: &InputOptions,
+) -> Result<Vec<Split>, InputError> {
     let found = find_inputs(inputs)?;
+    let total = found.iter().map(|found| found.len).sum();
+    let options = InputOptions {
+        split_bytes: balanced(total, options.split_bytes, options.splits_min as u64),
+        ..options.clone()
+    };
+    cut_all(found, &options)
+}
+
+/// A split size with which `total` bytes give each slot equally many tasks. It is at most a tenth
+/// above `split_bytes`.
+fn balanced(total: u64, split_bytes: u64, slots: u64) -> u64 {
+    let wave = split_bytes.saturating_mul(slots);
+    if slots < 2 || split_bytes < BALANCED_BYTES_MIN || total <= wave {
+        return split_bytes;
+    }
+    let (full, rest) = (total / wave, total % wave);
+    let waves = full + u64::from(rest > full * wave / 10);
+    total.div_ceil(waves * slots)
+}
+
+fn cut_all(found: Vec<Found>, options: &InputOptions) -> Result<Vec<Split>, InputError> {
     let total: u64 = found.iter().map(|found| found.len).sum();
     let at_least = u64::try_from(options.splits_min).unwrap_or(u64::MAX).max(1);
     let split_bytes = options.split_bytes.min(total.div_ceil(at_least)).max(1);
@@ -426,6 +457,26 @@ mod tests {
             let error = plan(&[missing], &InputOptions::default()).unwrap_err();
             assert!(matches!(error, InputError::Missing { .. }), "{error}");
         }
+    }
+
+    #[test]
+    fn large_splits_fill_the_last_wave() {
+        let count = |mib: u64, slots| (mib << 20).div_ceil(balanced(mib << 20, 64 << 20, slots));
+        let found = [
+            (128, 2),
+            (140, 2),
+            (141, 2),
+            (270, 2),
+            (930, 2),
+            (930, 1),
+            (930, 8),
+        ];
+        assert_eq!(
+            found.map(|(mib, slots)| count(mib, slots)),
+            [2, 2, 4, 4, 14, 15, 16]
+        );
+        assert_eq!(balanced(1_001, 100, 2), 100);
+        assert_eq!(balanced(u64::MAX, u64::MAX, 2), u64::MAX);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::map::combine::{CombineTable, Taken};
 use crate::map::rerun;
 use crate::progress::Progress;
 use crate::run::{Check, Cursor, Merge, MergeError, RunError, RunFile, decode_record};
-use crate::task::{Extent, MapTask};
+use crate::task::{Extent, MAP_OUTPUT_FILE, MapTask};
 
 /// A run that was written because memory was full.
 #[derive(Debug)]
@@ -252,7 +252,7 @@ impl<'a> Collector<'a> {
 
     /// Writes the output of the task.
     pub(crate) fn finish(mut self) -> Result<Finished, TaskError> {
-        let path = self.task.dir.join("map.run");
+        let path = self.task.dir.join(MAP_OUTPUT_FILE);
         let mut file = RunFile::create(&path, self.task.compression, true)?;
         let extents = if self.spills.is_empty() {
             self.write_memory(&mut file)?

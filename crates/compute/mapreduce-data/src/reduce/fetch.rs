@@ -1,4 +1,5 @@
-//! Collecting a partition's extents: in memory while they fit, then on disk.
+//! Collecting a partition's extents: in place if they are in local files, otherwise in memory
+//! while they fit, then on disk.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -7,9 +8,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::error::{SourceError, TaskError};
+use crate::limits;
 use crate::progress::{Cancel, Progress};
 use crate::run::{Check, Cursor, Merge, MergeError, RunError, RunFile, VerifyError, verify};
-use crate::task::{Body, Consumed, Extent, Fetched, ReduceTask, ShuffleCompression, ShuffleSource};
+use crate::task::{
+    Body, Consumed, Extent, Fetched, Located, ReduceTask, ShuffleCompression, ShuffleSource,
+};
+
+/// The most extents that one task leaves in place. Each takes a file descriptor.
+const IN_PLACE_MAX: usize = 64;
 
 /// Something to merge.
 #[derive(Debug)]
@@ -19,6 +26,13 @@ pub(crate) enum Part {
         map_task: u32,
         extent: Extent,
         bytes: Vec<u8>,
+    },
+    /// In a file of the source; not looked at yet.
+    InPlace {
+        map_task: u32,
+        extent: Extent,
+        file: Arc<File>,
+        start: u64,
     },
     /// As it came, on disk; it was whole when it came.
     OnDisk {
@@ -38,6 +52,7 @@ pub(crate) enum Part {
 impl Part {
     fn bytes(&self) -> u64 {
         let (Self::Fetched { extent, .. }
+        | Self::InPlace { extent, .. }
         | Self::OnDisk { extent, .. }
         | Self::Merged { extent, .. }) = self;
         extent.len
@@ -47,6 +62,12 @@ impl Part {
     pub(crate) fn open(mut self) -> (Self, Cursor) {
         let cursor = match &mut self {
             Self::Fetched { bytes, .. } => Cursor::in_memory(core::mem::take(bytes), Check::Digest),
+            Self::InPlace {
+                file,
+                extent,
+                start,
+                ..
+            } => Cursor::in_file(Arc::clone(file), *start, extent.len, Check::Digest),
             Self::OnDisk { file, extent, .. } => {
                 Cursor::in_file(Arc::clone(file), 0, extent.len, Check::Digest)
             }
@@ -60,6 +81,9 @@ impl Part {
     /// What was read of it, which must be what its map task reported.
     pub(crate) fn consumed(&self, cursor: &Cursor) -> Result<Option<Consumed>, TaskError> {
         let (Self::Fetched {
+            map_task, extent, ..
+        }
+        | Self::InPlace {
             map_task, extent, ..
         }
         | Self::OnDisk {
@@ -95,7 +119,7 @@ impl Part {
     /// Removes its file, if it has one.
     pub(crate) fn remove(&self) -> Result<(), TaskError> {
         match self {
-            Self::Fetched { .. } => Ok(()),
+            Self::Fetched { .. } | Self::InPlace { .. } => Ok(()),
             Self::OnDisk { path, .. } | Self::Merged { path, .. } => {
                 fs::remove_file(path).map_err(|error| TaskError::disk(path, "remove", error))
             }
@@ -132,15 +156,33 @@ impl<'a> Fetcher<'a> {
     }
 
     pub(crate) fn fetch_all(&mut self, source: &mut dyn ShuffleSource) -> Result<(), TaskError> {
+        let failed = |(map_task, source)| TaskError::Source { map_task, source };
+        let mut in_place = 0;
         loop {
             self.cancel.check()?;
-            let fetched = source
-                .next()
-                .map_err(|(map_task, source)| TaskError::Source { map_task, source })?;
-            let Some(fetched) = fetched else {
-                break;
-            };
-            self.take(fetched)?;
+            match source.next_located().map_err(failed)? {
+                None => break,
+                Some(Located::InFile {
+                    map_task,
+                    extent,
+                    file,
+                    start,
+                }) if extent.len > limits::BLOCK_BYTES as u64
+                    && in_place < IN_PLACE_MAX
+                    && self.seen.insert(map_task) =>
+                {
+                    in_place += 1;
+                    let file = Arc::new(file);
+                    let part = Part::InPlace {
+                        map_task,
+                        extent,
+                        file,
+                        start,
+                    };
+                    self.parts.push((map_task, part));
+                }
+                Some(other) => self.take(other.into_fetched().map_err(failed)?)?,
+            }
         }
         self.parts.sort_by_key(|(map_task, _)| *map_task);
         Ok(())

@@ -5,9 +5,9 @@ use std::io::Cursor;
 
 use mapreduce_data::local::LocalSource;
 use mapreduce_data::{
-    Body, Cancel, Digest, Durability, Extent, Fetched, MapOutput, MapTask, OutputOptions, Progress,
-    ReduceOutput, ReduceTask, ShuffleCompression, ShuffleSource, SourceError, TaskError, run_map,
-    run_reduce,
+    Body, Cancel, Digest, Durability, Extent, Fetched, Located, MapOutput, MapTask, OutputOptions,
+    Progress, ReduceOutput, ReduceTask, ShuffleCompression, ShuffleSource, SourceError, TaskError,
+    run_map, run_reduce,
 };
 use stdx::Prng;
 
@@ -33,8 +33,26 @@ impl ShuffleSource for Given {
     }
 }
 
+/// Extents that are left in their file.
+struct InFiles(Vec<(u32, MapOutput)>);
+
+impl ShuffleSource for InFiles {
+    fn next(&mut self) -> Result<Option<Fetched<'_>>, (u32, SourceError)> {
+        self.next_located()?.map(Located::into_fetched).transpose()
+    }
+
+    fn next_located(&mut self) -> Result<Option<Located<'_>>, (u32, SourceError)> {
+        Ok(self.0.pop().map(|(map_task, output)| Located::InFile {
+            map_task,
+            extent: output.extents[0],
+            file: fs::File::open(&output.file).unwrap(),
+            start: 3,
+        }))
+    }
+}
+
 fn map(world: &World, compression: ShuffleCompression) -> MapOutput {
-    let input = [world.write("text", text(12, 60_000))];
+    let input = [world.write("text", text(12, 65_000))];
     let mut splits = world.splits(&input);
     let task = MapTask {
         task: 0,
@@ -218,4 +236,25 @@ fn a_disk_that_can_not_be_written_is_named() {
     let error = reduce(&world, &mut LocalSource::new(0, &maps)).unwrap_err();
     let expected = matches!(&error, TaskError::Disk { path, .. } if *path == world.path("output"));
     assert!(expected, "{error:?}");
+}
+
+#[test]
+fn extents_in_local_files_are_merged_in_place_and_checked() {
+    let world = World::new();
+    let output = map(&world, ShuffleCompression::Never);
+    let mut bytes = [b"abc", &fs::read(&output.file).unwrap()[..], b"more"].concat();
+    fs::write(&output.file, &bytes).unwrap();
+    let source = |maps: &[u32]| InFiles(maps.iter().map(|map| (*map, output.clone())).collect());
+    let once = reduce(&world, &mut source(&[7])).unwrap();
+    assert_eq!(once.records, output.extents[0].records);
+    // More than one merge takes, and more than are left in place.
+    let all = reduce(&world, &mut source(&(0..66).collect::<Vec<_>>())).unwrap();
+    let expected = (0..66).fold(Digest::EMPTY, |sum, _| sum.plus(once.digest));
+    assert_eq!((all.digest, all.consumed.len()), (expected, 66));
+    let twice = expect_source(reduce(&world, &mut source(&[7, 7])), "twice");
+    assert!(matches!(twice, SourceError::Differs { .. }), "{twice:?}");
+    bytes[1_000] ^= 1;
+    fs::write(&output.file, &bytes).unwrap();
+    let flipped = expect_source(reduce(&world, &mut source(&[7])), "a flipped bit");
+    assert!(matches!(flipped, SourceError::Corrupt(_)), "{flipped:?}");
 }

@@ -7,7 +7,7 @@ use mapreduce_core::Plan;
 use mapreduce_data::storage::{self, Storage};
 use mapreduce_data::{
     Cancel, FunctionSpec, Registry, Split, group_splits, limits as data_limits, plan_job,
-    plan_splits, settings,
+    plan_waves, settings,
 };
 
 use crate::coordinator::publish;
@@ -118,7 +118,7 @@ fn check_limits(request: &JobRequest) -> Result<(), Error> {
 }
 
 fn find_inputs(request: &JobRequest) -> Result<Vec<Split>, Error> {
-    plan_splits(&request.inputs, &request.input).map_err(|error| {
+    plan_waves(&request.inputs, &request.input).map_err(|error| {
         let advice = error.advice();
         let error = Error::new("the inputs can't be used").because(error);
         match advice {

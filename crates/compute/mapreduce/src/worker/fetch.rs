@@ -2,17 +2,20 @@
 //!
 //! Each extent is fetched completely, into memory or a file, before the task reads it, so a source
 //! that fails midway costs only a retry. Failed fetches are reported to the coordinator, which
-//! supplies a new location.
+//! supplies a new location. An extent that is already in a file on this host is not copied.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kv::client::Signed;
 use mapreduce_core::{AttemptId, Source, WorkerId};
-use mapreduce_data::{Body, Cancel, Extent, Fetched, ShuffleSource, SourceError};
+use mapreduce_data::{
+    Body, Cancel, Extent, Fetched, Located, MAP_OUTPUT_FILE, ShuffleSource, SourceError,
+};
 use stdx::Backoff;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -23,7 +26,7 @@ use crate::limits;
 use crate::wire;
 use crate::wire::v1::FetchRequest;
 use crate::wire::v1::shuffle_client::ShuffleClient;
-use crate::worker::outputs::Outputs;
+use crate::worker::outputs::{Outputs, attempt_dir, worker_dir};
 use crate::worker::session::FromAttempt;
 
 /// Where the maps' outputs are; changes when one is executed again.
@@ -103,6 +106,8 @@ pub(crate) struct Fetcher {
     pub(crate) partition: u32,
     pub(crate) maps: u32,
     pub(crate) dir: PathBuf,
+    /// The parent of this worker's directory. Other workers on this host may share it.
+    pub(crate) root: PathBuf,
     pub(crate) sources: Arc<Sources>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) outputs: Arc<Outputs>,
@@ -128,7 +133,8 @@ pub(crate) enum Delivery {
 #[derive(Debug)]
 pub(crate) enum Kept {
     Memory(Vec<u8>),
-    File(io::Take<File>),
+    /// With the extent's offset.
+    File(File, u64),
 }
 
 impl Fetcher {
@@ -216,7 +222,9 @@ impl Fetcher {
         let channel = self.channels.to(address).await.map_err(Trouble::There)?;
         let mut client =
             ShuffleClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES_MAX);
+        let host_local = self.open_host_local(source, address);
         let request = FetchRequest {
+            omit_data: host_local.is_some(),
             job: self.job.clone(),
             attempt: source.attempt.to_string(),
             partition: self.partition,
@@ -234,6 +242,9 @@ impl Fetcher {
                 "it has another extent than the map reported",
             )));
         }
+        if let Some(file) = host_local {
+            return Ok((extent, Kept::File(file, extent.offset)));
+        }
         let mut spool = Spool::new(&extent, || self.dir.join(format!("fetch-{}", source.map)))
             .map_err(Trouble::Here)?;
         while let Some(chunk) = with_timeout(chunks.message()).await? {
@@ -246,11 +257,23 @@ impl Fetcher {
         Ok((extent, body))
     }
 
+    /// The file of a large map output, if its worker is on this host and has the same parent
+    /// directory, as those of `run` do. Otherwise it is fetched, so a failure here is no error.
+    fn open_host_local(&self, source: &Source, address: &str) -> Option<File> {
+        let is_near = address.parse::<SocketAddr>().ok()?.ip().is_loopback();
+        if !is_near || source.tally.bytes < limits::HOST_LOCAL_BYTES_MIN {
+            return None;
+        }
+        let key = (self.job.clone(), source.attempt);
+        let dir = attempt_dir(&worker_dir(&self.root, source.worker), &key);
+        File::open(dir.join(MAP_OUTPUT_FILE)).ok()
+    }
+
     /// This worker's own output needs no network.
     fn open_own(&self, source: &Source) -> Result<(Extent, Kept), Trouble> {
         let key = (self.job.clone(), source.attempt);
         match self.outputs.open(&key, self.partition) {
-            Ok(Some((file, extent))) => Ok((extent, Kept::File(file.take(extent.len)))),
+            Ok(Some((file, extent))) => Ok((extent, Kept::File(file, extent.offset))),
             Ok(None) => Err(Trouble::There(Error::new(
                 "this worker no longer has the map output",
             ))),
@@ -321,12 +344,7 @@ impl Spool {
         let short = || Trouble::There(Error::new("the answer has the wrong length"));
         match self {
             Self::Memory(bytes) if bytes.len() as u64 == extent.len => Ok(Kept::Memory(bytes)),
-            Self::File(mut file, written) if written == extent.len => {
-                file.seek(SeekFrom::Start(0))
-                    .context("cannot read fetched map output")
-                    .map_err(Trouble::Here)?;
-                Ok(Kept::File(file.take(extent.len)))
-            }
+            Self::File(file, written) if written == extent.len => Ok(Kept::File(file, 0)),
             Self::Memory(_) | Self::File(..) => Err(short()),
         }
     }
@@ -340,13 +358,26 @@ pub(crate) struct Extents {
 
 impl ShuffleSource for Extents {
     fn next(&mut self) -> Result<Option<Fetched<'_>>, (u32, SourceError)> {
+        self.next_located()?.map(Located::into_fetched).transpose()
+    }
+
+    fn next_located(&mut self) -> Result<Option<Located<'_>>, (u32, SourceError)> {
         match self.receiver.blocking_recv() {
-            Some(Delivery::Extent { map, extent, body }) => Ok(Some(Fetched {
-                map_task: map,
+            Some(Delivery::Extent {
+                map: map_task,
                 extent,
-                body: match body {
-                    Kept::Memory(bytes) => Body::Whole(bytes),
-                    Kept::File(file) => Body::Read(Box::new(file)),
+                body,
+            }) => Ok(Some(match body {
+                Kept::Memory(bytes) => Located::Fetched(Fetched {
+                    map_task,
+                    extent,
+                    body: Body::Whole(bytes),
+                }),
+                Kept::File(file, start) => Located::InFile {
+                    map_task,
+                    extent,
+                    file,
+                    start,
                 },
             })),
             Some(Delivery::Failed { map, error }) => {
@@ -360,12 +391,18 @@ impl ShuffleSource for Extents {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt as _;
     use std::time::Instant;
 
     use mapreduce_core::{Epoch, Tally};
     use tokio::net::TcpListener;
+    use tonic::transport::Server;
+    use tonic::transport::server::TcpIncoming;
 
     use super::*;
+    use crate::wire::v1::shuffle_server::ShuffleServer;
+    use crate::worker::outputs::Output;
+    use crate::worker::shuffle::Service;
 
     fn source(number: u64, records: u64) -> Source {
         Source {
@@ -382,6 +419,65 @@ mod tests {
         }
     }
 
+    fn fetcher(root: PathBuf, sources: &Arc<Sources>) -> Fetcher {
+        Fetcher {
+            me: WorkerId(1),
+            job: "j".to_owned(),
+            attempt: source(9, 0).attempt,
+            partition: 0,
+            maps: 1,
+            dir: root.clone(),
+            root,
+            sources: Arc::clone(sources),
+            channels: Arc::new(Channels::new(Dialer::default())),
+            outputs: Arc::default(),
+            cancel: Cancel::new(),
+            news: mpsc::channel(1).0,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_large_extent_is_read_in_place_only_below_the_same_directory() {
+        let (shared, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let bytes: Vec<u8> = (0..251).collect();
+        let bytes = bytes.repeat(usize::try_from(limits::FETCH_MEMORY_MAX).unwrap() / 250);
+        let (offset, len) = (7, bytes.len() as u64 - 7);
+        let mut source = source(1, 1);
+        source.tally.bytes = len;
+        let key = ("j".to_owned(), source.attempt);
+        let dir = attempt_dir(&worker_dir(shared.path(), source.worker), &key);
+        std::fs::create_dir_all(&dir).unwrap();
+        let file = dir.join(MAP_OUTPUT_FILE);
+        std::fs::write(&file, &bytes).unwrap();
+        let outputs = Arc::new(Outputs::default());
+        let extents = vec![Extent {
+            offset,
+            len,
+            records: 1,
+            ..Extent::default()
+        }];
+        outputs.insert(key, Output { file, extents });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = Server::builder().add_service(ShuffleServer::new(Service::new(outputs)));
+        tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
+        let sources = Arc::new(Sources::default());
+        sources.put(source, address);
+        for (root, expected) in [(&shared, offset), (&other, 0)] {
+            let fetched = fetcher(root.path().to_owned(), &sources).fetch_one(0).await;
+            let Some(Delivery::Extent {
+                body: Kept::File(file, start),
+                ..
+            }) = fetched
+            else {
+                panic!("{fetched:?}");
+            };
+            let mut found = vec![0; bytes.len() - 7];
+            file.read_exact_at(&mut found, start).unwrap();
+            assert!(start == expected && found == bytes[7..]);
+        }
+    }
+
     /// Its system takes connections, and it never answers: a process that was stopped.
     #[tokio::test]
     async fn a_frozen_worker_is_left_as_soon_as_another_has_the_output() {
@@ -389,20 +485,7 @@ mod tests {
         let address = frozen.local_addr().unwrap().to_string();
         let sources = Arc::new(Sources::default());
         sources.put(source(1, 1), address.clone());
-        let (news, _news) = mpsc::channel(1);
-        let fetcher = Fetcher {
-            me: WorkerId(1),
-            job: "j".to_owned(),
-            attempt: source(9, 0).attempt,
-            partition: 0,
-            maps: 1,
-            dir: PathBuf::new(),
-            sources: Arc::clone(&sources),
-            channels: Arc::new(Channels::new(Dialer::default())),
-            outputs: Arc::default(),
-            cancel: Cancel::new(),
-            news,
-        };
+        let fetcher = fetcher(PathBuf::new(), &sources);
         let since = Instant::now();
         let replace = async {
             let connection = frozen.accept().await.unwrap();

@@ -3,14 +3,24 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use mapreduce_core::AttemptId;
+use mapreduce_core::{AttemptId, WorkerId};
 use mapreduce_data::Extent;
 
 /// An attempt of a job.
 pub(crate) type Key = (String, AttemptId);
+
+/// A worker's own directory below the configured one.
+pub(crate) fn worker_dir(root: &Path, worker: WorkerId) -> PathBuf {
+    root.join(format!("worker-{:x}", worker.0))
+}
+
+/// An attempt's directory below its worker's.
+pub(crate) fn attempt_dir(worker_dir: &Path, (job, attempt): &Key) -> PathBuf {
+    worker_dir.join(job).join(attempt.to_string())
+}
 
 /// What one attempt of a map left.
 #[derive(Clone, Debug)]

@@ -31,7 +31,8 @@ use crate::worker::address::ShuffleAddress;
 use crate::worker::attempt::{Ended, Work, execute};
 use crate::worker::fetch::{Channels, Fetcher, Sources};
 use crate::worker::http::Load;
-use crate::worker::outputs::{Key, Outputs};
+use crate::worker::outputs::{Key, Outputs, attempt_dir};
+use crate::worker::threads::Threads;
 
 /// How a connection ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -99,6 +100,7 @@ pub(crate) struct Worker {
     pub(crate) was_accepted: bool,
     pub(crate) load: watch::Sender<Load>,
     channels: Arc<Channels>,
+    threads: Threads,
     running: HashMap<Key, Running>,
     unacked: HashMap<Key, Unacked>,
     /// Of map outputs: their tasks.
@@ -133,6 +135,7 @@ impl Worker {
             was_accepted: false,
             load: watch::Sender::default(),
             channels,
+            threads: Threads::default(),
             running: HashMap::new(),
             unacked: HashMap::new(),
             tasks: HashMap::new(),
@@ -372,7 +375,7 @@ impl Worker {
             self.jobs.insert(job_id.to_owned(), Arc::clone(&job));
             job
         };
-        let dir = self.attempt_dir(&(job_id.to_owned(), assignment.attempt));
+        let dir = attempt_dir(&self.dir, &(job_id.to_owned(), assignment.attempt));
         fs::create_dir_all(&dir).map_err(|error| Failure::Worker {
             message: format!("cannot create {}: {error}", dir.display()),
         })?;
@@ -399,6 +402,7 @@ impl Worker {
                 partition: task.index,
                 maps,
                 dir: dir.clone(),
+                root: self.config.dir.clone(),
                 sources: Arc::clone(&running.sources),
                 channels: Arc::clone(&self.channels),
                 outputs: Arc::clone(&self.outputs),
@@ -424,15 +428,12 @@ impl Worker {
 
     fn spawn(&self, key: Key, work: Work) -> Result<(), Error> {
         let news = self.news.0.clone();
-        std::thread::Builder::new()
-            .name(format!("{}", work.assignment.task))
-            .spawn(move || {
-                let ended = execute(work);
-                // The worker itself has ended if the receiver is gone.
-                let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
-            })
-            .context("cannot start a thread")?;
-        Ok(())
+        let report = move |ended| {
+            // The worker itself has ended if the receiver is gone.
+            let _gone = news.blocking_send(FromAttempt::Ended { key, ended });
+        };
+        let started = self.threads.run(|| execute(work), report);
+        started.context("cannot start a thread")
     }
 
     async fn on_news(
@@ -546,10 +547,6 @@ impl Worker {
         send(sender, worker_message::Kind::Envelope(envelope)).await
     }
 
-    fn attempt_dir(&self, key: &Key) -> PathBuf {
-        self.dir.join(&key.0).join(key.1.to_string())
-    }
-
     fn drop_attempt(&mut self, key: &Key) {
         self.unacked.remove(key);
         if let Some(running) = self.running.get(key) {
@@ -562,7 +559,7 @@ impl Worker {
     fn remove_files(&mut self, key: &Key) {
         self.outputs.remove(key);
         self.tasks.remove(key);
-        remove_dir(&self.attempt_dir(key));
+        remove_dir(&attempt_dir(&self.dir, key));
     }
 
     fn close_job(&mut self, job: &str) {
@@ -578,6 +575,9 @@ impl Worker {
         self.released.remove(job);
         self.done.retain(|key| key.0 != job);
         self.epochs.remove(job);
+        if self.running.is_empty() {
+            self.threads = Threads::default();
+        }
         remove_dir(&self.dir.join(job));
     }
 
@@ -618,18 +618,14 @@ fn progress_of(running: &Running) -> Said {
             status: now.status,
         },
         Stage::Reduce => {
-            // Everything is read twice: when it is fetched, and when it is merged. What is packed
-            // is less than expected, but all of it is there once merging begins.
-            let fetched = match now.input_records {
-                0 => part(now.input_bytes, running.expected.bytes),
-                _ => 1.0,
-            };
+            // Merging reads everything. Before that, fetching reads what is not left in place.
+            let fetched = part(now.input_bytes, running.expected.bytes);
             let merged = part(now.input_records, running.expected.records);
             let part = if running.uploads {
                 let uploaded = part(now.uploaded_bytes, now.output_bytes);
-                (fetched + merged + uploaded) / 3.0
+                (fetched + merged + uploaded) / (fetched + 2.0)
             } else {
-                f64::midpoint(fetched, merged)
+                (fetched + merged) / (fetched + 1.0)
             };
             Said {
                 part,

@@ -38,6 +38,7 @@ impl Shuffle for Service {
             job,
             attempt,
             partition,
+            omit_data,
         } = request.into_inner();
         let attempt = attempt
             .parse()
@@ -46,7 +47,7 @@ impl Shuffle for Service {
         let outputs = Arc::clone(&self.outputs);
         tokio::task::spawn_blocking(move || {
             let sent = match outputs.open(&(job, attempt), partition) {
-                Ok(Some((file, extent))) => send(file, &extent, &sender),
+                Ok(Some((file, extent))) => send((!omit_data).then_some(file), &extent, &sender),
                 Ok(None) => Err(Status::not_found("this worker does not have that output")),
                 Err(error) => Err(Status::internal(format!("cannot read the output: {error}"))),
             };
@@ -59,9 +60,9 @@ impl Shuffle for Service {
     }
 }
 
-/// Sends an extent in pieces; ends quietly when the reader is gone.
+/// Sends an extent, then its bytes in `file`. Ends quietly when the reader is gone.
 fn send(
-    mut file: std::fs::File,
+    file: Option<std::fs::File>,
     extent: &mapreduce_data::Extent,
     sender: &mpsc::Sender<Result<Chunk, Status>>,
 ) -> Result<(), Status> {
@@ -73,6 +74,9 @@ fn send(
     if sender.blocking_send(Ok(first)).is_err() {
         return Ok(());
     }
+    let Some(mut file) = file else {
+        return Ok(());
+    };
     let mut left = extent.len;
     while left > 0 {
         let take = left.min(limits::CHUNK_BYTES as u64);
