@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use mapreduce_core::Config;
 use mapreduce_data::{
-    CsvOptions, Durability, Encoding, Format, InputOptions, OutputOptions, Registry,
+    CsvOptions, Durability, Encoding, Format, FunctionSpec, InputOptions, OutputOptions, Registry,
     ShuffleCompression, storage,
 };
 use stdx::ByteSize;
@@ -18,6 +18,10 @@ use crate::error::{Context as _, Error};
 use crate::side_files;
 use crate::spec::{JobRequest, TaskOptions};
 use crate::wire::v1::SideFile;
+
+/// A `groupby` task emits each of its groups once, so larger splits shrink the shuffle: from ten
+/// million pairs to two for 1 GB with a million groups. Such a task still takes about a second.
+const GROUPBY_SPLIT_BYTES: u64 = 512 << 20;
 
 /// What to run, on what, with which limits.
 #[derive(Args, Clone, Debug)]
@@ -50,9 +54,9 @@ pub(crate) struct JobArgs {
         value_name = "NAME"
     )]
     encoding: Encoding,
-    /// Input size of one map task
-    #[arg(long, default_value = "64 MiB", value_name = "SIZE")]
-    split_size: ByteSize,
+    /// Input size of one map task [default: 64 MiB; 512 MiB for groupby]
+    #[arg(long, value_name = "SIZE")]
+    split_size: Option<ByteSize>,
     /// Memory limit of one task; more data spills to disk
     #[arg(long, default_value = "256 MiB", value_name = "SIZE")]
     memory: ByteSize,
@@ -166,6 +170,17 @@ impl JobArgs {
             .get_or_insert_with(|| launch::QUEUE_SECONDS.into());
     }
 
+    fn split_bytes(&self, function: &FunctionSpec) -> u64 {
+        let is_groupby =
+            matches!(function, FunctionSpec::Builtin { name, .. } if name == "groupby");
+        match self.split_size {
+            Some(size) => size.get(),
+            // Each skipped record restarts its task twice, so those tasks stay short.
+            None if is_groupby && self.limits.skip_bad_records == 0 => GROUPBY_SPLIT_BYTES,
+            None => InputOptions::default().split_bytes,
+        }
+    }
+
     fn request(
         &self,
         step: &StepArgs,
@@ -192,6 +207,7 @@ impl JobArgs {
         } else {
             Durability::Synced
         };
+        let split_bytes = self.split_bytes(&function);
         Ok(JobRequest {
             id: None,
             name: self.name.clone().unwrap_or_else(|| function.label()),
@@ -199,7 +215,7 @@ impl JobArgs {
             inputs: input?,
             input: InputOptions {
                 format,
-                split_bytes: self.split_size.get(),
+                split_bytes,
                 splits_min: slots as usize,
                 encoding: self.encoding,
             },
@@ -287,4 +303,32 @@ fn located(input: &str) -> Result<String, Error> {
     path.into_os_string()
         .into_string()
         .map_err(|_| Error::new(format!("{input} is not UTF-8")))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        job: JobArgs,
+    }
+
+    #[test]
+    fn only_groupby_steps_get_large_splits_and_only_by_default() {
+        let directory = tempfile::tempdir().unwrap();
+        let output = directory.path().join("out").display().to_string();
+        let split_mib = |flags: &[&str]| {
+            let words = ["run", "sort", "--then=groupby", "-i", "in", "-o", &output];
+            let job = Command::parse_from(words.iter().chain(flags)).job;
+            let steps = job.into_steps(&Registry::new(), 2).unwrap();
+            [0, 1].map(|at| steps[at].request.input.split_bytes >> 20)
+        };
+        assert_eq!(split_mib(&[]), [64, 512]);
+        assert_eq!(split_mib(&["--split-size=8MiB"]), [8, 8]);
+        assert_eq!(split_mib(&["--skip-bad-records=1"]), [64, 64]);
+    }
 }
