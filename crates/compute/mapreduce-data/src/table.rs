@@ -13,6 +13,7 @@ mod cell;
 mod decoder;
 mod delimiters;
 mod digits;
+mod formatted;
 mod json;
 mod mapper;
 pub(crate) mod number;
@@ -93,6 +94,9 @@ pub struct Schema {
     /// during planning.
     #[serde(skip)]
     gaps: Vec<(usize, String)>,
+    /// Columns of formatted numbers or dates, and advice. Only needed during planning.
+    #[serde(skip)]
+    formatted: Vec<(usize, String)>,
 }
 
 impl Schema {
@@ -148,6 +152,15 @@ impl Schema {
             )),
             None => Ok(index),
         }
+    }
+
+    /// Refuses to order a column of formatted numbers or dates as text.
+    pub(crate) fn check_order(&self, index: usize) -> Result<(), String> {
+        let found = self.formatted.iter().find(|(column, _)| *column == index);
+        found.map_or(Ok(()), |(_, reason)| {
+            let name = &self.columns[index].name;
+            Err(format!("the column `{name}` cannot be ordered: {reason}"))
+        })
     }
 
     /// Whether a table without names has columns beyond those in its files.

@@ -172,8 +172,15 @@ impl Job for GroupBy {
             .iter()
             .filter_map(|aggregate| aggregate.column.as_ref());
         let names: Vec<String> = self.by.iter().chain(columns).cloned().collect();
-        self.table
-            .plan(plan, &names, |schema| self.bind(schema).map(drop))
+        self.table.plan(plan, &names, |schema| {
+            for (aggregate, index) in self.aggregates.iter().zip(self.bind(schema)?.1) {
+                if let (Function::Min | Function::Max, Some(index)) = (aggregate.function, index) {
+                    let checked = schema.check_order(index);
+                    checked.map_err(|reason| SpecError::argument("groupby", "agg", &reason))?;
+                }
+            }
+            Ok(())
+        })
     }
 }
 

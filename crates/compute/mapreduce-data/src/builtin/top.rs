@@ -48,6 +48,7 @@ struct Top {
 impl Top {
     fn bind(&self, schema: &Schema) -> Result<usize, SpecError> {
         let found = tables::column(schema, &self.by, true);
+        let found = found.and_then(|index| schema.check_order(index).map(|()| index));
         found.map_err(|reason| SpecError::argument("top", "by", &reason))
     }
 }

@@ -11,6 +11,8 @@ use crate::table::{Cell, Column, Kind, json, positional_name};
 
 /// The most records sampled from one file.
 pub(super) const ROWS_MAX: usize = 1_000;
+/// The most rows above a header that are recognized as titles or comments.
+const TITLE_ROWS_MAX: usize = 20;
 /// Sampling stops after this many bytes, once it has two records.
 const BYTES_MAX: usize = 256 << 10;
 /// How much of a table's JSON Lines is searched for a key that the samples lack.
@@ -202,6 +204,35 @@ pub(super) fn evidence(rows: &[Vec<Cell<'_>>]) -> Evidence {
         (false, true) => Evidence::Data,
         (false, false) => Evidence::None,
     }
+}
+
+/// The index of a header that follows comments or mostly empty rows, as in an exported report.
+/// `names` are columns that the job refers to.
+pub(super) fn header_below_titles(
+    records: &[Record],
+    delimiter: u8,
+    names: &[String],
+) -> Option<usize> {
+    let rows = records.iter().map(|(_, text)| cells(text, delimiter, None));
+    let rows: Vec<Vec<Cell<'_>>> = rows.collect();
+    // The last row may be a footer.
+    let width = rows.iter().rev().take(2).map(Vec::len).max()?;
+    let is_title = |row: &&Vec<Cell<'_>>| {
+        let filled = row.iter().filter(|cell| cell.kind() != Kind::Null);
+        row[0].text().starts_with(b"#") || filled.count() * 2 <= width
+    };
+    let at = rows.iter().take_while(is_title).count();
+    let is_wanted = |cell: &Cell<'_>| {
+        let is_own = |name: &String| {
+            cell.text()
+                .trim_ascii()
+                .eq_ignore_ascii_case(name.as_bytes())
+        };
+        cell.inferred() == Kind::Text && names.iter().any(is_own)
+    };
+    let is_header = (1..=TITLE_ROWS_MAX).contains(&at)
+        && (rows.get(at)?.iter().any(is_wanted) || evidence(&rows[at..]) == Evidence::Header);
+    is_header.then_some(at)
 }
 
 /// Whether a cell is three numbers joined by one separator, such as `2024-01-31` or `1/31/24`.

@@ -8,7 +8,7 @@ use crate::input;
 use crate::progress::Cancel;
 use crate::split::{CsvOptions, Format, Split};
 use crate::table::sample::{self, Evidence, Record};
-use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, json, positional_name};
+use crate::table::{Cell, Column, Dialect, Header, Kind, Schema, formatted, json, positional_name};
 
 /// What the user said about a table's files.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +45,8 @@ struct File<'a> {
     columns: Vec<Column>,
     /// Of CSV files that have a row.
     first: Option<FirstRow>,
+    /// Those of `columns` that hold formatted numbers or dates, and advice.
+    formatted: Vec<(usize, String)>,
 }
 
 #[derive(Debug)]
@@ -261,7 +263,12 @@ impl<'a> Scan<'a> {
                 gaps.entry(*at).or_insert_with(|| location.clone());
             }
         }
+        let formatted = self
+            .files
+            .iter()
+            .flat_map(|file| file.formatted_in(&columns));
         Schema {
+            formatted: formatted.collect(),
             columns: columns.all,
             is_named: lead.is_some(),
             positional,
@@ -302,6 +309,7 @@ impl<'a> File<'a> {
             format: split.format.clone(),
             columns: Vec::new(),
             first: None,
+            formatted: Vec::new(),
         };
         if split.format == Format::Parquet {
             file.columns = input::parquet_columns(split)?;
@@ -313,21 +321,45 @@ impl<'a> File<'a> {
         if split.format == Format::JsonLines
             || (may_be_json && records.first().is_some_and(is_object))
         {
-            let mut columns = Columns::default();
-            for (name, cell) in records
-                .iter()
-                .filter_map(|(_, text)| json::members(text))
-                .flatten()
-            {
-                columns.add(&name, cell.kind());
-            }
-            (file.format, file.columns) = (Format::JsonLines, columns.all);
+            file.read_json(&records);
             return Ok(file);
         }
         let (csv, records) = layout(split, records, options, lead)?;
         file.format = Format::Csv(csv);
         file.read_csv(csv.delimiter, &records, options);
+        if options.are_names_required && options.header == Header::Auto && !file.is_named() {
+            refuse_titles(split, csv.delimiter, &records, &options.names)?;
+        }
         Ok(file)
+    }
+
+    fn read_json(&mut self, records: &[Record]) {
+        let (mut columns, mut cells) = (Columns::default(), Vec::new());
+        let objects = records.iter().filter_map(|(_, text)| json::members(text));
+        for (name, cell) in objects.flatten() {
+            columns.add(&name, cell.kind());
+            cells.resize_with(columns.all.len(), Vec::new);
+            cells[columns.index[&*name]].push(cell);
+        }
+        (self.format, self.columns) = (Format::JsonLines, columns.all);
+        self.find_formatted(|at| formatted::obstacle(cells[at].iter()));
+    }
+
+    fn find_formatted(&mut self, obstacle: impl Fn(usize) -> Option<String>) {
+        let texts = (0..self.columns.len()).filter(|at| self.columns[*at].kind == Kind::Text);
+        self.formatted = texts.filter_map(|at| Some((at, obstacle(at)?))).collect();
+    }
+
+    /// [`Self::formatted`], by index in the table.
+    fn formatted_in(&self, table: &Columns) -> Vec<(usize, String)> {
+        let place = |(at, reason): &(usize, String)| {
+            let named = self
+                .is_named()
+                .then(|| table.index[&self.columns[*at].name]);
+            let index = named.unwrap_or(*at);
+            (index < table.all.len()).then(|| (index, reason.clone()))
+        };
+        self.formatted.iter().filter_map(place).collect()
     }
 
     fn read_csv(&mut self, delimiter: u8, records: &[Record], options: &ScanOptions) {
@@ -348,6 +380,9 @@ impl<'a> File<'a> {
         };
         let names = sample::names(record, delimiter).into_iter();
         self.columns = names.enumerate().map(column).collect();
+        self.find_formatted(|at| {
+            formatted::obstacle(rows[1..].iter().filter_map(|row| row.get(at)))
+        });
         let evidence = sample::evidence(&rows);
         self.first = Some(FirstRow {
             kinds: rows[0].iter().map(sample::suggested_kind).collect(),
@@ -389,6 +424,27 @@ impl<'a> File<'a> {
             csv.header = true;
         }
     }
+}
+
+/// Refuses a file whose header is below other rows. They and the header would be read as data.
+fn refuse_titles(
+    split: &Split,
+    delimiter: u8,
+    records: &[Record],
+    names: &[String],
+) -> Result<(), InputError> {
+    let at = sample::header_below_titles(records, delimiter, names);
+    let Some(at) = at.filter(|_| !sample::is_later_part(&split.location)) else {
+        return Ok(());
+    };
+    let header = String::from_utf8_lossy(&records[at].1);
+    Err(InputError::Unsupported {
+        location: split.location.clone(),
+        reason: format!(
+            "its header seems to be `{header:.80}`, which is not the first row: remove the titles \
+             or comments above it, or pass --header none if all rows are data"
+        ),
+    })
 }
 
 /// Detects a delimited file's delimiter and whether its quoted fields may span lines. Returns the

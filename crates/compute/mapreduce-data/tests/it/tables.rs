@@ -435,7 +435,7 @@ fn aggregates_are_exact_beyond_fixed_point() {
 #[test]
 fn numbers_are_not_silently_ordered_as_text() {
     let world = &mut World::new();
-    let input = [world.write("a.csv", "n,price\n9,$9\nNA,$1\n12,$12\n")];
+    let input = [world.write("a.csv", "n,price\n9,9 kr\nNA,1 kr\n12,12 kr\n")];
     let job = builtin("groupby", &[("agg", "max(n)")]);
     refused(world, &job, &input, "`NA` is not a number");
     let job = builtin("groupby", &[("agg", "max(n)"), ("null", "NA")]);
@@ -445,6 +445,34 @@ fn numbers_are_not_silently_ordered_as_text() {
         .unwrap();
     let name = "table:splits in which `price` was compared as text";
     assert_eq!(made.maps[0].counters.value(name), Some(1));
+}
+
+#[test]
+fn formatted_dates_and_numbers_are_not_ordered_as_text() {
+    let mut world = World::new();
+    let top = builtin("top", &[("by", "x")]);
+    let max = builtin("groupby", &[("agg", "max(x)")]);
+    let dates = "31.01.2024|1/31/2024 9:30 AM|31-Jan-1999|January 31, 2024";
+    let numbers = "1,250.50|9,5|-3 €|$9|(40.25)|40-|\u{2212}4|#DIV/0!";
+    for value in dates.split('|').chain(numbers.split('|')) {
+        let csv = world.write("a.csv", format!("id,x\n1,7\n2,\"{value}\"\n"));
+        let json = world.write("a.jsonl", format!("{{\"id\":1,\"x\":\"{value}\"}}\n"));
+        let cause = format!("cannot be ordered: it has values like `{value}`");
+        for input in [[csv], [json]] {
+            refused(&world, &top, &input, &cause);
+            refused(&world, &max, &input, &cause);
+        }
+    }
+    // Among words, such a value is one more word.
+    let words = "1,$9\n2,a\n3,b";
+    for (rows, last) in [
+        ("1,2024/01/31", "2024/01/31"),
+        ("1,1.2.3\n2,007", "1.2.3"),
+        (words, "b"),
+    ] {
+        let input = [world.write("a.csv", format!("id,x\n{rows}\n"))];
+        check(&mut world, &max, &input, &format!("max(x)\n{last}\n"));
+    }
 }
 
 #[test]
@@ -464,6 +492,38 @@ fn a_header_is_not_counted_as_a_row() {
         world.write("mr-out-1", "ann,1\n"),
     ];
     check(world, &count, &parts, "count\n1\n");
+}
+
+#[test]
+fn a_header_below_titles_is_refused_instead_of_read_as_data() {
+    let mut world = World::new();
+    let plain = world.write("plain.csv", "id,town,size\n3,Bern,1\n");
+    let table = "id,town,size\n1,Oslo,7\n2,Rome,9\n";
+    let cause = "header seems to be `id,town,size`";
+    for titles in [
+        "Report,,\n,,\n",
+        "Report\n\n",
+        "# From: a, b, c\n# Rows: 2\n",
+    ] {
+        let titled = world.write("titled.csv", format!("{titles}{table}"));
+        let inputs = [plain.clone(), titled];
+        refused(&world, &builtin("groupby", &[]), &inputs, cause);
+        refused(&world, &builtin("join", &[]), &inputs, cause);
+        refused(
+            &world,
+            &builtin("top", &[("by", "size")]),
+            &inputs[1..],
+            cause,
+        );
+    }
+    for data in [
+        "#1,a,2\n#2,b,3\n4,c,5\n",
+        "1,,\n2,b,3\n4,c,5\n",
+        "#,a,b\n1,x,2\n2,y,3\n3,z,4\n",
+    ] {
+        let input = [world.write("data.csv", data)];
+        check(&mut world, &builtin("groupby", &[]), &input, "count\n3\n");
+    }
 }
 
 #[test]
