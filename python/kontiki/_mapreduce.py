@@ -146,6 +146,7 @@ def mapreduce(
         if value is not None:
             arguments.append(f"{flag}={value}")
     arguments += ["--overwrite"] * overwrite + ["--reuse-mapper"] * (not with_path)
+    arguments += ["--count-keys"] * (reducer is not None and sort_by is None)
     with tempfile.TemporaryDirectory(prefix="kontiki-") as directory:
         shutil.copyfile(Path(__file__).with_name("_task.py"), Path(directory, _TASK))
         Path(directory, _JOB).write_bytes(pickle.dumps(job, protocol=4))

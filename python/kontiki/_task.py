@@ -2,6 +2,9 @@
 
 Input is read and decoded in batches. The mapper groups its pairs in memory and writes one line for
 each key and batch: the key's sort order, a tab, and the pickled key and values in Base64.
+
+While all pairs are a string and the integer 1, it only lists their keys, and the engine counts them
+(`--count-keys`). The reducer then gets a count in place of the Base64.
 """
 
 import datetime
@@ -15,7 +18,7 @@ import re
 import struct
 import sys
 from binascii import a2b_base64, b2a_base64
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from functools import partial
@@ -31,13 +34,16 @@ BATCHES_PER_COMBINE = 16
 COMBINED_VALUES_MIN = 32
 # If the combiner leaves more values than this, they are written out.
 BUFFERED_VALUES_MAX = 500_000
-# The records whose keys are counted at once, while they are in the CPU's cache.
-COUNTED_RECORDS = 128
-# Counted pairs go to the combiner after this many batches, in case it does not shrink them.
-BATCHES_PER_COUNT = 256
+# The records whose keys are listed at once, while they are in the CPU's cache.
+LISTED_RECORDS = 128
+# A longer list of keys is written as several lines.
+LIST_BYTES_MAX = 1 << 20
 
 _CONTROL = re.compile(rb"[\x00-\x0b]")
+_CONTROL_BYTES = bytes(range(0x0C))
+_ESCAPED = re.compile(rb"\x0b(.)")
 _END = b"\x01"
+_NINE = ord("9")
 
 
 def order(key: Any) -> bytes:
@@ -69,6 +75,22 @@ def order(key: Any) -> bytes:
 
 def _escape(data: bytes) -> bytes:
     return _CONTROL.sub(lambda match: bytes([0x0B, 0x20 + match[0][0]]), data) + _END
+
+
+def _orders(keys: list[str]) -> bytes:
+    """The `order` of each key, separated by tabs."""
+    joined = "\x01\ts".join(keys).encode(errors="surrogatepass")
+    if len(joined) - len(joined.translate(None, _CONTROL_BYTES)) == 2 * (len(keys) - 1):
+        return b"s" + joined + _END
+    return b"\t".join(map(order, keys))
+
+
+def _string(order: bytes) -> str:
+    """The string with this `order`."""
+    data = order[1:-1]
+    if 0x0B in data:
+        data = _ESCAPED.sub(lambda match: bytes([match[1][0] - 0x20]), data)
+    return data.decode(errors="surrogatepass")
 
 
 def _number(number: float) -> bytes:
@@ -145,26 +167,22 @@ class Task:
         self.has_rows: bool = job["rows"]
         self.out = out
         self.groups: defaultdict[Any, list[Any]] = defaultdict(list)
-        # While every value is 1, a count per key stands for its list. That halves the cache misses.
-        self.is_counting = self.combiner is not None
-        self.ones: Counter[Any] = Counter()
+        self.is_counting = self.sort_by is None
 
     def map(self, source: BinaryIO) -> None:
-        for number, lines in enumerate(iter(lambda: source.readlines(BATCH_BYTES), []), 1):
+        batches = iter(lambda: source.read(BATCH_BYTES) + source.readline(), b"")
+        for number, batch in enumerate(batches, 1):
             if self.has_rows:
-                records = json.loads(b"[" + b",".join(lines) + b"]")
+                records = json.loads(b"[%b]" % batch[:-1].replace(b"\n", b","))
             else:
-                records = b"".join(lines).decode(errors="replace").split("\n")[:-1]
+                records = batch.decode(errors="replace").split("\n")[:-1]
             if self.reducer is None:
                 for record in records:
                     _write_rows(_yielded(self.mapper(record), "mapper"), self.out)
                 continue
             self.collect(self.count(records) if self.is_counting else records)
-            if number % BATCHES_PER_COUNT == 0 or len(self.ones) > BUFFERED_VALUES_MAX:
-                self.combine_ones()
             if number % BATCHES_PER_COMBINE == 0:
                 self.shrink()
-        self.combine_ones()
         self.combine(2)
         self.flush()
 
@@ -177,39 +195,37 @@ class Task:
         self.flush()
 
     def count(self, records: list[Any]) -> list[Any]:
-        """Counts keys until a value is not the integer 1. Returns the records not yet mapped."""
-        rest, checked, one = iter(records), None, 1
-        for _ in range(0, len(records), COUNTED_RECORDS):
-            keys: list[Any] = []
-            for result in map(self.mapper, itertools.islice(rest, COUNTED_RECORDS)):
+        """Lists keys up to the first pair that cannot be counted. Returns the unmapped records."""
+        rest, checked, one, text = iter(records), None, 1, str
+        for _ in range(0, len(records), LISTED_RECORDS):
+            keys: list[str] = []
+            for result in map(self.mapper, itertools.islice(rest, LISTED_RECORDS)):
                 if type(result) is not checked:
                     if result is None:
                         continue
                     checked = type(_yielded(result, "mapper"))
                 pairs = iter(result)
                 for key, value in pairs:
-                    # Not `==`: `1.0` and `True` must reach the combiner as they are.
-                    if value is not one:
-                        self.ones.update(keys)
-                        self.combine_ones()
+                    # `1.0`, `True` and subclasses of `str` must reach the reducer as they are.
+                    if value is not one or type(key) is not text:
+                        self.write_keys(keys)
+                        # The empty list makes the engine emit its counts before the later values.
+                        self.out.write(b"\t\n")
                         self.is_counting = False
                         for other, more in itertools.chain([(key, value)], pairs):
                             self.groups[other].append(more)
                         return list(rest)
                     keys.append(key)
-            self.ones.update(keys)
+            self.write_keys(keys)
         return []
 
-    def combine_ones(self) -> None:
-        buffered = 0
-        for key, count in self.ones.items():
-            values = [1] if count == 1 else self.combined(key, itertools.repeat(1, count))
-            self.groups[key] += values
-            buffered += len(values)
-            if buffered > BUFFERED_VALUES_MAX:
-                self.flush()
-                buffered = 0
-        self.ones.clear()
+    def write_keys(self, keys: list[str]) -> None:
+        line = _orders(keys)
+        if len(line) > LIST_BYTES_MAX and len(keys) > 1:
+            self.write_keys(keys[: len(keys) // 2])
+            self.write_keys(keys[len(keys) // 2 :])
+        elif keys:
+            self.out.write(b"\t%b\n" % line)
 
     def collect(self, records: list[Any]) -> None:
         groups, checked = self.groups, None
@@ -249,10 +265,21 @@ class Task:
                 write(b"%b\t%b\t%b" % (prefix, order(self.sort_by(value)), _pack(key, [value])))
         self.groups.clear()
 
+    def unpack(self, fields: list[bytes]) -> Any:
+        """The key and the values in one line of a reducer's input."""
+        # A pickle in Base64 starts with `g`.
+        if fields[-1][0] > _NINE:
+            return pickle.loads(a2b_base64(fields[-1]))
+        key, count = _string(fields[0]), int(fields[1])
+        ones = itertools.repeat(1, count)
+        if self.combiner is None or count < COMBINED_VALUES_MIN:
+            return key, ones
+        return key, self.combined(key, ones)
+
     def reduce(self, source: BinaryIO) -> None:
         fields = (line.split(b"\t") for line in source)
         for _, lines in itertools.groupby(fields, itemgetter(0)):
-            batches: Iterator[Any] = (pickle.loads(a2b_base64(line[-1])) for line in lines)
+            batches = map(self.unpack, lines)
             key, first = next(batches)
             rest = itertools.chain.from_iterable(map(itemgetter(1), batches))
             results = self.reducer(key, itertools.chain(first, rest))

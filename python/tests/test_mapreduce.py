@@ -36,19 +36,41 @@ def unchanged(key: Any, values: Iterator[Any]) -> list[tuple[Any, Any]]:
     return [(key, value) for value in values]
 
 
+def shuffle(mapped: bytes) -> io.BytesIO:
+    """A model of the engine under `--count-keys`."""
+    counts: Counter[bytes] = Counter()
+    pairs: list[tuple[bytes, bytes]] = []
+    for line in [*mapped.split(b"\n")[:-1], b"\t"]:
+        key, _, value = line.partition(b"\t")
+        if key:
+            pairs.append((key, value))
+        elif value:
+            counts.update(value.split(b"\t"))
+        else:
+            pairs += [(counted, b"%d" % count) for counted, count in counts.items()]
+            counts.clear()
+    pairs.sort(key=lambda pair: pair[0])
+    return io.BytesIO(b"".join(b"%b\t%b\n" % pair for pair in pairs))
+
+
 class Tasks(unittest.TestCase):
     def test_counted_ones_reach_the_reducer_in_order_among_other_values(self) -> None:
         generator = random.Random(2)
-        limits = {"BATCH_BYTES": 200, "COUNTED_RECORDS": 3, "BATCHES_PER_COUNT": 5}
-        patch = mock.patch.dict(vars(_task), limits, BUFFERED_VALUES_MAX=20)
+        limits = {"BATCH_BYTES": 200, "LISTED_RECORDS": 3, "LIST_BYTES_MAX": 12}
+        patch = mock.patch.dict(vars(_task), limits, BUFFERED_VALUES_MAX=20, COMBINED_VALUES_MIN=4)
         patch.start()
         self.addCleanup(patch.stop)
-        functions = pickle.dumps((pairs_of, unchanged, unchanged, None))
-        job = {"functions": functions, "with_path": False, "rows": False}
-        for _ in range(100):
+        keys = ["", "a", "a b", "\u00e9", "\ud800", "\n", "\x01\ts", "\x0b*", *"0123456789", 7]
+        weights = [30] * (len(keys) - 1) + [1]
+        for combiner in [unchanged, None] * 50:
+            functions = pickle.dumps((pairs_of, unchanged, combiner, None))
+            job = {"functions": functions, "with_path": False, "rows": False}
             lines = [
                 [
-                    (generator.randrange(30), *generator.choices([1, 1.0, True], [400, 1, 1]))
+                    (
+                        *generator.choices(keys, weights),
+                        *generator.choices([1, 1.0, True], [400, 1, 1]),
+                    )
                     for _ in range(generator.randrange(5))
                 ]
                 for _ in range(generator.randrange(200))
@@ -56,10 +78,9 @@ class Tasks(unittest.TestCase):
             text = "".join(json.dumps(line or None) + "\n" for line in lines)
             mapped, reduced = io.BytesIO(), io.BytesIO()
             _task.Task(job, mapped).map(io.BytesIO(text.encode()))
-            shuffled = sorted(io.BytesIO(mapped.getvalue()), key=lambda line: line.split(b"\t")[0])
-            _task.Task(job, reduced).reduce(io.BytesIO(b"".join(shuffled)))
+            _task.Task(job, reduced).reduce(shuffle(mapped.getvalue()))
             found = [tuple(json.loads(row).values()) for row in reduced.getvalue().splitlines()]
-            expected = sorted(itertools.chain(*lines), key=lambda pair: pair[0])
+            expected = sorted(itertools.chain(*lines), key=lambda pair: order(pair[0]))
             self.assertEqual(repr(found), repr(expected))
 
 

@@ -20,7 +20,7 @@ mod top;
 mod wordcount;
 mod words;
 
-pub(crate) use words::Words;
+pub(crate) use words::{WordTable, Words};
 
 /// Makes a job of its arguments.
 type Factory = fn(&Arguments<'_>) -> Result<Arc<dyn Job>, SpecError>;

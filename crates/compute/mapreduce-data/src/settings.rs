@@ -14,17 +14,20 @@ pub const MAP_ONLY: &str = "mapreduce_job_map_only";
 pub const SECONDARY_SORT: &str = "mapreduce_job_secondary_sort";
 /// If set, one streaming mapper process reads all files of a map task.
 pub const REUSE_MAPPER: &str = "mapreduce_job_reuse_mapper";
+/// If set, a streaming mapper's line that starts with a tab lists keys for the engine to count.
+pub const COUNT_KEYS: &str = "mapreduce_job_count_keys";
 /// The schema and other decisions of a table job, as JSON. Set by [`crate::plan_job`].
 pub(crate) const PLAN: &str = "mapreduce_input_plan";
 
 /// Every setting.
-pub(crate) const ALL: [&str; 7] = [
+pub(crate) const ALL: [&str; 8] = [
     HEADER,
     ROWS,
     FILES,
     MAP_ONLY,
     SECONDARY_SORT,
     REUSE_MAPPER,
+    COUNT_KEYS,
     PLAN,
 ];
 

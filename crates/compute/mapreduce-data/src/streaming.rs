@@ -24,6 +24,7 @@ use crate::spec::{Args, StreamingSpec};
 use crate::split::Split;
 
 mod command_line;
+mod counting;
 mod input;
 mod map_only;
 mod program;
@@ -35,6 +36,7 @@ pub(crate) use map_only::{TaskRanges, Verbatim};
 pub(crate) use program::{Sink, lines, pass_on};
 pub(crate) use report::Errors;
 
+use crate::streaming::counting::Counting;
 use crate::streaming::input::{Feed, Input};
 use crate::streaming::program::Program;
 
@@ -56,6 +58,11 @@ pub(crate) fn resolve(spec: &StreamingSpec) -> Result<Arc<dyn Job>, SpecError> {
     if order.is_some() && (maps.is_some() || spec.combine.is_some()) {
         return Err(SpecError::Task(
             "secondary sort cannot be used with a combiner or in a map-only job".to_owned(),
+        ));
+    }
+    if spec.env.contains_key(settings::COUNT_KEYS) && (maps.is_some() || order.is_some()) {
+        return Err(SpecError::Task(
+            "keys cannot be counted with secondary sort or in a map-only job".to_owned(),
         ));
     }
     let mut env = spec.env.clone();
@@ -99,6 +106,13 @@ struct Streaming {
 }
 
 impl Streaming {
+    fn boxed(&self, mapper: Pipe) -> Box<dyn Mapper> {
+        if self.env.contains_key(settings::COUNT_KEYS) {
+            return Box::new(Counting::new(mapper));
+        }
+        Box::new(mapper)
+    }
+
     fn pipe(&self, command: &[String], context: &TaskContext) -> Pipe {
         let mut env = self.env.clone();
         env.insert(
@@ -130,7 +144,7 @@ impl Streaming {
 
 impl Job for Streaming {
     fn mapper(&self, context: &TaskContext) -> Result<Box<dyn Mapper>, UserError> {
-        Ok(Box::new(self.pipe(&self.map, context)))
+        Ok(self.boxed(self.pipe(&self.map, context)))
     }
 
     fn split_mapper(
@@ -146,7 +160,7 @@ impl Job for Streaming {
             pipe.env
                 .insert("mapreduce_map_input_columns".to_owned(), line);
         }
-        Ok(Box::new(pipe))
+        Ok(self.boxed(pipe))
     }
 
     fn plan_inputs(&self, plan: &InputPlan<'_>) -> Result<(Vec<Split>, Args), TaskError> {

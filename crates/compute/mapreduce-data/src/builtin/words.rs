@@ -144,8 +144,9 @@ fn is_mark(character: char) -> bool {
 
 /// Words up to this length are kept in the slots.
 const SHORT_BYTES: usize = 15;
-/// So many different words are kept before they are handed on.
+/// The most distinct words, and the most bytes of longer ones, that are kept before they are emitted.
 const WORDS_MAX: usize = 1 << 18;
+const LONG_BYTES_MAX: usize = 8 << 20;
 const SLOTS_MIN: usize = 1 << 12;
 /// Text is scanned in pieces whose list of separators stays in the first cache.
 const PIECE_BYTES: usize = 4 << 10;
@@ -167,6 +168,8 @@ pub(crate) struct WordTable {
     slots: Vec<Slot>,
     used: usize,
     long: HashMap<Box<[u8]>, u64, foldhash::fast::FixedState>,
+    /// The length of all keys of `long`.
+    long_bytes: usize,
     /// Where separators are in the piece, and room for 64 more.
     ends: Vec<u32>,
 }
@@ -178,6 +181,7 @@ impl WordTable {
             slots: vec![Slot::default(); SLOTS_MIN],
             used: 0,
             long: HashMap::default(),
+            long_bytes: 0,
             ends: vec![0; PIECE_BYTES + 64],
         }
     }
@@ -251,10 +255,30 @@ impl WordTable {
 
     #[cold]
     fn count_long(&mut self, word: &[u8]) {
-        *self.long.entry_ref(word).or_insert(0) += 1;
+        let count = self.long.entry_ref(word).or_insert(0);
+        *count += 1;
+        self.long_bytes += if *count == 1 { word.len() } else { 0 };
     }
 
-    fn hand_on(&mut self, out: &mut dyn Emit) -> Result<(), Stopped> {
+    /// Counts the tab-separated fields of a line, except empty ones.
+    pub(crate) fn count_fields(&mut self, line: &[u8]) {
+        let mut start = 0;
+        for end in memchr::memchr_iter(b'\t', line).chain([line.len()]) {
+            self.count_word(line, start, end);
+            start = end + 1;
+        }
+    }
+
+    /// Whether it is time to call [`Self::drain`].
+    pub(crate) fn is_full(&self) -> bool {
+        self.used + self.long.len() > WORDS_MAX || self.long_bytes > LONG_BYTES_MAX
+    }
+
+    /// Passes on every word with its count, and forgets them.
+    pub(crate) fn drain(
+        &mut self,
+        mut take: impl FnMut(&[u8], u64) -> Result<(), Stopped>,
+    ) -> Result<(), Stopped> {
         for slot in &mut self.slots {
             if slot.count > 0 {
                 let [low, high] = slot.key;
@@ -262,13 +286,13 @@ impl WordTable {
                 bytes[..8].copy_from_slice(&low.to_le_bytes());
                 bytes[8..].copy_from_slice(&high.to_le_bytes());
                 let len = usize::from(bytes[SHORT_BYTES]);
-                out.emit(&bytes[..len], &slot.count.to_le_bytes())?;
+                take(&bytes[..len], slot.count)?;
                 *slot = Slot::default();
             }
         }
-        self.used = 0;
+        (self.used, self.long_bytes) = (0, 0);
         for (word, count) in self.long.drain() {
-            out.emit(&word, &count.to_le_bytes())?;
+            take(&word, count)?;
         }
         Ok(())
     }
@@ -332,15 +356,14 @@ impl BlockMapper for WordTable {
                 }
             }
         }
-        if self.used + self.long.len() > WORDS_MAX {
-            self.hand_on(out)?;
+        if self.is_full() {
+            self.finish(out)?;
         }
         Ok(())
     }
 
     fn finish(&mut self, out: &mut dyn Emit) -> Result<(), UserError> {
-        self.hand_on(out)?;
-        Ok(())
+        Ok(self.drain(|word, count| out.emit(word, &count.to_le_bytes()))?)
     }
 }
 

@@ -587,6 +587,29 @@ fn mappers_get_rows_in_one_format() {
 }
 
 #[test]
+fn listed_keys_are_counted_and_keep_their_place_among_other_pairs() {
+    let mut world = World::new();
+    (world.partitions, world.split_bytes) = (1, 1 << 30);
+    let long = "a key of more than 15 bytes";
+    let lines = format!("\ta\tb c\ta\n\t{long}\t\ta\t{long}\n\t\na\tx\n\ta\n");
+    let job = streaming("cat", &[(settings::COUNT_KEYS, "true")]);
+    let found = world.run(&job, &[world.write("lists", lines)]).concat();
+    let expected = format!("a\t3\na\tx\na\t1\n{long}\t2\nb c\t1\n");
+    assert_eq!(String::from_utf8(found).unwrap(), expected);
+
+    // These fill the table, so the first key is emitted twice.
+    let keys = (0..90)
+        .chain([0])
+        .map(|at| format!("\t{at:02}{}\n", "k".repeat(100_000)));
+    let input = [world.write("long", keys.collect::<String>())];
+    let found = String::from_utf8(world.run(&job, &input).concat()).unwrap();
+    assert_eq!(
+        found.lines().filter(|line| line.ends_with("k\t1")).count(),
+        91
+    );
+}
+
+#[test]
 fn a_map_only_job_keeps_lines_and_their_order() {
     let mut world = World::new();
     world.split_bytes = 500;

@@ -52,6 +52,10 @@ pub(super) struct StepArgs {
     /// Feed all small files of a map task to one mapper process. It is not told their names
     #[arg(long, requires = "map")]
     reuse_mapper: bool,
+    /// Read a mapper's line that starts with a tab as a tab-separated list of keys. The reducer
+    /// receives `key<TAB>count` lines for them
+    #[arg(long, requires = "map", conflicts_with = "secondary_sort")]
+    count_keys: bool,
 }
 
 /// The value of `--then`.
@@ -108,6 +112,7 @@ impl StepArgs {
             (settings::ROWS, self.rows.as_deref()),
             (settings::SECONDARY_SORT, self.secondary_sort.as_deref()),
             (settings::REUSE_MAPPER, self.reuse_mapper.then_some("true")),
+            (settings::COUNT_KEYS, self.count_keys.then_some("true")),
         ] {
             if let Some(value) = value {
                 function = function.with_setting(name, value);
