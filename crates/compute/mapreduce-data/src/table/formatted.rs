@@ -32,7 +32,8 @@ fn advice(cell: &Cell<'_>) -> Option<&'static str> {
 
 /// Whether text is like `1,234.5`, `9,5`, `$3`, `7 %`, `(40)` or `40-`, or has a typographic minus.
 fn is_formatted_number(text: &str) -> bool {
-    const MARKS: [char; 7] = [',', '%', '$', '€', '£', '¥', '\u{2212}'];
+    // The euro, pound and yen signs, and the minus sign.
+    const MARKS: [char; 7] = [',', '%', '$', '\u{20ac}', '\u{a3}', '\u{a5}', '\u{2212}'];
     let bracketed = text.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
     let negative = bracketed.or_else(|| text.strip_suffix('-'));
     let is_part = |it: char| {

@@ -453,7 +453,7 @@ fn formatted_dates_and_numbers_are_not_ordered_as_text() {
     let top = builtin("top", &[("by", "x")]);
     let max = builtin("groupby", &[("agg", "max(x)")]);
     let dates = "31.01.2024|1/31/2024 9:30 AM|31-Jan-1999|January 31, 2024";
-    let numbers = "1,250.50|9,5|-3 €|$9|(40.25)|40-|\u{2212}4|#DIV/0!";
+    let numbers = "1,250.50|9,5|-3 \u{20ac}|$9|(40.25)|40-|\u{2212}4|#DIV/0!";
     for value in dates.split('|').chain(numbers.split('|')) {
         let csv = world.write("a.csv", format!("id,x\n1,7\n2,\"{value}\"\n"));
         let json = world.write("a.jsonl", format!("{{\"id\":1,\"x\":\"{value}\"}}\n"));
