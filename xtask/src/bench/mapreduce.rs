@@ -20,6 +20,7 @@ mod functions;
 mod kontiki;
 mod overhead;
 pub(crate) mod python;
+mod scaling;
 mod sort;
 mod streaming;
 mod tables;
@@ -40,6 +41,8 @@ pub(crate) enum Part {
     Join,
     /// Total-order sort of 100-byte records.
     Sort,
+    /// Time and memory at two input sizes.
+    Scaling,
     /// Empty tasks, and a worker that is killed.
     Overhead,
 }
@@ -114,7 +117,10 @@ struct Section {
     parts: &'static [(Part, Measure, &'static str)],
 }
 
-const SECTIONS: [Section; 3] = [
+const AS_ABOVE: &str =
+    "Systems are timed as for [MapReduce](#mapreduce), and all outputs were compared.";
+
+const SECTIONS: [Section; 6] = [
     Section {
         name: "mapreduce",
         title: "MapReduce",
@@ -122,18 +128,34 @@ const SECTIONS: [Section; 3] = [
         parts: &[
             (Part::Words, words::rows, words::METHOD),
             (Part::Streaming, streaming::rows, streaming::METHOD),
-            (Part::Functions, functions::rows, functions::METHOD),
-            (Part::Sort, sort::rows, sort::METHOD),
         ],
+    },
+    Section {
+        name: "mapreduce-functions",
+        title: "MapReduce: Python functions",
+        method: AS_ABOVE,
+        parts: &[(Part::Functions, functions::rows, functions::METHOD)],
+    },
+    Section {
+        name: "mapreduce-sort",
+        title: "MapReduce: sort",
+        method: AS_ABOVE,
+        parts: &[(Part::Sort, sort::rows, sort::METHOD)],
     },
     Section {
         name: "mapreduce-tables",
         title: "MapReduce: tables",
-        method: "Systems are timed as for [MapReduce](#mapreduce), and all outputs were compared.",
+        method: AS_ABOVE,
         parts: &[
             (Part::Groupby, tables::groupby_rows, tables::GROUPBY_METHOD),
             (Part::Join, tables::join_rows, tables::JOIN_METHOD),
         ],
+    },
+    Section {
+        name: "mapreduce-scaling",
+        title: "MapReduce: scaling",
+        method: "Kontiki is timed for the whole command.",
+        parts: &[(Part::Scaling, scaling::rows, scaling::METHOD)],
     },
     Section {
         name: "mapreduce-faults",
@@ -171,12 +193,20 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
             rows.extend(measure(&bench)?);
             method.push(how);
         }
+        let parts = section
+            .parts
+            .iter()
+            .map(|(part, ..)| format!("{part:?}").to_lowercase());
+        let parts = parts.collect::<Vec<_>>().join(",");
         let table = Table {
             name: section.name,
             title: section.title,
             method: method.join("\n"),
             rows,
-            command: format!("cargo xtask bench mapreduce --rounds {}", args.rounds),
+            command: format!(
+                "cargo xtask bench mapreduce --parts {parts} --rounds {}",
+                args.rounds
+            ),
         };
         if wanted.len() == section.parts.len() {
             tables.push(table);

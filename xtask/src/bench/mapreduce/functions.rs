@@ -11,10 +11,9 @@ use crate::bench::report::Row;
 use crate::sh;
 
 pub(super) const METHOD: &str = "\
-*Python functions*: the same word count by a generator that yields `(word, 1)`\n\
-and a sum, which is also the combiner. The `kontiki` package and mrjob (its\n\
-`local` runner) are timed for the whole call. PySpark runs `flatMap` and\n\
-`reduceByKey`.";
+The word count of that section, by a generator that yields `(word, 1)` and a\n\
+sum, which is also the combiner. The `kontiki` package and mrjob (its `local`\n\
+runner) are timed for the whole call. PySpark runs `flatMap` and `reduceByKey`.";
 
 /// Each script takes the input, a directory to work in, the binary and the package's directory. It
 /// leaves the counts in `counts.json`.

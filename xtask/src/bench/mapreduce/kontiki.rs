@@ -47,7 +47,8 @@ pub(super) struct Job<'a> {
     pub(super) reduces: u32,
     /// Of each slot.
     pub(super) memory_mib: u32,
-    pub(super) split_mib: u32,
+    /// `None` is the job's default.
+    pub(super) split_mib: Option<u32>,
 }
 
 /// What a job does.
@@ -61,13 +62,13 @@ pub(super) enum What<'a> {
 
 impl Job<'_> {
     pub(super) fn command(&self, runner: &Runner) -> Command {
-        let (memory, split) = (self.memory_mib.to_string(), self.split_mib.to_string());
+        let memory = self.memory_mib.to_string();
         let mut command = match runner {
             Runner::Processes(kontiki) => {
                 let mut command = Command::new(kontiki);
                 command.args(["mr", "run", "--workers", "2", "--slots", "1"]);
                 command.args(["--memory", &format!("{memory} MiB")]);
-                command.args(["--split-size", &format!("{split} MiB")]);
+                command.args(self.split_mib.map(|mib| format!("--split-size={mib} MiB")));
                 if let What::Builtin(name, _) = self.what {
                     command.arg(name);
                 }
@@ -75,14 +76,10 @@ impl Job<'_> {
             }
             Runner::Threads(local) => {
                 let mut command = Command::new(local);
-                command.args([
-                    "--slots",
-                    "2",
-                    "--memory-mib",
-                    &memory,
-                    "--split-mib",
-                    &split,
-                ]);
+                command.args(["--slots", "2", "--memory-mib", &memory]);
+                if let Some(mib) = self.split_mib {
+                    command.args(["--split-mib", &mib.to_string()]);
+                }
                 if let What::Builtin(name, _) = self.what {
                     command.args(["--job", name]);
                 }

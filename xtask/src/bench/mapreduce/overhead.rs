@@ -42,7 +42,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
             output: &output,
             reduces: 1,
             memory_mib: 16,
-            split_mib: 64,
+            split_mib: Some(64),
         };
         timed(&mut job.command(&bench.kontiki))
     };

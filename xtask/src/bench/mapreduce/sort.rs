@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -15,10 +15,10 @@ use crate::bench::report::Row;
 use crate::sh;
 
 pub(super) const METHOD: &str = "\
-*Sort*: gensort-style records of 100 bytes with random ten-character keys, in\n\
-the page cache. Kontiki has two slots of 256 MiB, GNU sort runs with\n\
-`--parallel=2 -S 512M` in the C locale, and Spark has a 2 GiB heap. Only\n\
-Kontiki syncs its output.";
+The input is gensort-style records of 100 bytes with random ten-character keys,\n\
+in the page cache. Kontiki has two slots of 256 MiB and the default\n\
+`--split-size`, GNU sort runs with `--parallel=2 -S 512M` in the C locale, and\n\
+Spark has a 2 GiB heap. Only Kontiki syncs its output.";
 
 const SPARK: &str = r"
 import sys, time
@@ -43,18 +43,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
     let mut systems = vec![System {
         name: "Kontiki",
         pace: Pace::EveryRound,
-        run: Box::new(|| {
-            let output = bench.fresh("sort-Kontiki")?;
-            let job = Job {
-                what: What::Builtin("sort", &[]),
-                input: &input,
-                output: &output,
-                reduces: 8,
-                memory_mib: 256,
-                split_mib: 128,
-            };
-            timed(&mut job.command(&bench.kontiki))
-        }),
+        run: Box::new(|| timed(&mut command(bench, &input)?)),
     }];
     if sh::have("sort", &["--version"]) {
         systems.push(System {
@@ -93,6 +82,19 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
         &medians,
         &[("GNU sort", 1.0), ("Spark", 5.0)],
     ))
+}
+
+/// Kontiki's sort, with its earlier output removed.
+pub(super) fn command(bench: &Bench<'_>, input: &Path) -> Result<Command> {
+    let job = Job {
+        what: What::Builtin("sort", &[]),
+        input,
+        output: &bench.fresh("sort-Kontiki")?,
+        reduces: 8,
+        memory_mib: 256,
+        split_mib: None,
+    };
+    Ok(job.command(&bench.kontiki))
 }
 
 /// All outputs are the same bytes.

@@ -70,7 +70,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
                     output: &output,
                     reduces: 2,
                     memory_mib: 256,
-                    split_mib: 16,
+                    split_mib: Some(16),
                 };
                 timed(&mut job.command(&bench.kontiki))
             }),

@@ -1,6 +1,7 @@
 //! `groupby` and `join` on one table, stored as CSV and as Parquet.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 
@@ -13,7 +14,7 @@ pub(super) const GROUPBY_METHOD: &str = "\
 price) in the page cache: 1 GB as CSV, and the same rows as Parquet, written by\n\
 DuckDB with Snappy. Rates are in MB of CSV for both. Every system writes CSV.\n\
 Spark is given the schema and a 4 GiB heap. Only Kontiki syncs its output and\n\
-sums exactly.\n\
+sums exactly. Kontiki has the default `--memory` and `--split-size`.\n\
 *groupby*: `count, sum(price), mean(quantity), max(price)` by country and\n\
 product; `count, sum(price)` by customer.";
 
@@ -87,8 +88,8 @@ print(duckdb.sql(f'''select sum(hash({hashed})) % (1::hugeint << 52) from read_c
   where c0 <> 'country' and c0 not like 'customer%' ''').fetchall()[0][0])
 ";
 
-struct Query {
-    name: &'static str,
+pub(super) struct Query {
+    pub(super) name: &'static str,
     job: What<'static>,
     sql: &'static str,
     /// The arguments of [`CHECKSUM`]. The peers' sums of floats are rounded to cents.
@@ -96,7 +97,7 @@ struct Query {
     has_spark: bool,
 }
 
-const GROUPBYS: [Query; 2] = [
+pub(super) const GROUPBYS: [Query; 2] = [
     Query {
         name: "groupby, 5,000 groups",
         job: What::Builtin(
@@ -127,7 +128,7 @@ const GROUPBYS: [Query; 2] = [
     },
 ];
 
-const JOIN: Query = Query {
+pub(super) const JOIN: Query = Query {
     name: "join",
     job: What::Builtin("join", &["key=customer", "output=csv"]),
     sql: "select customer, name, city, id, country, product, day, quantity, price \
@@ -150,16 +151,11 @@ fn rows(bench: &Bench<'_>, queries: &[Query]) -> Result<Vec<Row>> {
         return Ok(Vec::new());
     };
     let count = if bench.args.quick {
-        "1600000"
+        1_600_000
     } else {
-        "16000000"
+        16_000_000
     };
-    let [sales, customers] =
-        ["sales", "customers"].map(|name| bench.dir.join(format!("{name}-{count}")));
-    if !sales.with_extension("parquet").exists() {
-        eprintln!("  generating {}", sales.display());
-        python::number(&python, GENERATE, &[&sales, &customers, Path::new(count)])?;
-    }
+    let [sales, customers] = generate(bench, &python, count)?;
     let bytes = sales.with_extension("csv").metadata()?.len();
     let mut rows = Vec::new();
     for query in queries {
@@ -175,34 +171,54 @@ fn rows(bench: &Bench<'_>, queries: &[Query]) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
+/// The sales and the customers, without file extensions. They are generated once.
+pub(super) fn generate(bench: &Bench<'_>, python: &Path, count: u64) -> Result<[PathBuf; 2]> {
+    let [sales, customers] =
+        ["sales", "customers"].map(|name| bench.dir.join(format!("{name}-{count}")));
+    if !sales.with_extension("parquet").exists() {
+        eprintln!("  generating {}", sales.display());
+        let count = count.to_string();
+        python::number(python, GENERATE, &[&sales, &customers, Path::new(&count)])?;
+    }
+    Ok([sales, customers])
+}
+
+/// Kontiki's job for a query, with its earlier output removed.
+pub(super) fn command(
+    bench: &Bench<'_>,
+    query: &Query,
+    [sales, customers]: &[PathBuf; 2],
+) -> Result<Command> {
+    let is_join = query.sql.contains("{customers}");
+    let job = Job {
+        what: query.job,
+        input: if is_join { customers } else { sales },
+        output: &bench.fresh("table-Kontiki")?,
+        reduces: if is_join { 8 } else { 2 },
+        memory_mib: 256,
+        split_mib: None,
+    };
+    let mut command = job.command(&bench.kontiki);
+    if is_join {
+        command.arg("--input").arg(sales);
+    }
+    Ok(command)
+}
+
 /// The median seconds of each system, whose outputs must agree.
 fn measure(
     bench: &Bench<'_>,
     what: &str,
     query: &Query,
-    [sales, customers]: &[PathBuf; 2],
+    tables: &[PathBuf; 2],
     python: &Path,
 ) -> Result<Vec<(&'static str, Option<f64>)>> {
+    let [sales, customers] = tables;
     let directory = |name: &str| format!("table-{name}");
-    let is_join = query.sql.contains("{customers}");
     let mut systems = vec![System {
         name: "Kontiki",
         pace: Pace::EveryRound,
-        run: Box::new(|| {
-            let job = Job {
-                what: query.job,
-                input: if is_join { customers } else { sales },
-                output: &bench.fresh(&directory("Kontiki"))?,
-                reduces: if is_join { 8 } else { 2 },
-                memory_mib: 256,
-                split_mib: 64,
-            };
-            let mut command = job.command(&bench.kontiki);
-            if is_join {
-                command.arg("--input").arg(sales);
-            }
-            timed(&mut command)
-        }),
+        run: Box::new(|| timed(&mut command(bench, query, tables)?)),
     }];
     let has_spark = query.has_spark && bench.python_for("Spark", "pyspark")?.is_some();
     let peers = [("DuckDB", DUCKDB), ("Spark", SPARK)];

@@ -77,7 +77,7 @@ pub(super) fn rows(bench: &Bench<'_>) -> Result<Vec<Row>> {
                 output: &output,
                 reduces: 2,
                 memory_mib: 256,
-                split_mib: 80,
+                split_mib: Some(80),
             };
             timed(&mut job.command(&bench.kontiki))
         }),
