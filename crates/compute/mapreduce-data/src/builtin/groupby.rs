@@ -155,7 +155,6 @@ impl Job for GroupBy {
                 .collect(),
             states: Vec::new(),
             fragment: Vec::new(),
-            line: Vec::new(),
         }))
     }
 
@@ -173,8 +172,15 @@ impl Job for GroupBy {
             .iter()
             .filter_map(|aggregate| aggregate.column.as_ref());
         let names: Vec<String> = self.by.iter().chain(columns).cloned().collect();
-        self.table
-            .plan(plan, &names, |schema| self.bind(schema).map(drop))
+        self.table.plan(plan, &names, |schema| {
+            for (aggregate, index) in self.aggregates.iter().zip(self.bind(schema)?.1) {
+                if let (Function::Min | Function::Max, Some(index)) = (aggregate.function, index) {
+                    let checked = schema.check_order(index);
+                    checked.map_err(|reason| SpecError::argument("groupby", "agg", &reason))?;
+                }
+            }
+            Ok(())
+        })
     }
 }
 
@@ -185,7 +191,6 @@ struct GroupReducer {
     aggregates: Vec<(Function, Vec<u8>)>,
     states: Vec<State>,
     fragment: Vec<u8>,
-    line: Vec<u8>,
 }
 
 impl Reducer for GroupReducer {
@@ -208,8 +213,7 @@ impl Reducer for GroupReducer {
             self.dialect.write_separator(separator, &mut self.fragment);
             state.write(*function, self.dialect, &mut self.fragment);
         }
-        self.dialect.line(&[key, &self.fragment], &mut self.line);
-        Ok(out.write_line(&self.line)?)
+        Ok(self.dialect.write_line([key, &self.fragment, b""], out)?)
     }
 
     fn finish(&mut self, out: &mut dyn Output) -> Result<(), UserError> {
