@@ -14,6 +14,8 @@
 
 use stdx::{Instant, LogIndex, NodeId, Term};
 
+use crate::config::Config;
+use crate::entry::LogBase;
 use crate::event::Misbehaviour;
 use crate::membership::Membership;
 use crate::message::{PullSnapshot, Round, Session, SnapshotId, SnapshotOffer, SnapshotPiece};
@@ -32,10 +34,12 @@ pub(crate) struct Pulling {
 }
 
 /// A snapshot that a follower pulls, at its source.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Pulled {
     by: NodeId,
     snapshot: Option<SnapshotId>,
+    /// The base of the last chunk sent. The log may be compacted past it during the transfer.
+    base: Option<LogBase>,
     offset: u64,
     floor: LogIndex,
     /// The driver is reading a piece.
@@ -181,30 +185,25 @@ impl Raft {
         if self.is_leader() || !member || busy || self.applied < question.floor {
             return;
         }
-        let pulled = Pulled {
+        let mut pulled = Pulled {
             by: from,
             snapshot: question.snapshot,
+            base: None,
             offset: question.offset,
             floor: question.floor,
             reading: true,
             since: self.now,
         };
+        let read = pulled.next_chunk(&self.config);
         match self.pulled.iter_mut().find(|known| known.by == from) {
             Some(known) if known.reading => return,
-            Some(known) => *known = pulled,
+            Some(known) => {
+                pulled.base = known.base.take();
+                *known = pulled;
+            }
             None => self.pulled.push(pulled),
         }
-        self.read_for(pulled);
-    }
-
-    fn read_for(&mut self, pulled: Pulled) {
-        self.snapshot_actions.push_back(SnapshotAction::ReadChunk {
-            to: pulled.by,
-            snapshot: pulled.snapshot,
-            offset: pulled.offset,
-            bytes_max: self.config.snapshot_chunk_bytes,
-            floor: pulled.floor,
-        });
+        self.snapshot_actions.push_back(read);
     }
 
     /// The driver has read a chunk for a pulling follower.
@@ -216,8 +215,10 @@ impl Raft {
         };
         let awaited = core::mem::take(&mut pulled.reading) && chunk.offset == pulled.offset;
         pulled.snapshot = Some(chunk.snapshot);
-        // Compacted meanwhile, or too old: the leader will notice that nothing moves.
-        let useful = base.filter(|base| awaited && base.index >= pulled.floor);
+        let known = pulled.base.take().filter(|it| it.index == chunk.index);
+        pulled.base = known.or(base);
+        // Compacted before its first chunk, or too old: the leader will notice that nothing moves.
+        let useful = (pulled.base.clone()).filter(|base| awaited && base.index >= pulled.floor);
         if let Some(base) = useful {
             let piece = SnapshotPiece {
                 term,
@@ -244,8 +245,8 @@ impl Raft {
             return;
         }
         pulled.offset = 0;
-        let pulled = *pulled;
-        self.read_for(pulled);
+        let read = pulled.next_chunk(&self.config);
+        self.snapshot_actions.push_back(read);
     }
 
     /// Drops abandoned pulls; all pulls if this node leads.
@@ -300,6 +301,19 @@ impl Raft {
     }
 }
 
+impl Pulled {
+    /// Asks the driver for what the follower needs next.
+    const fn next_chunk(&self, config: &Config) -> SnapshotAction {
+        SnapshotAction::ReadChunk {
+            to: self.by,
+            snapshot: self.snapshot,
+            offset: self.offset,
+            bytes_max: config.snapshot_chunk_bytes,
+            floor: self.floor,
+        }
+    }
+}
+
 impl Sending {
     /// What a follower is told that gets its snapshot from another member.
     fn offer(&self, term: Term, session: Session, floor: LogIndex) -> Option<SnapshotOffer> {
@@ -311,9 +325,10 @@ impl Sending {
         })
     }
 
-    /// A follower holds so many bytes of what it pulls.
+    /// A follower holds so many bytes of what it pulls. Only a new maximum is progress: a pull that
+    /// restarts again and again must fall back to the leader.
     pub(crate) fn pulled(&mut self, now: Instant, offset: u64) {
-        if self.offset != offset {
+        if self.offset < offset {
             self.offset = offset;
             (self.since, self.moved) = (now, now);
         }
@@ -327,7 +342,7 @@ mod tests {
     #[test]
     fn a_pull_moves_only_when_more_of_it_is_there() {
         let mut sending = Sending::default();
-        for (now, offset, moved) in [(1, 5, 1), (2, 5, 1), (3, 6, 3)] {
+        for (now, offset, moved) in [(1, 5, 1), (2, 5, 1), (3, 6, 3), (4, 2, 3), (5, 7, 5)] {
             sending.pulled(Instant::from_nanos(now), offset);
             assert_eq!(sending.moved.as_nanos(), moved);
         }

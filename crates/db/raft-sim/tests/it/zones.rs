@@ -159,3 +159,27 @@ fn a_snapshot_comes_from_the_same_zone_and_from_the_leader_if_nobody_there_can()
         }
     }
 }
+
+#[test]
+fn a_pull_survives_the_compaction_of_its_sources_log() {
+    let mut options = options(&["a", "a", "a", "b", "b"], 0);
+    options.snapshot_every = Some(3);
+    options.group.log_keep = 0;
+    options.raft.snapshot_chunk_bytes = 1;
+    let mut scenario = Scenario::with_options(4, &options);
+    let (leader, near, lost) = (node_id(0), node_id(3), node_id(4));
+    lead(&mut scenario, leader);
+    let write = |scenario: &mut Scenario, count| {
+        for _ in 0..count {
+            scenario.propose(leader, &"x".into()).expect("it leads");
+            scenario.run(Duration::from_millis(20));
+        }
+    };
+    scenario.disconnect(lost);
+    write(&mut scenario, 20);
+    let network = scenario.cluster.world.network_mut();
+    network.set_distance(near, lost, Duration::from_millis(5));
+    scenario.connect(lost);
+    write(&mut scenario, 500);
+    assert!(scenario.cluster.coverage.pulled > 0);
+}
