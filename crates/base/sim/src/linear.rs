@@ -4,6 +4,10 @@
 //! Gong (1993) with the memoization of Lowe (2017), which makes it fast in practice, as in
 //! Porcupine. Each key's history is checked separately, because keys are independent objects and
 //! linearizability is a local property (Herlihy and Wing, theorem 1).
+//!
+//! The search is exponential in the writes without a reply, which stay concurrent with all later
+//! calls. A simulator knows the order in which writes were applied, and can supply it as a
+//! *witness*. The checker verifies that order in one pass, and searches only if it does not fit.
 
 mod search;
 
@@ -112,6 +116,10 @@ pub struct Call {
 #[derive(Clone, Debug, Default)]
 pub struct History {
     keys: BTreeMap<Bytes, Vec<Call>>,
+    /// The key and position of each call that has an id.
+    ids: BTreeMap<u64, (Bytes, usize)>,
+    /// The ids of the writes, in the order in which they were applied.
+    witness: Vec<u64>,
 }
 
 /// The result of a check.
@@ -141,12 +149,27 @@ impl History {
     pub const fn new() -> Self {
         Self {
             keys: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            witness: Vec::new(),
         }
     }
 
     /// Adds a call on a key. Calls may be added in any order.
     pub fn push(&mut self, key: Bytes, call: Call) {
         self.keys.entry(key).or_default().push(call);
+    }
+
+    /// Adds a call with an id for [`Self::note_applied`].
+    pub fn push_with_id(&mut self, key: Bytes, call: Call, id: u64) {
+        let position = self.keys.get(&key).map_or(0, Vec::len);
+        self.ids.insert(id, (key.clone(), position));
+        self.push(key, call);
+    }
+
+    /// Notes that the write with this id, which may be added later, was applied next. The order is
+    /// verified, not trusted: a wrong one costs time and never hides a violation.
+    pub fn note_applied(&mut self, id: u64) {
+        self.witness.push(id);
     }
 
     /// The number of calls.
@@ -165,6 +188,11 @@ impl History {
     #[must_use]
     pub fn check(&self, states_max: u64) -> Verdict {
         for (key, calls) in &self.keys {
+            let writes = self.witness.iter().filter_map(|id| self.ids.get(id));
+            let writes = writes.filter(|(of, _)| of == key).map(|(_, at)| *at);
+            if !self.witness.is_empty() && search::is_witness(calls, writes) {
+                continue;
+            }
             match search(calls, states_max, u64::MAX) {
                 Found::Linearization => {}
                 Found::Counterexample(counterexample) => {

@@ -153,6 +153,18 @@ impl Events {
         }
     }
 
+    /// A call's event, if no call that is still listed returned before it.
+    fn find_minimal(&self, call: usize) -> Option<usize> {
+        let mut at = self.head;
+        loop {
+            let event = self.events.get(at).filter(|event| !event.is_return)?;
+            if event.call == call {
+                return Some(at);
+            }
+            at = event.next;
+        }
+    }
+
     fn lift(&mut self, at: usize) {
         let call = self.events[at].call;
         self.unlink(at);
@@ -414,6 +426,23 @@ impl Furthest {
             order: self.order,
         }
     }
+}
+
+/// Whether placing the `writes` in this order, each read as early as possible, linearizes the
+/// calls. There is no backtracking. A write that cannot be placed is skipped, so every step is
+/// legal whatever `writes` holds.
+pub(super) fn is_witness(calls: &[Call], writes: impl Iterator<Item = usize>) -> bool {
+    let mut order = Order::new(calls);
+    order.place_reads();
+    for call in writes {
+        if let Some(at) = order.events.find_minimal(call)
+            && let Some(next) = order.values.step(order.state, &calls[call])
+        {
+            order.place(at, next, true);
+            order.place_reads();
+        }
+    }
+    order.missing == 0
 }
 
 /// Searches for a linearization of the calls on one key, which is absent at first.

@@ -286,3 +286,61 @@ fn it_gives_up_when_told_to() {
     calls.push(get((200, 201), "impossible"));
     assert!(matches!(check(calls), Verdict::Undecided { states, .. } if states > 1_000_000));
 }
+
+fn with_witness(calls: &[Call], applied: impl IntoIterator<Item = u64>) -> History {
+    let mut history = History::new();
+    for (id, call) in (0..).zip(calls) {
+        history.push_with_id(bytes("k"), call.clone(), id);
+    }
+    for id in applied {
+        history.note_applied(id);
+    }
+    history
+}
+
+#[test]
+fn a_witness_decides_what_the_search_cannot() {
+    // All writes but one were lost. The refused call may have seen any of them.
+    let lost = (0..30).map(|n| unknown(put((n, 0), &format!("{n}."))));
+    let mut calls: Vec<Call> = lost.collect();
+    calls.extend([
+        put((100, 101), "a"),
+        set_if((102, 103), "b", "c", Outcome::Refused),
+        get((104, 105), "0."),
+    ]);
+    let verdict = with_witness(&calls, []).check(1_000);
+    assert!(matches!(verdict, Verdict::Undecided { .. }), "{verdict:?}");
+    let verdict = with_witness(&calls, [30, 31, 0]).check(0);
+    assert_eq!(verdict, Verdict::Linearizable);
+}
+
+#[test]
+fn no_witness_changes_a_verdict() {
+    let mut passed = 0;
+    for seed in 0..2_000 {
+        let mut prng = Prng::from_seed(seed);
+        let draw = |_| {
+            let called = prng.below(10);
+            let span = (called, called + prng.below(4));
+            let [value, other] = [0; 2].map(|_| ["a", "b", ""][prng.index(3)]);
+            let call = match prng.below(6) {
+                0 => put(span, value),
+                1 => append(span, value),
+                2 => delete(span),
+                3 => set_if(span, other, value, Outcome::Done),
+                4 => set_if(span, other, value, Outcome::Refused),
+                _ => get(span, value),
+            };
+            if prng.chance(1, 4) {
+                unknown(call)
+            } else {
+                call
+            }
+        };
+        let calls: Vec<Call> = (0..5).map(draw).collect();
+        let verdict = with_witness(&calls, (0..12).map(|_| prng.below(6))).check(1_000);
+        passed += u32::from(verdict == Verdict::Linearizable);
+        assert_eq!(verdict, check(calls), "seed {seed}");
+    }
+    assert!((200..1_800).contains(&passed), "{passed}");
+}
