@@ -24,6 +24,8 @@ enum System {
     Raft,
     /// The same, with leases that belong to the group: in the log, or waited out.
     Leases,
+    /// The same, with read leases at followers.
+    Everywhere,
     /// The same, with members in zones that matter.
     Zones,
     /// The same, with a group that is mostly idle and sends nothing then.
@@ -63,9 +65,12 @@ pub(crate) struct SimArgs {
 /// Runs the simulator, optimised and with its assertions on.
 pub(crate) fn sim(args: &SimArgs) -> Result<()> {
     let package = match args.system {
-        System::Raft | System::Leases | System::Zones | System::Doze | System::Database => {
-            "raft-sim"
-        }
+        System::Raft
+        | System::Leases
+        | System::Everywhere
+        | System::Zones
+        | System::Doze
+        | System::Database => "raft-sim",
         System::Mapreduce => "mapreduce-sim",
         System::Geo => "geo-sim",
         System::Shards => "shard-sim",
@@ -93,6 +98,7 @@ pub(crate) fn sim(args: &SimArgs) -> Result<()> {
     push("--steps", args.steps.map(|n| n.to_string()));
     let flag = match args.system {
         System::Leases => Some("--leases"),
+        System::Everywhere => Some("--everywhere"),
         System::Zones => Some("--zones"),
         System::Doze => Some("--doze"),
         System::Database => Some("--database"),

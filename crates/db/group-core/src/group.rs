@@ -133,7 +133,7 @@ impl<H: Host> Group<H> {
         self.fail_unknown();
         if let Some(pulses) = pulses {
             if self.host.take_was_read() {
-                self.raft.stir(now);
+                self.raft.on_local_read(now);
             }
             pulses.look_at(self.id, &mut self.raft);
         }

@@ -12,7 +12,8 @@
 //!     poll_committed, apply    on the group, never on the core
 //!     settle
 //!     publish                  before a message reveals the commit index
-//!     raft.poll_transmit, poll_fetch, poll_snapshot
+//!     update_in_flight         with read leases: before a message acknowledges an entry
+//!     raft.poll_transmit, poll_read_lease_message, poll_fetch, poll_snapshot
 //!     poll_event               on the group, never on the core
 //! }
 //! next_look                    when the next iteration is due
@@ -29,6 +30,7 @@ mod contact;
 mod error;
 mod group;
 mod host;
+mod in_flight;
 mod limbo;
 mod reservations;
 mod slow_disk;
@@ -40,5 +42,6 @@ pub use error::{AdminError, ExecuteError, ReadError};
 pub use group::Group;
 pub use group::publish::{Leadership, Publication};
 pub use host::{Host, Notice, Outcome};
+pub use in_flight::InFlight;
 pub use limbo::index_entry;
 pub use reservations::Reservations;

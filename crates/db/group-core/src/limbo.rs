@@ -11,14 +11,8 @@ use raft::LimboIndex;
 ///
 /// When the payload cannot be decoded. It may then change any key.
 pub fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, DecodeError> {
-    let mut rest: &[u8] = payload;
-    let stamp = take_payload_header(&mut rest)?.stamp;
-    if stamp.calendar_ahead_ms.is_some() {
-        // A calendar correction changes the date of every deadline.
-        limbo.add_everything();
-    }
-    while !rest.is_empty() && !limbo.holds_everything() {
-        match Command::decode(&mut rest)?.changes() {
+    visit_entry(payload, |changes| {
+        match changes {
             Changes::Keys(keys) => {
                 for key in keys {
                     limbo.add_key(payload.slice_ref(key));
@@ -26,6 +20,20 @@ pub fn index_entry(payload: &Bytes, limbo: &mut LimboIndex) -> Result<u64, Decod
             }
             Changes::Everything => limbo.add_everything(),
         }
+        !limbo.holds_everything()
+    })
+}
+
+/// Passes the changes of an entry to `visit` until it returns false. Returns the entry's timestamp.
+pub(crate) fn visit_entry<'a>(
+    mut payload: &'a [u8],
+    mut visit: impl FnMut(Changes<'a>) -> bool,
+) -> Result<u64, DecodeError> {
+    let stamp = take_payload_header(&mut payload)?.stamp;
+    // A calendar correction changes the date of every deadline.
+    let mut continues = stamp.calendar_ahead_ms.is_none() || visit(Changes::Everything);
+    while continues && !payload.is_empty() {
+        continues = visit(Command::decode(&mut payload)?.changes());
     }
     Ok(stamp.now_ms)
 }

@@ -31,7 +31,8 @@ pub struct Served {
     pub writes: u64,
     /// Reads served under a lease.
     pub lease_reads: u64,
-    /// Reads answered by a new leader that had committed nothing yet.
+    /// Reads of keys that no undecided entry touched: at a new leader that had committed nothing
+    /// yet, or at the holder of a read lease.
     pub inherited_reads: u64,
     /// Reads answered after a round to a quorum.
     pub quorum_reads: u64,
@@ -185,7 +186,8 @@ impl Clients {
         let number = clients.next_number;
         clients.next_number += 1;
         let (host, luck) = (clients.prng.index(hosts), clients.prng.below(10));
-        let target = cluster.target(host, luck);
+        let reads_anywhere = client >= clients.writers && cluster.options().has_holders();
+        let target = cluster.target(host, if reads_anywhere { u64::MAX } else { luck });
         let clients = &mut cluster.clients;
         let key = u8::try_from(clients.prng.below(u64::from(clients.keys))).expect("few keys");
         let pending = Pending {
@@ -301,6 +303,7 @@ impl Clients {
             self.applied = entry.index;
             for number in command::numbers(data) {
                 self.settle(number, "applied")?;
+                self.history.note_applied(number);
             }
         }
         Ok(())
@@ -427,8 +430,8 @@ impl Clients {
             called: pending.called,
             returned: now,
         };
-        self.history
-            .push(Bytes::copy_from_slice(&[b'k', pending.key]), call);
+        let key = Bytes::copy_from_slice(&[b'k', pending.key]);
+        self.history.push_with_id(key, call, pending.number);
     }
 
     fn next(&mut self, world: &mut RaftWorld, client: usize) {

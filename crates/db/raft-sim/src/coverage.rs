@@ -97,8 +97,8 @@ impl fmt::Display for Coverage {
             f,
             "{elections} elections, {truncations} truncations, {snapshots} snapshots installed, {pulled} pulled, \
              {changes} member changes, {transfers} transfers, {stalls} disk stalls, \
-             {lease_waits} lease waits, {deaths} deaths, {dozes} dozes, {packed} entries of several, \
-             {done} operators served"
+             {lease_waits} lease waits, {deaths} deaths, {dozes} times quiesced, {packed} batched entries, \
+             {done} admin requests"
         )
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::{
     Config, Entry, HardState, Inherited, LeasePolicy, LimboIndex, LogBase, Membership, Message,
-    Payload, Raft, Restored, RoleKind,
+    Payload, Raft, ReadLeaseMessage, Restored, RoleKind,
 };
 use stdx::{Instant, LogIndex, NodeId, Term};
 
@@ -50,7 +50,7 @@ pub struct Exploration {
     pub steps: u64,
     /// Reads served by a leader that had committed something.
     pub reads: u64,
-    /// Reads served by one that hadn't.
+    /// Reads served by one that hadn't, or by the holder of a read lease.
     pub inherited: u64,
     /// Steps after which a leader had to wait before it may commit.
     pub waiting: u64,
@@ -68,7 +68,15 @@ enum Step {
     Restart(usize),
     Lose(usize),
     Transfer(usize, usize),
+    /// A holder returns its read lease, and asks again later. It is budgeted as a transfer.
+    Return(usize),
     Write(usize, u8),
+}
+
+#[derive(Clone, Debug)]
+enum Sent {
+    Raft(Message),
+    ReadLease(ReadLeaseMessage),
 }
 
 #[derive(Clone, Debug)]
@@ -89,11 +97,12 @@ struct World {
     /// True time in nanoseconds.
     now: u64,
     nodes: Vec<Node>,
-    links: [[VecDeque<Message>; NODES]; NODES],
+    links: [[VecDeque<Sent>; NODES]; NODES],
     /// The newest write to each key that a client knows of, by its answer or by a read.
     known: [u64; KEYS as usize],
     /// What is left of [`ExploreOptions::budget`].
     budget: [u8; 4],
+    has_read_leases: bool,
 }
 
 struct Explorer<'a> {
@@ -113,7 +122,23 @@ struct Explorer<'a> {
 ///
 /// When the cores do not elect the first node, or an assertion in a core fails.
 pub fn explore(options: &ExploreOptions) -> Result<Exploration, String> {
-    let mut world = World::new(options);
+    explore_from(options, World::new(options, false))
+}
+
+/// Explores all runs in which both followers ask for read leases, and hold one at the start.
+///
+/// # Errors
+///
+/// The steps that lead to a stale read.
+///
+/// # Panics
+///
+/// As [`explore`], and when the policy is not [`LeasePolicy::Log`].
+pub fn explore_read_leases(options: &ExploreOptions) -> Result<Exploration, String> {
+    explore_from(options, World::new(options, true))
+}
+
+fn explore_from(options: &ExploreOptions, mut world: World) -> Result<Exploration, String> {
     world.begin(options);
     let mut explorer = Explorer {
         options,
@@ -154,13 +179,14 @@ impl Explorer<'_> {
 }
 
 impl World {
-    fn new(options: &ExploreOptions) -> Self {
+    fn new(options: &ExploreOptions, has_read_leases: bool) -> Self {
         let mut world = Self {
             now: 1_000_000_000,
             nodes: Vec::new(),
             links: Default::default(),
             known: [0; KEYS as usize],
             budget: options.budget,
+            has_read_leases,
         };
         for at in 0..NODES {
             let raft = start(
@@ -203,6 +229,8 @@ impl World {
             leader.readable_now(self.local(options, 0)),
             "it has a lease"
         );
+        let holders = if self.has_read_leases { NODES - 1 } else { 0 };
+        assert_eq!(leader.read_lease_holders().len(), holders);
     }
 
     /// What a node's clock shows.
@@ -243,6 +271,9 @@ impl World {
                 let others = (0..NODES).filter(|&to| to != at);
                 steps.extend(others.map(|to| Step::Transfer(at, to)));
             }
+            if raft.read_lease().is_some() {
+                steps.extend([Step::Edge(at), Step::Return(at)]);
+            }
             steps.extend([Step::Restart(at), Step::Lose(at)]);
         }
         steps
@@ -264,6 +295,7 @@ impl World {
                 let until = raft
                     .lease_until()
                     .max(inherited)
+                    .max(raft.read_lease().map(|lease| lease.until))
                     .map_or(0, Instant::as_nanos);
                 let last = Instant::from_nanos(until.saturating_sub(2));
                 if self.local(options, at) >= last || until == u64::MAX {
@@ -306,6 +338,8 @@ impl World {
                         })
                         .is_ok();
             }
+            Step::Return(_) if !self.spend(2) => return false,
+            Step::Return(at) => self.input(options, at, |raft, _| raft.want_read_lease(false)),
             Step::Write(at, key) => return self.spend(3) && self.write(options, at, key),
         }
         true
@@ -372,9 +406,10 @@ impl World {
         self.input(options, at, Raft::on_timeout);
     }
 
-    fn deliver(&mut self, options: &ExploreOptions, from: usize, to: usize, message: Message) {
-        self.input(options, to, |raft, now| {
-            raft.on_message(now, id(from), message);
+    fn deliver(&mut self, options: &ExploreOptions, from: usize, to: usize, message: Sent) {
+        self.input(options, to, |raft, now| match message {
+            Sent::Raft(message) => raft.on_message(now, id(from), message),
+            Sent::ReadLease(message) => raft.on_read_lease_message(now, id(from), message),
         });
     }
 
@@ -418,6 +453,8 @@ impl World {
             ..
         } = self;
         let node = &mut nodes[at];
+        node.raft.want_read_lease(self.has_read_leases);
+        let place = |id: NodeId| usize::try_from(id.get()).expect("one of three") - 1;
         let mut busy = true;
         while busy {
             busy = false;
@@ -431,8 +468,10 @@ impl World {
                 busy = true;
             }
             while let Some(envelope) = node.raft.poll_transmit() {
-                let to = usize::try_from(envelope.to.get()).expect("one of three") - 1;
-                links[at][to].push_back(envelope.message);
+                links[at][place(envelope.to)].push_back(Sent::Raft(envelope.message));
+            }
+            while let Some((to, message)) = node.raft.poll_read_lease_message() {
+                links[at][place(to)].push_back(Sent::ReadLease(message));
             }
             while let Some(committed) = node.raft.poll_committed() {
                 for entry in &committed.entries {
@@ -479,6 +518,13 @@ impl World {
                 LimboIndex::default()
             } else if let Some(inherited) = node.raft.inherited_now(local) {
                 node.limbo(inherited)
+            } else if let Some(lease) = node.raft.read_lease().filter(|it| local < it.until) {
+                let in_flight = Inherited {
+                    until: lease.until,
+                    committed: node.raft.applied(),
+                    through: lease.through,
+                };
+                node.raft.limbo_index(in_flight, touches)
             } else {
                 continue;
             };
@@ -488,7 +534,7 @@ impl World {
                 }
                 let (found, known) = (node.keys[usize::from(key)], &mut known[usize::from(key)]);
                 if found < *known {
-                    let how = if owner { "a lease" } else { "inheritance" };
+                    let how = if owner { "a lease" } else { "a per-key lease" };
                     return Err(format!(
                         "{} reads {found} of key {key} by {how}, {known} was known",
                         id(at)
@@ -526,12 +572,14 @@ impl Node {
         if let Some((_, index)) = known {
             return index.clone();
         }
-        let index = self.raft.limbo_index(inherited, |data, limbo| {
-            limbo.add_key(data.slice(..1));
-        });
+        let index = self.raft.limbo_index(inherited, touches);
         self.limbo = Some((inherited, index.clone()));
         index
     }
+}
+
+fn touches(data: &Bytes, limbo: &mut LimboIndex) {
+    limbo.add_key(data.slice(..1));
 }
 
 fn apply(keys: &mut [u64; KEYS as usize], entry: &Entry) -> Option<u8> {

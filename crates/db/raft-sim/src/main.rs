@@ -1,12 +1,15 @@
-//! `cargo xtask sim raft|leases|zones|doze|database`: see [`sim::scenario::main`].
+//! `cargo xtask sim raft|leases|everywhere|zones|doze|database`: see [`sim::scenario::main`].
 //!
 //! `--regions N` measures lease policies between distant regions instead, with N clients.
+//! `--explore N` checks every run of N steps with read leases.
 
 #![expect(clippy::print_stdout, reason = "it reports on the terminal")]
 
+use core::time::Duration;
 use std::process::ExitCode;
 
-use raft_sim::{Swarm, regions};
+use raft::{Lease, LeaseClock, LeasePolicy};
+use raft_sim::{ExploreOptions, Swarm, explore_read_leases, regions};
 
 /// The default number of seeds.
 const SEEDS: u64 = 100;
@@ -20,10 +23,23 @@ fn main() -> Result<ExitCode, String> {
         print!("{}", regions::report(clients));
         return Ok(ExitCode::SUCCESS);
     }
+    if let [flag, depth] = &words[..]
+        && flag == "--explore"
+    {
+        let depth = depth.parse().map_err(|_| "--explore needs a number")?;
+        let lease = Lease {
+            duration: Duration::from_secs(1),
+            drift_ppm: 500,
+        };
+        let options = ExploreOptions::new(LeasePolicy::Log(lease, LeaseClock::Drift), depth);
+        println!("{:?}", explore_read_leases(&options)?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut swarm = Swarm::Raft;
     words.retain(|word| {
         swarm = match word.as_str() {
             "--leases" => Swarm::Leases,
+            "--everywhere" => Swarm::Everywhere,
             "--zones" => Swarm::Zones,
             "--doze" => Swarm::Quiescence,
             "--database" => Swarm::Database,

@@ -15,7 +15,7 @@ mod turn;
 use core::time::Duration;
 use std::collections::VecDeque;
 
-use group_core::{Group, Publication};
+use group_core::{Group, InFlight, Publication};
 use kv_core::Planted;
 use raft::{
     Committed, Entry, Fetch, Fetched, Inherited, LimboIndex, LogBase, Payload, Persist, Pulses,
@@ -106,6 +106,8 @@ pub struct RaftNode {
     shown: Publication,
     /// The keys in limbo, for as long as this is the same inheritance.
     limbo: Option<(Inherited, LimboIndex)>,
+    /// The published read lease.
+    in_flight: InFlight,
 }
 
 type NodeContext<'a> = Context<'a, Packet>;
@@ -418,6 +420,7 @@ impl Process for RaftNode {
             clocks: (context.now, context.reference()),
             shown: Publication::default(),
             limbo: None,
+            in_flight: InFlight::default(),
         };
         node.turn(context);
         Ok(node)
@@ -426,12 +429,13 @@ impl Process for RaftNode {
     fn on_message(&mut self, context: &mut NodeContext<'_>, from: NodeId, packet: Packet) {
         self.watch_clock(context);
         self.group.host.hear(from, packet.report);
-        match packet.pulse() {
-            Some(pulse) => self.on_pulse(context, from, &pulse),
-            None => self
-                .group
-                .raft
-                .on_message(context.now, from, packet.decode()),
+        let raft = &mut self.group.raft;
+        if let Some(pulse) = packet.pulse() {
+            self.on_pulse(context, from, &pulse);
+        } else if let Some(message) = packet.read_lease() {
+            raft.on_read_lease_message(context.now, from, message);
+        } else {
+            raft.on_message(context.now, from, packet.decode());
         }
         self.turn(context);
     }

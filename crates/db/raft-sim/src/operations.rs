@@ -11,6 +11,7 @@ use stdx::{LogIndex, NodeId};
 use crate::checkers::ChangeCheck;
 use crate::cluster::{Cluster, node_id};
 use crate::options::{SYSTEM_KINDS, ZONES};
+use crate::read_leases::HOLDER_ZONE;
 
 /// Performs a step of the plan, if it is Raft-specific.
 pub fn begin(cluster: &mut Cluster, step: &PlanStep, leader: Option<NodeId>) -> bool {
@@ -87,7 +88,10 @@ pub fn propose_change(cluster: &mut Cluster, leader: NodeId, change: &Membership
 }
 
 fn draw_zone_change(cluster: &Cluster, draw: u64) -> Option<ZoneChange> {
-    let name = ZONES[usize::try_from(draw / 4 % 3).ok()?];
+    let name = match usize::try_from(draw / 4 % 3).ok()? {
+        0 | 1 if cluster.options().has_holders() => HOLDER_ZONE,
+        nth => ZONES[nth],
+    };
     let zone = name.parse().ok()?;
     Some(match draw % 4 {
         0 => ZoneChange::Prefer(vec![zone]),

@@ -17,6 +17,8 @@ pub enum Swarm {
     Raft,
     /// See [`Options::draw_leases`].
     Leases,
+    /// See [`Options::draw_everywhere`].
+    Everywhere,
     /// See [`Options::draw_zones`].
     Zones,
     /// See [`Options::draw_dozing`].
@@ -31,6 +33,7 @@ impl Swarm {
         match self {
             Self::Raft => ("raft", Options::draw(seed)),
             Self::Leases => ("leases", Options::draw_leases(seed)),
+            Self::Everywhere => ("everywhere", Options::draw_everywhere(seed)),
             Self::Zones => ("zones", Options::draw_zones(seed)),
             Self::Quiescence => ("doze", Options::draw_dozing(seed)),
             Self::Database => ("database", Options::draw_database(seed)),
@@ -96,6 +99,7 @@ fn describe(options: &Options) -> String {
     let reads = match options.lease_policy {
         LeasePolicy::Promised if raft.lease.is_none() => "ReadIndex",
         LeasePolicy::Off => "ReadIndex",
+        _ if options.has_holders() => "leader leases and read leases",
         _ => "leader leases",
     };
     format!(

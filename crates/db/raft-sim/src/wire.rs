@@ -3,11 +3,14 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::ClockReport;
-use raft::{AppendOutcome, Message, Pulse};
+use raft::{AppendOutcome, Message, Pulse, ReadLeaseMessage};
 use stdx::{LogIndex, NodeId, Term};
 
 /// The label of a node heartbeat, which is not a message of the group.
 const HEARTBEAT: &str = "pulse";
+
+/// The label of a message of the read lease protocol.
+const READ_LEASE: &str = "read-lease";
 
 /// A message as it travels.
 #[derive(Clone, Debug)]
@@ -44,6 +47,32 @@ impl Packet {
             words: [0, pulse.bytes().len() as u64, 0],
             report: None,
         }
+    }
+
+    pub(crate) fn of_read_lease(message: ReadLeaseMessage) -> Self {
+        let mut buffer = BytesMut::new();
+        raft::wire::encode_read_lease(message, &mut buffer);
+        let (kind, term, number) = match message {
+            ReadLeaseMessage::Request { term, serial, .. } => (1, term, serial),
+            ReadLeaseMessage::Grant { term, serial, .. } => (2, term, serial),
+            ReadLeaseMessage::Revoke { term, grant } => (3, term, grant),
+            ReadLeaseMessage::Revoked { term, grant } => (4, term, grant),
+            _ => (0, Term::ZERO, 0),
+        };
+        Self {
+            bytes: buffer.freeze(),
+            label: READ_LEASE,
+            is_reply: kind % 2 == 0,
+            words: [term.get(), kind, number],
+            report: None,
+        }
+    }
+
+    /// The read lease message, if it is one.
+    pub(crate) fn read_lease(&self) -> Option<ReadLeaseMessage> {
+        let decode = || raft::wire::decode_read_lease(&mut self.bytes.clone());
+        let message = (self.label == READ_LEASE).then(decode)?;
+        Some(message.expect("the codec reads what it wrote"))
     }
 
     /// The node heartbeat, if it is one.
@@ -84,6 +113,9 @@ impl sim::Message for Packet {
     fn describe(&self) -> String {
         if self.label == HEARTBEAT {
             return "NodeHeartbeat".to_owned();
+        }
+        if let Some(message) = self.read_lease() {
+            return format!("ReadLease{message:?}");
         }
         in_words(&self.clone().decode())
     }

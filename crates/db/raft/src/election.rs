@@ -265,6 +265,7 @@ impl Raft {
     fn set_role(&mut self, role: Role, reason: RoleReason) {
         let (from, old_leader) = (self.role(), self.leader());
         let old = core::mem::replace(&mut self.role, role);
+        self.read_leases.release();
         if let Role::Leader(leader) = old {
             self.stop_leading(*leader);
         }

@@ -47,7 +47,10 @@ impl Raft {
         self.expire_pulls();
         let (commit, empty) = (append.commit, append.entries.is_empty());
         match self.fit(append) {
-            Fit::Through(through) => self.accept(from, session, round, through, commit, empty),
+            Fit::Through(through) => {
+                self.accept(from, session, round, through, commit, empty);
+                self.request_read_lease(from);
+            }
             Fit::Not {
                 hint_index,
                 hint_term,

@@ -48,6 +48,10 @@ impl Raft {
                 "there is no vote before the first term"
             );
         }
+        assert!(
+            self.read_lease().is_none() || matches!(self.role, Role::Follower(_)),
+            "only a follower holds a read lease"
+        );
         match &self.role {
             Role::Follower(follower) => {
                 assert_ne!(

@@ -277,6 +277,7 @@ impl Raft {
             return;
         }
         self.forget_old_times();
+        self.read_leases.release();
         self.promise.begin_anew(self.now, self.promise_span());
         let until = self.now.after(self.longest_lease());
         let Role::Leader(leader) = &mut self.role else {
@@ -285,6 +286,7 @@ impl Raft {
         if leader.commit_from > Instant::EPOCH {
             leader.commit_from = leader.commit_from.max(until);
         }
+        leader.holders.extend_to(until);
         leader.void_lease();
         leader.inherit_until = Instant::EPOCH;
         // Only what is sent from now on counts.

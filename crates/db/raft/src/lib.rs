@@ -91,6 +91,7 @@
 //! | `persist.rs` | in-flight writes, and the replies that wait for them |
 //! | `read.rs`, `lease.rs` | linearizable reads, by `ReadIndex` and by lease |
 //! | `policy.rs`, `log_lease.rs`, `old_lease.rs` | lease policies, the log lease, waiting for old leases |
+//! | `read_lease.rs`, `holders.rs` | read leases for followers: the holder's and the leader's side |
 //! | `limbo.rs`, `true_time.rs` | inherited reads, bounded wall-clock time |
 //! | `membership.rs`, `reconfigure.rs` | memberships, and the rules for changing them |
 //! | `transfer.rs` | leadership transfer and ticket revocation |
@@ -119,6 +120,7 @@ mod error;
 mod event;
 mod fetch;
 mod follow;
+mod holders;
 mod invariants;
 mod lease;
 mod limbo;
@@ -140,6 +142,7 @@ mod quiesce;
 pub mod quorum;
 mod raft;
 mod read;
+mod read_lease;
 mod reconfigure;
 mod replication;
 mod rounds;
@@ -174,6 +177,7 @@ pub use proposals::{Fate, Proposals};
 pub use pulse::{Pulse, Pulses};
 pub use quiesce::Tiding;
 pub use raft::{Proposed, Raft};
+pub use read_lease::{ReadLease, ReadLeaseMessage};
 pub use snapshot::{ChunkRead, SnapshotAction, SnapshotFailure};
 pub use true_time::TrueTime;
 pub use zones::{Zone, ZoneChange, ZoneError, Zones};

@@ -47,6 +47,25 @@ pub const LEASE_RENEWAL_PART: u32 = 3;
 /// a little shorter than it could be.
 pub const LEASE_MARKS_MAX: usize = 64;
 
+/// A read lease lasts at most this part of the lease length. A dead holder's lease then expires
+/// before the leader's own, which cannot be renewed while commits wait for that holder.
+pub const READ_LEASE_PART: u32 = 2;
+
+/// A holder renews its read lease after this part of the lease length, which leaves three eighths
+/// of the length for the round trip.
+pub const READ_LEASE_RENEWAL_PART: u32 = 8;
+
+/// A holder is slow if it takes longer than this part of the lease length to acknowledge an entry.
+pub const READ_LEASE_LAG_PART: u32 = 4;
+
+/// A slow member gets no read lease until it has kept up for this many lease lengths, so that a
+/// member that is slow again and again does not delay every write.
+pub const READ_LEASE_BACKOFF_LENGTHS: u32 = 2;
+
+/// Unanswered read lease requests whose send time a follower remembers. A grant for an older one is
+/// ignored.
+pub const READ_LEASE_REQUESTS_MAX: usize = 32;
+
 const _: () = assert!(
     ENTRY_BYTES_LIMIT < u32::MAX as usize / 2,
     "lengths on the wire are 32 bits"

@@ -75,11 +75,29 @@ pub enum PlantedBug {
     /// Single-server membership changes as first published: both [`Self::JointNeedsOneSide`] and
     /// [`Self::ChangeBeforeOwnTerm`].
     SingleServerChanges,
+    /// A leader commits entries that a holder of a read lease lacks.
+    CommitSkipsHolders,
+    /// A holder serves keys that its unapplied entries touch.
+    InFlightIgnored,
+    /// A read lease is measured from the arrival of its grant.
+    ReadLeaseFromReceipt,
+    /// A follower accepts a read lease although it lacks committed entries.
+    ReadLeaseBelowFloor,
+    /// A read lease lasts longer than the lease of the leader that grants it.
+    ReadLeaseOutlastsLeader,
+    /// A leadership transfer does not wait for read leases to be revoked.
+    ReadLeaseKeptOnTransfer,
+    /// A read lease survives a change of the lease policy.
+    ReadLeaseKeptOnChange,
+    /// A leader stops waiting for a holder as soon as it is removed from the group.
+    RemovedHolderForgotten,
+    /// A delayed confirmation of a revocation also ends a later read lease.
+    StaleRevocationCounts,
 }
 
 #[cfg(feature = "planted")]
 impl PlantedBug {
-    /// Every single bug, in the order above.
+    /// Every single bug that needs no read leases, in the order above.
     pub const ALL: [Self; 30] = [
         Self::VoteBeforeDurable,
         Self::AckBeforeDurable,

@@ -27,6 +27,7 @@ use crate::planted::planted;
 use crate::policy::LeasePolicy;
 use crate::progress::PeerProgress;
 use crate::read::Readers;
+use crate::read_lease::ReadLeases;
 use crate::replication::Leader;
 use crate::snapshot::{Receiving, SnapshotAction};
 use crate::true_time::TrueClock;
@@ -70,6 +71,7 @@ pub struct Raft {
     pub(crate) persister: Persister,
     pub(crate) outbox: Outbox,
     pub(crate) readers: Readers,
+    pub(crate) read_leases: ReadLeases,
     pub(crate) fetches: Fetches,
     pub(crate) snapshot_actions: VecDeque<SnapshotAction>,
     pub(crate) receiving: Option<Receiving>,
@@ -151,6 +153,7 @@ impl Raft {
             persister: Persister::new(restored.last_index),
             outbox: Outbox::default(),
             readers,
+            read_leases: ReadLeases::default(),
             fetches: Fetches::default(),
             snapshot_actions: VecDeque::new(),
             receiving: None,

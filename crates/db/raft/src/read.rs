@@ -4,7 +4,8 @@
 //! records its commit index and confirms its leadership, either by its lease or by a quorum's
 //! replies to a heartbeat round that starts *after* the read arrived (thesis, section 6.4). All
 //! reads between two polls share one round. A follower requests a read index from its leader and
-//! waits until it has applied it.
+//! waits until it has applied it. With a read lease (`read_lease.rs`), the end of its own log is
+//! a read index too, and the read completes with whichever comes first.
 //!
 //! Two conditions are easy to miss:
 //! * A leader knows the commit index only once an entry of its own term has committed (trap 2).
@@ -74,6 +75,8 @@ struct Forwarded {
     batch: u64,
     tokens: Vec<ReadToken>,
     deadline: Instant,
+    /// The read index by a read lease. It may be uncommitted, so the leader is asked as well.
+    leased: Option<LogIndex>,
 }
 
 impl Readers {
@@ -85,6 +88,12 @@ impl Readers {
             // An answer to a question of a former life must not fit one of this.
             next_batch: prng.next_u64() >> 1,
         }
+    }
+
+    /// A number for a request to the leader.
+    pub(crate) const fn next_serial(&mut self) -> u64 {
+        self.next_batch += 1;
+        self.next_batch - 1
     }
 
     pub(crate) fn forwarded_deadline(&self) -> Option<Instant> {
@@ -115,6 +124,8 @@ impl Raft {
         }
         if leader == self.id {
             self.read_as_leader(Reader::Local(token));
+        } else if let Some(index) = self.leased_read_index().filter(|it| *it <= self.applied) {
+            self.emit(Event::ReadReady { token, index });
         } else {
             self.readers.forming.push(token);
         }
@@ -239,6 +250,13 @@ impl Raft {
             self.readers.confirmed.pop_front();
             self.emit(Event::ReadReady { token, index });
         }
+        let index = self.applied;
+        let is_applied = |it: &mut Forwarded| it.leased.is_some_and(|leased| leased <= index);
+        while let Some(forwarded) = self.readers.forwarded.pop_front_if(is_applied) {
+            for token in forwarded.tokens {
+                self.emit(Event::ReadReady { token, index });
+            }
+        }
     }
 
     fn reply_to_reader(&mut self, to: NodeId, batch: u64, index: Option<LogIndex>) {
@@ -296,13 +314,14 @@ impl Raft {
             return;
         };
         let tokens = mem::take(&mut self.readers.forming);
-        let batch = self.readers.next_batch;
-        self.readers.next_batch += 1;
+        let batch = self.readers.next_serial();
+        let leased = self.leased_read_index();
         let deadline = self.now.after(self.config.election_timeout_min);
         self.readers.forwarded.push_back(Forwarded {
             batch,
             tokens,
             deadline,
+            leased,
         });
         self.outbox.send(
             to,

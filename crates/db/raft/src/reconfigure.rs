@@ -84,6 +84,11 @@ impl Raft {
         self.emit(Event::MembershipChanged { index, membership });
         self.seat_peers();
         self.refresh_lease_mode();
+        // Once this entry commits, a successor may not wait for leases under the earlier policy.
+        if !planted!(self.config, ReadLeaseKeptOnChange) {
+            self.read_leases.release();
+        }
+        self.review_holders();
     }
 
     /// Makes a leader's followers those of the members in effect.

@@ -16,6 +16,7 @@ use crate::config::Config;
 use crate::entry::{Entries, Payload};
 use crate::event::{Event, Misbehaviour, RoleReason};
 use crate::fetch::{Fetched, Fetches};
+use crate::holders::Holders;
 use crate::log::Log;
 use crate::log_lease::LogLease;
 use crate::membership::Membership;
@@ -55,6 +56,7 @@ pub(crate) struct Leader {
     /// Messages grant a lease, and answers to them count.
     pub(crate) granting: bool,
     pub(crate) log_lease: LogLease,
+    pub(crate) holders: Holders,
     /// Nothing is committed before: an earlier leader may have a lease.
     pub(crate) commit_from: Instant,
     /// Until then reads may be served before anything is committed.
@@ -79,6 +81,7 @@ impl Leader {
             lease_from: Round::default(),
             granting: false,
             log_lease: LogLease::default(),
+            holders: Holders::default(),
             commit_from: Instant::EPOCH,
             inherit_until: Instant::EPOCH,
             transfers: Transfers::default(),
@@ -151,7 +154,7 @@ impl Leader {
         if self.granting && self.lease_until > Instant::EPOCH {
             at = at.min(self.lease_until);
         }
-        at
+        self.holders.next_expiry().map_or(at, |it| it.min(at))
     }
 }
 
@@ -192,6 +195,7 @@ impl Raft {
     /// The leader's clock: heartbeats, and looking whether it should lead at all.
     pub(crate) fn on_leader_timeout(&mut self) {
         self.end_lease_wait();
+        self.expire_read_leases();
         if self.lost_granted_lease() {
             self.become_follower(self.hard_state.term, None, RoleReason::LeaseLost);
             return;
@@ -221,6 +225,7 @@ impl Raft {
         self.tend_snapshots();
         self.expire_pulls();
         self.tick_transfer();
+        self.review_holders();
         self.renew_log_lease();
         self.probe_disk();
     }
@@ -365,8 +370,9 @@ impl Raft {
         }
     }
 
-    /// Commits what a quorum has.
+    /// Commits what a quorum has, and every holder of a read lease.
     pub(crate) fn advance_commit(&mut self) {
+        let held = self.held_everywhere();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -378,7 +384,7 @@ impl Raft {
         if self.now < leader.commit_from && !planted!(self.config, CommitNotDeferred) {
             return;
         }
-        let index = LogIndex::new(quorum).min(self.log.last_index());
+        let index = LogIndex::new(quorum).min(held);
         let own_term = self.log.term_at(index) == Some(self.hard_state.term)
             || planted!(self.config, CommitOldTerm);
         if index <= self.commit || !own_term {

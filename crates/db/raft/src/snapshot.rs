@@ -524,6 +524,7 @@ impl Raft {
         self.persister.reset(base.clone());
         self.memberships = Memberships::new(base, Vec::new());
         self.note_appended(0);
+        self.read_leases.release();
         let membership = Arc::clone(&base.membership);
         self.emit(Event::MembershipChanged {
             index: base.index,

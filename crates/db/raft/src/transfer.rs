@@ -6,6 +6,9 @@
 //! lease is void from the start of the transfer. If the target does not take over in time, every
 //! later message revokes the ticket, and only followers that answer such a message count toward a
 //! new lease (trap 13).
+//!
+//! Read leases are revoked first. If a holder does not confirm that within half of the transfer's
+//! time, the transfer goes ahead, and the target waits for the lease as after a crash.
 
 use stdx::{Instant, LogIndex, NodeId};
 
@@ -108,6 +111,7 @@ impl Raft {
         if held && !keep_lease {
             self.emit(Event::LeaseChanged { until: None });
         }
+        self.review_holders();
         self.continue_transfer(to);
     }
 
@@ -119,13 +123,18 @@ impl Raft {
         };
         let ready = leader.transfer_target() == Some(from)
             && leader.peer(from).is_some_and(|peer| peer.matched == last);
-        if ready {
+        let has_holders = leader.holders.at(self.now).next().is_some()
+            && !planted!(self.config, ReadLeaseKeptOnTransfer);
+        let has_time = |transfer: Transfer| {
+            transfer.deadline.since(self.now) > self.config.election_timeout_max / 2
+        };
+        if ready && !(has_holders && leader.transfers.under_way.is_some_and(has_time)) {
             let number = leader.transfers.number;
             // No earlier leader has a lease, because this one has committed an entry. The field is
             // omitted when there is nothing to wait for, so that nodes without leases understand
             // the message.
             let leases = !self.longest_lease().is_zero();
-            let void_at = if leases && self.commit >= leader.term_start {
+            let void_at = if leases && self.commit >= leader.term_start && !has_holders {
                 last
             } else {
                 LogIndex::ZERO

@@ -27,6 +27,7 @@
 mod input;
 mod membership;
 mod nearest;
+mod read_lease;
 mod zones;
 
 use core::time::Duration;
@@ -45,6 +46,7 @@ use crate::message::{
 use input::{Input, as_index};
 pub(crate) use membership::membership_len;
 pub use membership::{decode_membership, encode_membership};
+pub use read_lease::{decode_read_lease, encode_read_lease};
 
 /// The version of the format.
 pub const VERSION: u8 = 1;

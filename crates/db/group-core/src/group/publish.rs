@@ -6,6 +6,7 @@ use stdx::{Instant, LogIndex, NodeId, Term};
 
 use super::Group;
 use crate::host::Host;
+use crate::in_flight::InFlight;
 
 /// This node's view of the leadership.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -52,6 +53,12 @@ pub(super) struct LastPublished {
 }
 
 impl<H: Host> Group<H> {
+    /// Brings the published read lease up to date, before any message is sent. The call may be
+    /// skipped while [`raft::Raft::read_lease`] is `None` and was so at the last call.
+    pub fn update_in_flight(&self, in_flight: &mut InFlight) {
+        in_flight.update(&self.raft, self.expiry);
+    }
+
     /// The state to publish to readers, before any message is sent.
     pub fn publish(&mut self) -> Publication {
         let raft = &self.raft;

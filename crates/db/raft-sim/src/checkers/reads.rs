@@ -37,8 +37,8 @@ impl ReadCheck {
         self.keys.get(&key).copied().unwrap_or_default()
     }
 
-    /// A new leader that has committed nothing yet answered a read of one key from the state at
-    /// `index`. Other keys may have been written since.
+    /// A new leader that has committed nothing yet, or the holder of a read lease, answered a read
+    /// of one key from the state at `index`. Other keys may have been written since.
     ///
     /// # Errors
     ///
@@ -51,7 +51,7 @@ impl ReadCheck {
     ) -> Result<(), Violation> {
         if index < floor {
             let detail =
-                format!("{node} inherited a read at {index}, a write at {floor} was known");
+                format!("{node} read a key at {index}, a write to it at {floor} was known");
             return Err(Violation::new(PROPERTY, detail));
         }
         Ok(())

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use group_core::{ExecuteError, Host as _, index_entry};
 use kv_core::Batch;
 use raft::{MembershipChange, Proposed};
-use stdx::{LogIndex, NodeId};
+use stdx::{Instant, LogIndex, NodeId};
 
 use super::disk_space::has_room;
 use super::{NodeContext, RaftNode};
@@ -62,7 +62,7 @@ impl RaftNode {
     }
 
     /// A local read, if the group's publication allows one: the value, the applied index, and
-    /// whether it is an inherited read at a new leader that has committed nothing yet.
+    /// whether only this key is known to be current, as in an inherited read or under a read lease.
     pub fn read_alone(
         &mut self,
         context: &mut NodeContext<'_>,
@@ -75,7 +75,7 @@ impl RaftNode {
         let shown = self.shown;
         let inherits = shown.lease.is_none_or(|until| until <= context.now)
             || shown.floor.is_some_and(|floor| shown.applied < floor);
-        if inherits {
+        if inherits && !self.is_leased(context.now, &[key]) {
             let inherited = shown.inherited.filter(|it| context.now < it.until)?;
             if self.limbo.as_ref().map(|(of, _)| *of) != Some(inherited) {
                 let index = self.group.raft.limbo_index(inherited, |payload, limbo| {
@@ -92,6 +92,11 @@ impl RaftNode {
         }
         let machine = self.machine();
         Some((machine.read(key), machine.base.index, inherits))
+    }
+
+    /// Whether this node's read lease covers a read of a key at `now`.
+    fn is_leased(&self, now: Instant, key: &[u8]) -> bool {
+        self.in_flight.is_valid(now) && !self.in_flight.touches_key(key)
     }
 
     /// Requests a membership change. Returns false if it is refused at once.

@@ -5,6 +5,7 @@ use core::time::Duration;
 use raft::Message;
 
 use super::{NodeContext, RaftNode, Work};
+use crate::read_leases::is_holder;
 use crate::storage::LogStore;
 use crate::wire::{Packet, granted_vote};
 
@@ -14,6 +15,8 @@ impl RaftNode {
         let now = context.now;
         self.pump_heartbeats(context);
         self.watch_disk(context);
+        let raft = &mut self.group.raft;
+        raft.want_read_lease(is_holder(&raft.membership().zones, raft.id()));
         self.group.on_time(now);
         if self.readers_at.take().is_some() {
             self.group.read(now, self.readers.drain(..));
@@ -52,6 +55,7 @@ impl RaftNode {
         busy |= self.group.settle(context.now, self.pulses.as_mut());
         self.group.host.outputs.dozes += u64::from(!dozed && self.group.raft.dozes());
         self.shown = self.group.publish();
+        self.group.update_in_flight(&mut self.in_flight);
         self.send(context);
         busy |= self.take_work(context);
         while let Some(event) = self.group.poll_event() {
@@ -73,6 +77,9 @@ impl RaftNode {
             let mut packet = Packet::encode(&envelope.message);
             packet.report = host.report_for(envelope.to);
             context.send(envelope.to, packet);
+        }
+        while let Some((to, message)) = self.group.raft.poll_read_lease_message() {
+            context.send(to, Packet::of_read_lease(message));
         }
     }
 

@@ -14,6 +14,7 @@ mod raft_3b;
 mod raft_3c;
 mod raft_3d;
 mod raft_c2;
+mod read_leases;
 mod reads;
 mod regions;
 mod rsm_4a;

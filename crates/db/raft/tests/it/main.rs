@@ -15,6 +15,7 @@ mod planted;
 mod pulls;
 mod quorum_brute;
 mod random;
+mod read_leases;
 mod returning;
 mod snapshots;
 mod story;
