@@ -182,8 +182,7 @@ fn directory() -> Result<PathBuf> {
 /// Builds a program of the `bench/` workspace and returns its path, unless the directory
 /// `KONTIKI_BENCH_PROGRAMS` has it.
 fn build_peer(package: &str) -> Result<PathBuf> {
-    let prebuilt = std::env::var_os("KONTIKI_BENCH_PROGRAMS").map(PathBuf::from);
-    if let Some(program) = prebuilt.map(|it| it.join(package)).filter(|it| it.exists()) {
+    if let Some(program) = prebuilt(package) {
         return Ok(program);
     }
     let manifest = sh::root().join("bench/Cargo.toml").display().to_string();
@@ -192,6 +191,12 @@ fn build_peer(package: &str) -> Result<PathBuf> {
     let place = ["--manifest-path", &manifest, "--target-dir", &target];
     sh::run_cargo(&[&words[..], &place].concat(), &[])?;
     Ok(sh::root().join("bench/target/release").join(package))
+}
+
+/// The program of this name in `KONTIKI_BENCH_PROGRAMS`, if there is one.
+fn prebuilt(name: &str) -> Option<PathBuf> {
+    let directory = PathBuf::from(std::env::var_os("KONTIKI_BENCH_PROGRAMS")?);
+    Some(directory.join(name)).filter(|program| program.exists())
 }
 
 /// Builds the `kontiki` binary as users get it and says where it is; or takes the one that `KONTIKI_BINARY` names.

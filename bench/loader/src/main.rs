@@ -145,6 +145,9 @@ struct Single {
     /// Reads a second, of all servers together.
     #[arg(long, default_value_t = 800.0)]
     rate: f64,
+    /// Reads so many keys of an earlier `fill` in turn, instead of one key that is never changed.
+    #[arg(long)]
+    keys: Option<std::num::NonZeroU64>,
 }
 
 #[derive(clap::Args, Clone, Debug)]

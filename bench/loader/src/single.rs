@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use hdrhistogram::Histogram;
 use serde_json::Value;
 
-use crate::{Single, summary, value};
+use crate::{Single, key, summary, value};
 
 const KEY: &str = "single";
 const VALUE_BYTES: usize = 64;
@@ -45,9 +45,9 @@ impl Server {
         Ok(line.trim_end().to_owned())
     }
 
-    fn get(&mut self) -> Result<()> {
+    fn get(&mut self, key: &str) -> Result<()> {
         let began = Instant::now();
-        let answer = self.ask(&format!("GET {KEY}\r\n"))?;
+        let answer = self.ask(&format!("GET {key}\r\n"))?;
         ensure!(answer == format!("${VALUE_BYTES}"), "GET says: {answer}");
         self.connection.read_exact(&mut [0; VALUE_BYTES + 2])?;
         self.latency.record(began.elapsed().as_micros() as u64)?;
@@ -65,7 +65,11 @@ pub fn run(args: &Single) -> Result<()> {
             // Whoever is late doesn't hurry: the next read would only meet what delayed this one.
             due = (due + pause).max(Instant::now());
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            server.get()?;
+            let name = match args.keys {
+                Some(keys) => String::from_utf8(key(server.latency.len() % keys))?,
+                None => KEY.to_owned(),
+            };
+            server.get(&name)?;
         }
     }
     let seconds = began.elapsed().as_secs_f64();

@@ -2,9 +2,9 @@
 //!
 //! Five nodes, three of them in one region and one in each of two others. Who leads decides how
 //! far the nearest majority is: 0.2, 30 or 100 ms there and back. Clients are on the leader's
-//! machine. Everything is measured twice: with real processes in network namespaces that a
-//! program of `bench/` joins, where the machine allows that, and in the simulated world, which
-//! has no CPU to run out of and runs everywhere.
+//! machine, except in `readers.rs`. Real processes run in network namespaces that a program of
+//! `bench/` joins, where the machine allows that. The leaders' policies are also measured in the
+//! simulated world, which has no CPU to run out of and runs everywhere.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use crate::bench::{self, BenchArgs};
 use crate::sh;
 
 mod cluster;
+mod readers;
 mod table;
 
 use cluster::Cluster;
@@ -37,10 +38,18 @@ pub(crate) enum Policy {
     Promised,
     /// The log is the lease.
     Log,
+    /// The same, and followers hold read leases.
+    Everywhere,
 }
 
 impl Policy {
-    const ALL: [Self; 4] = [Self::Off, Self::WaitOut, Self::Promised, Self::Log];
+    const ALL: [Self; 5] = [
+        Self::Off,
+        Self::WaitOut,
+        Self::Promised,
+        Self::Log,
+        Self::Everywhere,
+    ];
 
     const fn name(self) -> &'static str {
         match self {
@@ -48,6 +57,7 @@ impl Policy {
             Self::WaitOut => "wait-out",
             Self::Promised => "promised",
             Self::Log => "log",
+            Self::Everywhere => "everywhere",
         }
     }
 
@@ -58,6 +68,7 @@ impl Policy {
             Self::WaitOut => "wait-out: a new leader waits for the old lease of 2 s",
             Self::Promised => "promised: followers elect nobody else for a while",
             Self::Log => "log: the log is the lease, of 2 s",
+            Self::Everywhere => "everywhere: as log, and followers hold read leases",
         }
     }
 }
@@ -70,6 +81,9 @@ struct Measured {
     /// Writes a second of [`MIXED_CLIENTS`], with the nearest majority 30 ms away.
     mixed_writes: f64,
     failover: Failover,
+    /// Of real processes only.
+    #[serde(default)]
+    readers: Vec<readers::Region>,
 }
 
 /// Latencies at a leader whose nearest majority is so far away.
@@ -139,6 +153,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Table> {
         };
         if !results.is_empty() {
             draw(results, &images, name)?;
+            readers::draw(results, &images)?;
         }
     }
     Ok(table::table(args, &measured, &simulated))
@@ -168,13 +183,18 @@ fn simulate() -> Result<Vec<Measured>> {
         "--package",
         "raft-sim",
     ];
-    let output = Command::new(sh::cargo())
-        .args(words)
-        .args(["--", "--regions", &clients])
+    let built_by_cargo = || {
+        let mut command = Command::new(sh::cargo());
+        command.args(words).arg("--");
+        command
+    };
+    let output = bench::prebuilt("raft-sim")
+        .map_or_else(built_by_cargo, Command::new)
+        .args(["--regions", &clients])
         .current_dir(sh::root())
         .stderr(Stdio::inherit())
         .output()
-        .context("cannot run cargo")?;
+        .context("cannot run the simulator")?;
     ensure!(output.status.success(), "the simulation: {}", output.status);
     let text = String::from_utf8(output.stdout)?;
     let lines = text.lines();

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::Value;
 
 use crate::bench;
+use crate::bench::geo::readers::{self, Region};
 use crate::bench::geo::{Failover, MIXED_CLIENTS, Measured, Place, Policy, Single};
 use crate::bench::process::{Server, wait_until};
 use crate::bench::program::Program;
@@ -143,7 +144,10 @@ impl<'a> Cluster<'a> {
 
     fn set_policy(&self) -> Result<()> {
         let mut command = self.client(1, &["cluster", "lease", "set", self.policy.name()]);
-        if matches!(self.policy, Policy::WaitOut | Policy::Log) {
+        if matches!(
+            self.policy,
+            Policy::WaitOut | Policy::Log | Policy::Everywhere
+        ) {
             command.args(["--length", "2s"]);
         }
         run(&mut command).map(drop)
@@ -203,6 +207,7 @@ impl<'a> Cluster<'a> {
             policy: self.policy.name().to_owned(),
             places,
             mixed_writes,
+            readers: self.readers(seconds)?,
             failover: self.failover(quick)?,
         })
     }
@@ -223,6 +228,39 @@ impl<'a> Cluster<'a> {
         };
         eprintln!("  {place:?}");
         Ok(place)
+    }
+
+    /// Reads at a follower in each region at once, under a few writes at the leader.
+    fn readers(&self, seconds: &str) -> Result<Vec<Region>> {
+        self.lead(1)?;
+        wait_until("the read leases", || {
+            let status = self.status().unwrap_or_default();
+            let nodes = status["nodes"].as_array().into_iter().flatten();
+            let holders = nodes.filter(|node| node["has_lease"] == true).count();
+            Ok(holders == NAMESPACES.len() || self.policy != Policy::Everywhere)
+        })?;
+        let mut writes = self.steady(1, "put", &readers::WRITES.to_string(), seconds)?;
+        let mut programs = Vec::new();
+        for (id, _) in readers::NODES {
+            let mut command = on(id, self.loader);
+            command
+                .args(["single", "--endpoints", "127.0.0.1:6379", "--keys", KEYS])
+                .args(["--seconds", seconds, "--rate", &readers::READS.to_string()]);
+            programs.push(Program::start(&mut command)?);
+        }
+        let mut regions = Vec::new();
+        for (program, (_, round_trip_ms)) in programs.iter_mut().zip(readers::NODES) {
+            let reads = result(program)?;
+            let ms = |field: &str| number(&reads, &format!("/0/{field}")) / 1_000.0;
+            regions.push(Region {
+                round_trip_ms,
+                read_p50_ms: ms("p50_us"),
+                read_p99_ms: ms("p99_us"),
+            });
+        }
+        result(&mut writes)?;
+        eprintln!("  {regions:?}");
+        Ok(regions)
     }
 
     /// Starts a load at a steady rate on the leader's machine.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::bench::BenchArgs;
 use crate::bench::geo::cluster::DEATHS;
-use crate::bench::geo::{MIXED_CLIENTS, Measured, Place, Policy, Single};
+use crate::bench::geo::{MIXED_CLIENTS, Measured, Place, Policy, Single, readers};
 use crate::bench::report::{Row, Table};
 
 /// How long leases last, and how far the new leader's majority is.
@@ -43,7 +43,8 @@ pub(super) fn table(args: &BenchArgs, measured: &[Measured], simulated: &[Measur
     method.push_str(&matrix("real processes", measured));
     method.push_str(&singles(measured));
     method.push_str(&matrix("simulated, no CPU time", simulated));
-    let mut rows = Vec::new();
+    method.push_str(&readers::matrix(measured));
+    let mut rows = readers::rows(measured);
     for policy in [Policy::Log, Policy::Promised, Policy::WaitOut] {
         rows.extend(of_policy(results, policy));
     }
@@ -68,7 +69,7 @@ pub(super) fn table(args: &BenchArgs, measured: &[Measured], simulated: &[Measur
     }
 }
 
-fn find(results: &[Measured], policy: Policy) -> Option<&Measured> {
+pub(super) fn find(results: &[Measured], policy: Policy) -> Option<&Measured> {
     results.iter().find(|it| it.policy == policy.name())
 }
 
@@ -107,7 +108,7 @@ fn of_policy(results: &[Measured], policy: Policy) -> Vec<Row> {
     rows
 }
 
-fn bounded(
+pub(super) fn bounded(
     what: &str,
     pair: (Option<f64>, Option<f64>),
     unit: &str,
