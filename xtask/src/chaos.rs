@@ -25,6 +25,7 @@ const NAMESPACES: [&str; 6] = [
 ];
 const TITLE: &str = "When everything breaks";
 const TITLE_OF_GROUPS: &str = "While slots move and everything breaks";
+const TITLE_OF_READ_LEASES: &str = "With read leases, while everything breaks";
 
 /// Arguments of `cargo xtask chaos`.
 #[derive(Args, Debug)]
@@ -41,6 +42,9 @@ pub(crate) struct ChaosArgs {
     /// With more than one, slots move between the groups all the time, and a member is drained before it is replaced.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     groups: u16,
+    /// The lease policy; the cluster's default if omitted.
+    #[arg(long, value_parser = ["promised", "off", "wait-out", "log", "everywhere"])]
+    lease: Option<String>,
     /// Write nothing under docs/.
     #[arg(long)]
     dry: bool,
@@ -82,6 +86,7 @@ pub(crate) fn run(args: &ChaosArgs) -> Result<()> {
         ("KONTIKI_CHAOS_GROUPS", &groups),
         ("KONTIKI_CHAOS_DIRECTORY", place),
     ];
+    env.extend(args.lease.as_deref().map(|it| ("KONTIKI_CHAOS_LEASE", it)));
     let run = [&test[..], &["--", TEST, "--exact", "--nocapture"]].concat();
     let result = if alone {
         env.push(("KONTIKI_CHAOS_ALONE", "1"));
@@ -109,16 +114,20 @@ fn save(args: &ChaosArgs, directory: &Path, alone: bool) -> Result<()> {
     let seconds = (args.minutes * 60.0).round();
     let summary = directory.join("summary.md");
     let summary = fs::read_to_string(&summary).with_context(|| summary.display().to_string())?;
+    let lease = args.lease.as_ref().map(|it| format!(" --lease {it}"));
     let command = format!(
-        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups}",
-        args.minutes
+        "cargo xtask chaos --minutes {} --seed {seed} --nodes {nodes} --groups {groups}{}",
+        args.minutes,
+        lease.unwrap_or_default()
     );
     let machines = if alone {
         ", each with a network, a disk and a clock that break"
     } else {
         ""
     };
-    let title = if args.groups > 1 {
+    let title = if args.lease.as_deref() == Some("everywhere") {
+        TITLE_OF_READ_LEASES
+    } else if args.groups > 1 {
         TITLE_OF_GROUPS
     } else {
         TITLE

@@ -51,8 +51,8 @@ enum LeaseChange {
 struct LeaseFlags {
     /// Who may answer reads alone
     policy: Policy,
-    /// How long a lease lasts, with `log` and `wait-out`: after a leader's death no write is
-    /// acknowledged for up to so long [default: 2s]
+    /// How long a lease lasts, with `log`, `everywhere` and `wait-out`: after a leader's death no
+    /// write is acknowledged for up to so long [default: 2s]
     #[arg(long, value_name = "DURATION")]
     length: Option<Span>,
     /// What a lease is measured with, with `log` [default: drift]
@@ -61,6 +61,9 @@ struct LeaseFlags {
     /// How far a clock's rate may be off, in millionths [default: 500]
     #[arg(long, value_name = "N")]
     drift_ppm: Option<u32>,
+    /// The zones whose nodes hold read leases, with `everywhere` [default: all nodes]
+    #[arg(long, value_name = "ZONE,..", value_delimiter = ',')]
+    zones: Vec<String>,
 }
 
 /// Who may answer reads alone.
@@ -74,6 +77,8 @@ pub(crate) enum Policy {
     WaitOut,
     /// The log is the lease: a new leader serves most reads at once
     Log,
+    /// As `log`, and followers serve reads too: writes wait for them
+    Everywhere,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -86,11 +91,17 @@ enum Clock {
 
 impl LeaseFlags {
     fn policy(&self) -> Result<LeasePolicy> {
-        let has_length = matches!(self.policy, Policy::WaitOut | Policy::Log);
+        let has_length = !matches!(self.policy, Policy::Promised | Policy::Off);
         if !has_length && (self.length.is_some() || self.drift_ppm.is_some()) {
             bail!(Hint::new(
                 "--length and --drift-ppm don't go with this policy",
-                "they belong to `log` and `wait-out`"
+                "they belong to `log`, `everywhere` and `wait-out`"
+            ));
+        }
+        if !self.zones.is_empty() && self.policy != Policy::Everywhere {
+            bail!(Hint::new(
+                "--zones doesn't go with this policy",
+                "it belongs to `everywhere`"
             ));
         }
         if self.clock.is_some() && self.policy != Policy::Log {
@@ -127,6 +138,7 @@ pub(crate) fn policy(policy: Policy) -> LeasePolicy {
         Policy::Off => LeaseMode::Off,
         Policy::WaitOut => LeaseMode::WaitOut,
         Policy::Log => LeaseMode::Log,
+        Policy::Everywhere => LeaseMode::Everywhere,
     };
     LeasePolicy {
         mode: mode.into(),
@@ -142,6 +154,7 @@ pub(crate) fn describe(policy: &LeasePolicy) -> String {
         LeaseMode::Off => "off",
         LeaseMode::WaitOut => "wait-out",
         LeaseMode::Log => "log",
+        LeaseMode::Everywhere => "everywhere",
     };
     let mut text = name.to_owned();
     if policy.length_ms > 0 {
@@ -164,7 +177,8 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<ExitCode> {
             ..
         }) => {
             let policy = lease.policy()?;
-            committed(client.connect()?.set_lease(policy).await)?;
+            let connection = client.connect()?;
+            committed(connection.set_lease_in_zones(policy, lease.zones).await)?;
             show_lease(&client).await
         }
         Subject::Lease(LeaseArgs {
@@ -177,7 +191,11 @@ pub(crate) async fn run(args: ClusterArgs) -> Result<ExitCode> {
 
 async fn show_lease(client: &ClientArgs) -> Result<ExitCode> {
     let status = newest_status(client).await?;
-    println!("{}", describe(&status.lease_policy.unwrap_or_default()));
+    let policy = describe(&status.lease_policy.unwrap_or_default());
+    match status.lease_zones.join(",").as_str() {
+        "" => println!("{policy}"),
+        zones => println!("{policy} --zones {zones}"),
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -227,6 +245,7 @@ mod tests {
             "off",
             "wait-out --length 700ms --drift-ppm 100",
             "log --length 2s --clock interval --drift-ppm 500",
+            "everywhere --length 1s --drift-ppm 500",
         ] {
             assert_eq!(describe(&typed(text).unwrap()), text);
         }
@@ -238,6 +257,8 @@ mod tests {
             "off --length 2s",
             "promised --drift-ppm 1",
             "wait-out --clock drift",
+            "log --zones a",
+            "everywhere --clock interval",
             "log --length 0s",
             "log --length 2",
             "",

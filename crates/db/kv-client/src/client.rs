@@ -449,8 +449,15 @@ impl Client {
 
     /// Chooses how the cluster's leaders serve linearizable reads by themselves.
     pub async fn set_lease(&self, policy: LeasePolicy) -> Outcome<()> {
+        self.set_lease_in_zones(policy, Vec::new()).await
+    }
+
+    /// As [`Self::set_lease`]. With [`LeaseMode::Everywhere`], only the nodes in `zones` hold read
+    /// leases, unless it is empty.
+    pub async fn set_lease_in_zones(&self, policy: LeasePolicy, zones: Vec<String>) -> Outcome<()> {
         let request = admin_pb::SetLeaseRequest {
             policy: Some(policy),
+            zones,
         };
         self.administer(request, |mut client, request| async move {
             client.set_lease(request).await

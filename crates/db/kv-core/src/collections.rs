@@ -51,7 +51,7 @@ pub use self::blocking::parse_timeout;
 pub use self::call::Call;
 pub(crate) use self::call::{refusal, transact};
 pub use self::failure::{Done, Failure, integer, is};
-pub use self::head::is_whole;
+pub use self::head::{alarm_date_ms, is_whole};
 pub use self::keyspace::{Collection, Direction, Keyspace, MAPS_MAX, Map};
 pub use self::op::{Args, KeySpec, Op, Run};
 pub use self::output::{Group, Output, Token, tokens};

@@ -20,6 +20,8 @@ use crate::wire::{DecodeError, put_number, put_string, take_number, take_string}
 pub const SHARDS: &[u8] = b"shards";
 /// where nodes are reached,
 pub const DOORS: &[u8] = b"doors/";
+/// which nodes hold read leases,
+pub const LEASES: &[u8] = b"leases/";
 /// and what became of restores.
 pub const RESTORES: &[u8] = b"restores/";
 
@@ -81,7 +83,7 @@ impl SystemRecords {
     /// Those that a cluster made from a backup is to have.
     pub(crate) fn portable(&self) -> Self {
         let is_portable = |name: &[u8]| {
-            let local = [SHARDS, DOORS, RESTORES];
+            let local = [SHARDS, DOORS, LEASES, RESTORES];
             !local.iter().any(|prefix| name.starts_with(prefix))
         };
         let records = self.0.by_name.iter();
@@ -102,13 +104,14 @@ impl SystemRecords {
     }
 
     /// Takes over the scripts of a backup, and its other records unless there are such records
-    /// here. Without sharding, any record that is not a script rules those out.
+    /// here. Without sharding, any record but scripts and the lease roster rules those out.
     pub(crate) fn adopt(&mut self, backup: &Self, is_sharded: bool) {
         let is_script = |name: &Bytes| name.starts_with(SCRIPTS);
         let takes_all = if is_sharded {
             self.portable().0.by_name.keys().all(is_script)
         } else {
-            !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_script)
+            let is_neutral = |name: &Bytes| is_script(name) || name.starts_with(LEASES);
+            !self.0.by_name.is_empty() && self.0.by_name.keys().all(is_neutral)
         };
         let backup = backup.portable();
         let taken = backup.0.by_name.iter();
@@ -333,5 +336,21 @@ mod tests {
             records.change(&change(&[], &[("00", None)])),
             Reply::Error(ReplyError::TooLarge)
         );
+    }
+
+    #[test]
+    fn a_lease_roster_neither_keeps_out_the_users_of_a_backup_nor_comes_from_one() {
+        let of = |writes: &[_]| {
+            let mut records = SystemRecords::default();
+            records.change(&change(&[], writes));
+            records
+        };
+        let backup = of(&[("users/a", Some("rules")), ("leases/1", Some("on"))]);
+        for is_sharded in [false, true] {
+            let mut records = of(&[("leases/2", Some("on"))]);
+            records.adopt(&backup, is_sharded);
+            let names: Vec<_> = records.list(b"").map(|(name, _)| name).collect();
+            assert_eq!(names, ["leases/2", "users/a"]);
+        }
     }
 }

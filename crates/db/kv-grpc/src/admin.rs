@@ -106,7 +106,11 @@ impl pb::admin_server::Admin for AdminService {
         within(&metadata, async {
             allow(&self.handle, ADMINISTRATION)?;
             let policy = lease::from_wire(body.policy.unwrap_or_default())?;
-            self.done(self.handle.admin().set_lease(policy).await)?;
+            let admin = self.handle.admin();
+            self.done(match lease::zones_from_wire(&body)?.zip(policy.lease()) {
+                Some((zones, lease)) => admin.set_lease_everywhere(lease, zones).await,
+                None => admin.set_lease(policy).await,
+            })?;
             Ok(pb::SetLeaseResponse {})
         })
         .await
@@ -183,6 +187,7 @@ fn role(role: Role) -> pb::Role {
 
 fn describe(handle: &Handle) -> pb::StatusResponse {
     let (status, levels) = (handle.monitor().status(), handle.monitor().feature_levels());
+    let lease_zones = handle.monitor().read_lease_zones();
     pb::StatusResponse {
         node_id: status.node_id.get(),
         cluster_id: status.cluster_id.into(),
@@ -214,7 +219,8 @@ fn describe(handle: &Handle) -> pb::StatusResponse {
         }),
         uptime_ms: u64::try_from(status.uptime.as_millis()).unwrap_or(u64::MAX),
         has_lease: status.has_lease,
-        lease_policy: Some(lease::to_wire(status.lease_policy)),
+        lease_policy: Some(lease::shown(status.lease_policy, lease_zones.is_some())),
+        lease_zones: lease_zones.iter().flatten().map(Zone::to_string).collect(),
         preferred_zones: status.preferred_zones.iter().map(Zone::to_string).collect(),
         commit_zones: status.commit_zones.into(),
         trouble: status.trouble.unwrap_or_default().into(),

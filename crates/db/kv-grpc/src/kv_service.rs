@@ -187,8 +187,10 @@ impl pb::kv_server::Kv for KvService {
 impl KvService {
     fn counted<T>(&self, method: Method, operations: u64, mut answer: Answer<T>) -> Answer<T> {
         self.stats.record(method, operations, answer.is_err());
-        if let Ok(response) = &mut answer {
-            // So that clients go to the leader next time.
+        if let Ok(response) = &mut answer
+            && !self.handle.database().takes_read_leases()
+        {
+            // So that clients go to the leader next time, unless this node serves their reads.
             status::name_leader(response.metadata_mut(), &self.handle);
         }
         answer

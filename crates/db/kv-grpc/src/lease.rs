@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use kv_proto::admin::v1 as pb;
-use raft::{Lease, LeaseClock, LeasePolicy};
+use raft::{Lease, LeaseClock, LeasePolicy, Zone, ZoneError};
 use tonic::Status;
 
 /// The default lease duration: a few round trips around the world, and long enough to bridge an
@@ -35,6 +35,8 @@ pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> 
         pb::LeaseMode::Off => LeasePolicy::Off,
         pb::LeaseMode::WaitOut => LeasePolicy::WaitOut(lease),
         pb::LeaseMode::Log => LeasePolicy::Log(lease, clock),
+        // The leaders' part of it.
+        pb::LeaseMode::Everywhere => LeasePolicy::Log(lease, LeaseClock::Drift),
     };
     policy
         .validate()
@@ -42,7 +44,27 @@ pub(super) fn from_wire(policy: pb::LeasePolicy) -> Result<LeasePolicy, Status> 
     Ok(policy)
 }
 
-pub(super) fn to_wire(policy: LeasePolicy) -> pb::LeasePolicy {
+/// The zones that hold read leases, if the request is for the policy `everywhere`.
+pub(super) fn zones_from_wire(request: &pb::SetLeaseRequest) -> Result<Option<Vec<Zone>>, Status> {
+    if request.policy.unwrap_or_default().mode() != pb::LeaseMode::Everywhere {
+        let refused = || Status::invalid_argument("zones belong to the lease policy `everywhere`");
+        return request.zones.is_empty().then_some(None).ok_or_else(refused);
+    }
+    let zones: Result<_, ZoneError> = request.zones.iter().map(|name| name.parse()).collect();
+    let zones = zones.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    Ok(Some(zones))
+}
+
+/// The policy to show in the status.
+pub(super) fn shown(policy: LeasePolicy, has_read_leases: bool) -> pb::LeasePolicy {
+    let mut shown = to_wire(policy);
+    if has_read_leases {
+        shown.set_mode(pb::LeaseMode::Everywhere);
+    }
+    shown
+}
+
+fn to_wire(policy: LeasePolicy) -> pb::LeasePolicy {
     let mode = match policy {
         LeasePolicy::Promised => pb::LeaseMode::Promised,
         LeasePolicy::Off => pb::LeaseMode::Off,

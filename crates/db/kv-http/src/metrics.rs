@@ -2,7 +2,7 @@
 //! counters come from the process's recorder.
 
 use kv_node::exposition::Exposition;
-use kv_node::node::{LineStatus, NodeStatus, lease_policy_name};
+use kv_node::node::{LineStatus, NodeStatus};
 use kv_node::shards::Health;
 use kv_node::visitors::{Door, Doors, Visits};
 use listen::Tls;
@@ -20,7 +20,8 @@ pub(super) fn render(sources: &Sources) -> Exposition {
     if status.line.address.is_some() {
         line(&status.line, &mut text);
     }
-    node(&status, &mut text);
+    let policy = sources.handle.monitor().lease_policy_name();
+    node(&status, policy, &mut text);
     health(&sources.handle.monitor().health(), &mut text);
     let levels = sources.handle.monitor().feature_levels();
     let help = "The feature level that the cluster uses.";
@@ -197,7 +198,7 @@ fn gauges(status: &NodeStatus) -> [(&'static str, &'static str, u64); 16] {
     ]
 }
 
-fn node(status: &NodeStatus, text: &mut Exposition) {
+fn node(status: &NodeStatus, policy: &str, text: &mut Exposition) {
     for (name, help, value) in gauges(status) {
         text.one(&format!("kontiki_{name}"), "gauge", help, value);
     }
@@ -210,7 +211,6 @@ fn node(status: &NodeStatus, text: &mut Exposition) {
     text.sample(name, &format!("role=\"{}\"", status.role.name()), 1);
     let name = "kontiki_raft_lease_policy";
     text.head(name, "gauge", "1 for the lease policy in force.");
-    let policy = lease_policy_name(status.lease_policy);
     text.sample(name, &format!("policy=\"{policy}\""), 1);
     let name = "kontiki_clock_ahead_seconds";
     text.head(

@@ -50,6 +50,15 @@ struct Pending {
     what: What,
 }
 
+impl Pending {
+    fn key_to_read(&self) -> Option<&[u8]> {
+        match &self.what {
+            What::Get(key) => Some(key),
+            What::Write | What::Nonsense(_) | What::Refused(_) => None,
+        }
+    }
+}
+
 enum What {
     /// It has a command in the batch.
     Write,
@@ -311,9 +320,13 @@ impl Connection {
         let reads_here = replies.is_empty();
         let mut replies = replies.into_iter();
         let is_read = |pending: &Pending| matches!(pending.what, What::Get(_));
+        let keys = pending.iter().filter_map(Pending::key_to_read);
         let confirmed = if is_sharded {
             Err(ReadError::NoLeader { leader: None })
-        } else if reads_here && pending.iter().any(is_read) {
+        } else if reads_here
+            && pending.iter().any(is_read)
+            && !self.handle.database().has_read_lease_for(keys)
+        {
             self.outlet
                 .meanwhile(self.handle.database().read_barrier())
                 .await

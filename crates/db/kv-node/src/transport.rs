@@ -22,6 +22,7 @@ mod join;
 mod link;
 mod outbox;
 pub(crate) mod peers;
+pub(crate) mod read_leases;
 pub(crate) mod received;
 mod stores;
 pub(crate) mod stream;

@@ -4,8 +4,8 @@
 //! whoever watched must have been told each change once.
 //!
 //! `cargo xtask chaos` runs it for minutes, on machines of its own. Environment: `KONTIKI_CHAOS_SECONDS`,
-//! `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_GROUPS`, `KONTIKI_CHAOS_DIRECTORY` (an empty one, for what the nodes
-//! say, every call and the summary).
+//! `KONTIKI_CHAOS_SEED`, `KONTIKI_CHAOS_NODES`, `KONTIKI_CHAOS_GROUPS`, `KONTIKI_CHAOS_LEASE` (a
+//! policy), `KONTIKI_CHAOS_DIRECTORY` (an empty one, for what the nodes say, every call and the summary).
 
 mod breaker;
 mod clients;
@@ -67,6 +67,9 @@ async fn every_answer_can_be_explained_whatever_breaks() {
             &cluster,
             &["join", "2", "--count", &(groups - 1).to_string()],
         );
+    }
+    if let Ok(policy) = std::env::var("KONTIKI_CHAOS_LEASE") {
+        crate::leases::choose(&cluster, &policy);
     }
     let load = Load::new();
     let addresses: Vec<String> = (0..cluster.len()).map(|at| cluster.grpc(at)).collect();

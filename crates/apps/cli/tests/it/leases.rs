@@ -14,7 +14,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Chooses a policy, and sees that it was chosen.
-fn choose(cluster: &Cluster, policy: &str) {
+pub(crate) fn choose(cluster: &Cluster, policy: &str) {
     let endpoints = cluster.endpoints();
     let mut words = vec!["cluster", "lease", "set"];
     words.extend(policy.split(' '));
@@ -126,6 +126,38 @@ async fn a_leader_that_was_paused_answers_nothing_stale_under_any_policy() {
         cluster.signal(leader, Signal::CONT);
         assert_eq!(wire.receive(), "$3\r\nnew", "{policy}");
     }
+    cluster.stop();
+}
+
+#[tokio::test]
+async fn a_holder_that_was_paused_answers_nothing_stale() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(directory.path(), 3);
+    choose(&cluster, "everywhere --length 1s");
+    let all = client_of((0..3).map(|at| cluster.grpc(at)));
+    let put = all.put("key", "old", Expiry::Never);
+    put.await.committed().unwrap();
+    let started = Instant::now();
+    let holder = loop {
+        let statuses = cluster.statuses().await;
+        let mut statuses = statuses.iter().flatten();
+        if let Some(found) = statuses.find(|it| it.has_lease && it.leader != it.node_id) {
+            break usize::try_from(found.node_id).unwrap() - 1;
+        }
+        assert!(started.elapsed() < DEADLINE, "no follower gets a lease");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    let mut wire = Wire::new(&cluster, holder);
+    wire.send("GET key");
+    assert_eq!(wire.receive(), "$3\r\nold");
+    cluster.signal(holder, Signal::STOP);
+    let others = client_of((0..3).filter(|at| *at != holder).map(|at| cluster.grpc(at)));
+    let put = others.put("key", "new", Expiry::Never);
+    put.await.committed().unwrap();
+    // The request is in its socket before the write is in its log.
+    wire.send("GET key");
+    cluster.signal(holder, Signal::CONT);
+    assert_eq!(wire.receive(), "$3\r\nnew");
     cluster.stop();
 }
 

@@ -104,6 +104,13 @@ pub fn is_whole(kind: Kind, value: &[u8]) -> bool {
     !kind.is_collection() || !Head::may_have_pages(value)
 }
 
+/// The date from which time alone changes a collection, as when hash fields expire.
+#[must_use]
+pub fn alarm_date_ms(kind: Kind, value: &[u8]) -> Option<u64> {
+    let has_alarm = kind.is_collection() && value.first()? & HAS_ALARM != 0;
+    Some(has_alarm.then(|| Head::decode(kind, value))??.alarm_ms)
+}
+
 fn take_bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (len, tail) = split_varint(rest)?;
     let (bytes, tail) = tail.split_at_checked(usize::try_from(len).ok()?)?;

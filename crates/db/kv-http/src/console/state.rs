@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::{SLOT_COUNT, SlotSet};
 use kv_node::api::{Monitor, NodeReport};
-use kv_node::node::{HOME_GROUP, Handle, NodeStatus, lease_policy_name};
+use kv_node::node::{HOME_GROUP, Handle, NodeStatus};
 use kv_node::shards::Configuration;
 use kv_node::visitors::Door;
 use serde_json::{Value, json};
@@ -43,7 +43,7 @@ pub(super) fn get(handle: &Handle) -> Value {
         "feature_level": monitor.feature_levels().enabled,
         "feature_level_supported": monitor.feature_levels().supported,
         "uptime_seconds": status.uptime.as_secs(),
-        "lease_policy": lease_policy_name(status.lease_policy),
+        "lease_policy": monitor.lease_policy_name(),
         "keys": status.data.keys,
         "memory_bytes": status.data.memory_bytes,
         "disk_bytes": status.disk.wal_bytes + status.disk.engine_bytes,

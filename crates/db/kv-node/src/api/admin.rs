@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kv_core::{Batch, Command, Reply, Restore, RestoreStep};
-use raft::{LeasePolicy, MembershipChange, Zone, ZoneChange};
+use raft::{Lease, LeaseClock, LeasePolicy, Zone, ZoneChange};
 use shard_core::{ChangeError, Configuration};
 use stdx::NodeId;
 
@@ -45,11 +45,24 @@ impl Admin {
     ///
     /// See [`AdminError`]; only the leader can do it.
     pub async fn set_lease(&self, policy: LeasePolicy) -> Result<(), AdminError> {
-        let published = &self.home.replica.published;
-        if published.is_leading() && published.snapshot().membership.lease == policy {
-            return Ok(());
-        }
-        self.home.change(MembershipChange::Lease(policy)).await
+        self.home.set_lease(policy, None).await
+    }
+
+    /// Chooses the policy `everywhere`: [`LeasePolicy::Log`], and read leases for the nodes in
+    /// `zones`, or for all nodes if it is empty. [`Self::set_lease`] ends it.
+    ///
+    /// # Errors
+    ///
+    /// See [`AdminError`]; only the leader can do it. It is refused until every member supports
+    /// [`crate::node::Feature::ReadLeases`], and if no member is in one of the zones.
+    pub async fn set_lease_everywhere(
+        &self,
+        lease: Lease,
+        zones: Vec<Zone>,
+    ) -> Result<(), AdminError> {
+        let policy = LeasePolicy::Log(lease, LeaseClock::Drift);
+        let roster = zones.into_iter().collect();
+        self.home.set_lease(policy, Some(roster)).await
     }
 
     /// Shuts the node down gracefully: transfers leadership, finishes or refuses writes in flight,

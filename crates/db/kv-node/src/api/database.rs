@@ -90,21 +90,32 @@ impl Database {
         self.home.node().config.log_format == LogFormat::Binary
     }
 
-    /// As [`Self::try_read`], for what is settled at a new leader that has no lease yet.
+    /// As [`Self::try_read`], for the keys that no undecided entry affects: at a new leader that
+    /// has no lease yet, and at a follower that holds a read lease.
     #[must_use]
     pub fn try_inherited(&self) -> Option<InheritedGuard<'_>> {
-        let replica = &*self.home.replica;
-        let inheritance = replica.published.begin_inherited()?;
-        Some(InheritedGuard {
-            replica,
-            inheritance,
-            // Before there is a view, which locks the same.
-            next_deadline: replica.engine.next_deadline(),
+        InheritedGuard::begin(&self.home.replica)
+    }
+
+    /// Whether the lease policy gives this node read leases, so that its clients should stay.
+    #[must_use]
+    pub fn takes_read_leases(&self) -> bool {
+        self.home.node().is_on_roster()
+    }
+
+    /// Whether a read lease makes [`Self::view`] linearizable for these keys, as a
+    /// [`Self::read_barrier`] would for all.
+    pub fn has_read_lease_for<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
+        let lease = &self.home.replica.published.read_lease;
+        lease.begin_read().is_some_and(|guard| {
+            let keys: Vec<_> = keys.collect();
+            // The read itself reports a storage error.
+            (guard.settles(Scope::Keys(&keys), &self.view())).unwrap_or(false)
         })
     }
 
-    /// Reads linearizably if that needs no waiting: by the lease, or as a new leader what is
-    /// settled. `None`: ask for a [`Self::read_barrier`].
+    /// Reads linearizably if that needs no waiting: by the leader's lease, or what
+    /// [`Self::try_inherited`] allows. `None`: ask for a [`Self::read_barrier`].
     ///
     /// # Errors
     ///

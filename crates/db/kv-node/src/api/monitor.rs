@@ -173,7 +173,8 @@ impl Monitor {
             data: DataStatus::of(&stats),
             watches: shared.waiters.watch_count() as u64,
             uptime: clock::now().since(shared.node.started),
-            has_lease: shared.published.has_lease(),
+            has_lease: shared.published.has_lease()
+                || shared.published.read_lease.begin_read().is_some(),
             lease_policy: snapshot.membership.lease,
             preferred_zones: snapshot.membership.zones.preferred.clone(),
             commit_zones: snapshot.membership.zones.commit,
@@ -184,6 +185,21 @@ impl Monitor {
             line: *shared.node.line.lock(),
             doors: shared.node.visitors.doors(),
         }
+    }
+
+    /// Under the lease policy `everywhere`, the zones whose nodes hold read leases; empty for all
+    /// nodes. [`NodeStatus::lease_policy`] then has the leaders' part of that policy.
+    #[must_use]
+    pub fn read_lease_zones(&self) -> Option<Vec<raft::Zone>> {
+        self.home.roster()
+    }
+
+    /// The name of the lease policy, as commands and metrics have it.
+    #[must_use]
+    pub fn lease_policy_name(&self) -> &'static str {
+        let members = self.home.replica.published.snapshot().membership;
+        let leaders = crate::node::lease_policy_name(members.lease);
+        self.home.roster().map_or(leaders, |_| "everywhere")
     }
 
     /// For each database, the number of keys in this node's replicas, and of those that expire.

@@ -12,6 +12,8 @@ pub enum Feature {
     ComputedReads,
     /// Collections and their commands, scripts, blocking commands and publishing.
     Collections,
+    /// Read leases for followers: the lease policy `everywhere`.
+    ReadLeases,
 }
 
 impl Feature {
@@ -19,7 +21,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::Collections.level();
+    pub const LEVEL_MAX: u32 = Self::ReadLeases.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -28,6 +30,7 @@ impl Feature {
             Self::ScopedRequests | Self::ReplicaTargets => 2,
             Self::ComputedReads => 3,
             Self::Collections => 4,
+            Self::ReadLeases => 5,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use engine::EngineError;
-use group_core::{Host, Leadership, Notice, Outcome};
+use group_core::{Host, InFlight, Leadership, Notice, Outcome};
 use kv_core::{Batch, ClusterTime, Reply};
 use raft::{Committed, Entry, Membership, Payload, Raft};
 use shard_core::CONTROLLER;
@@ -46,6 +46,7 @@ impl Shell {
                 let view = replica.engine.view();
                 replica.node.permissions.applied(view.system());
                 replica.node.push.settings_applied(view.system());
+                replica.node.roster_applied(view.system());
                 replica.node.shards.home_applied(&view);
             }
             CONTROLLER => {
@@ -241,6 +242,8 @@ pub(crate) fn end(group: &mut Group) {
     let published = &group.host.replica.published;
     published.set_lease(None);
     published.set_inheritance(None, |basis| Inheritance::new(&group.raft, basis));
+    let clear = |in_flight: &mut InFlight| *in_flight = InFlight::default();
+    published.read_lease.update(false, clear);
     let over = Leadership {
         over: true,
         ..Leadership::default()

@@ -231,7 +231,8 @@ impl ReplicaHandle {
     }
 
     /// Waits until everything acknowledged before this call is applied here; then
-    /// [`Self::view`] is linearizable. Cheap at a leader with a lease.
+    /// [`Self::view`] is linearizable. Cheap at a leader with a lease, and at the holder of a read
+    /// lease with no entry in flight.
     ///
     /// # Errors
     ///
@@ -241,6 +242,9 @@ impl ReplicaHandle {
             return Ok(());
         }
         let replica = &*self.replica;
+        if self.is_current_by_read_lease() {
+            return Ok(());
+        }
         if self.is_left_behind() {
             return Err(ReadError::Behind);
         }
@@ -284,6 +288,22 @@ impl ReplicaHandle {
             Err(_) if self.is_left_behind() => Err(ReadError::Behind),
             Err(_) => Err(ReadError::TimedOut),
         }
+    }
+
+    /// Whether a read lease shows that every entry is applied here, which also bounds staleness.
+    fn is_current_by_read_lease(&self) -> bool {
+        let (lease, staleness) = (&self.replica.published.read_lease, &self.replica.staleness);
+        let is_empty = || lease.begin_read().is_some_and(|guard| guard.is_empty);
+        if !is_empty() {
+            return false;
+        }
+        // The proof counts from a time before the lease is checked.
+        let question = staleness.ask();
+        let is_current = is_empty();
+        if is_current {
+            staleness.answered(question);
+        }
+        is_current
     }
 
     /// Whether this node follows and its log can't be written: it applies nothing more.

@@ -2,13 +2,14 @@
 //! undecided end of the old leader's log can't have changed.
 //!
 //! Entries change keys in two ways: by what their commands say, and by the time that they carry,
-//! at which keys expire. So besides the keys in limbo, those wait whose deadline is not after the
-//! latest time in limbo.
+//! at which keys expire. So besides the keys in limbo, those wait whose deadline, or that of a
+//! hash field, is not after the latest time in limbo.
 
 pub(crate) mod guard;
 
 use engine::{EngineError, ReadView};
 use group_core::index_entry;
+use kv_core::collections::alarm_date_ms;
 use raft::{Inherited, LimboIndex, Raft};
 
 use crate::clock;
@@ -67,29 +68,38 @@ impl Inheritance {
         view: &ReadView<'_>,
         next_deadline: Option<u64>,
     ) -> Result<bool, EngineError> {
-        let nothing_expires = next_deadline.is_none_or(|deadline| deadline > self.latest_ms);
         match scope {
             Scope::Prefix(prefix) => {
+                let nothing_expires = next_deadline.is_none_or(|it| it > self.latest_ms);
                 let end = end_of_prefix(prefix);
                 Ok(nothing_expires && !self.limbo.holds_range(prefix, end.as_deref()))
             }
             Scope::Keys(keys) => {
-                if keys.iter().any(|key| self.limbo.holds_key(key)) {
-                    return Ok(false);
-                }
-                if nothing_expires {
-                    return Ok(true);
-                }
-                for key in keys {
-                    let expires_ms = view.meta(key)?.map_or(0, |meta| meta.expires_ms);
-                    if expires_ms != 0 && expires_ms <= self.latest_ms {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
+                let is_in_limbo = keys.iter().any(|key| self.limbo.holds_key(key));
+                Ok(!is_in_limbo && !may_expire(keys, view, self.latest_ms)?)
             }
         }
     }
+}
+
+/// Whether one of the keys, or a field of one, expires by this cluster time.
+pub(super) fn may_expire(
+    keys: &[&[u8]],
+    view: &ReadView<'_>,
+    through_ms: u64,
+) -> Result<bool, EngineError> {
+    for key in keys {
+        let Some(found) = view.get(key)? else {
+            continue;
+        };
+        let is_due = |date_ms| date_ms <= view.time().date_of(through_ms);
+        if (1..=through_ms).contains(&found.meta.expires_ms)
+            || alarm_date_ms(found.meta.kind, &found.value).is_some_and(is_due)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The first key after all that begin with `prefix`; `None` if there is none.

@@ -24,6 +24,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::node::inheritance::Inheritance;
+use crate::node::read_lease::PublishedReadLease;
 use crate::node::status::Role;
 
 /// The rest of a group's state, for the status.
@@ -55,6 +56,7 @@ pub(crate) struct Published {
     /// Rings when the snapshot has other members, or other rules for them.
     members: watch::Sender<()>,
     inheritance: Mutex<Option<Arc<Inheritance>>>,
+    pub(crate) read_lease: PublishedReadLease,
     leadership: watch::Sender<Leadership>,
     snapshot: Mutex<Snapshot>,
 }
@@ -74,6 +76,7 @@ impl Published {
             was_read: AtomicBool::new(false),
             members: watch::Sender::new(()),
             inheritance: Mutex::default(),
+            read_lease: PublishedReadLease::default(),
             leadership: watch::Sender::new(Leadership::default()),
             snapshot: Mutex::new(snapshot),
         }

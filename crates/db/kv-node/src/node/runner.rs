@@ -111,6 +111,7 @@ impl Runner {
     /// Ends the node in order. Leadership first, so that the cluster goes on without a pause.
     pub(crate) async fn shut_down(self: Arc<Self>, mode: ShutdownMode) {
         let limit = self.home.node.config.shutdown_timeout;
+        self.home.node.leave_roster();
         match mode {
             // A leadership transfer that takes longer than an election gains nothing.
             ShutdownMode::TransferLeadership => {

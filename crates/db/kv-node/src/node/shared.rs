@@ -18,6 +18,7 @@ use crate::node::full_disk::FullDisk;
 use crate::node::inbox::Inbox;
 use crate::node::replica::Replicas;
 use crate::node::reports::Reports;
+use crate::node::roster::Roster;
 use crate::node::status::{DiskStatus, LineStatus};
 use crate::node::telemetry::Metrics;
 use crate::push::hub::Hub;
@@ -36,6 +37,8 @@ pub(crate) struct Shared {
     pub(crate) replicas: Replicas,
     /// Which group has which slots.
     pub(crate) shards: Shards,
+    /// The zones whose nodes hold read leases.
+    pub(super) roster: Roster,
     /// Subscribers and blocked clients.
     pub(crate) push: Arc<Hub>,
     /// Who may do what.

@@ -404,6 +404,7 @@ fn share(
 ) -> Shared {
     let guests = Guests::new(config.client_allowance);
     Shared {
+        roster: super::roster::Roster::default(),
         inbox: Arc::new(Inbox::new(Limits {
             submissions_max: config.submissions_max,
             submission_bytes_max: config.submissions_bytes_max.as_usize(),

@@ -47,6 +47,7 @@ use crate::node::publish::Snapshot;
 use crate::node::shared::Shared;
 use crate::node::status::Role;
 use crate::trace::Record;
+use crate::transport::read_leases::ReadLeaseItems;
 use crate::transport::submission::Submission;
 use crate::transport::{FrameBuilder, Transport};
 use crate::{clock, snapshot};
@@ -246,6 +247,12 @@ impl Worker {
                     group.raft.on_message(now, received.from, message);
                 }
             }
+            for (id, message) in received.read_leases {
+                if let Some(group) = self.groups.wake(id) {
+                    let from = received.from;
+                    group.raft.on_read_lease_message(now, from, message);
+                }
+            }
         }
         self.groups.wake_due(now);
         self.rouse(now);
@@ -378,6 +385,8 @@ impl Worker {
             Control::Host(group) => self.groups.insert(*group),
             Control::Leaving(id, step) => self.leave(id, step),
             Control::Stop => {
+                // Each group returns its read lease.
+                self.groups.wake_all();
                 self.stopping
                     .get_or_insert_with(|| now.after(DRAIN_TIMEOUT));
             }
@@ -426,6 +435,10 @@ impl Worker {
             // Applying before sending: readers here then rarely find themselves behind.
             for group in groups.awake() {
                 busy |= self.apply(group)?;
+                if group.id == HOME_GROUP {
+                    self.shared.check_roster(group.raft.membership());
+                }
+                group.raft.want_read_lease(self.shared.is_on_roster());
                 group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
                 // The home group's heartbeats tell who is there, and group 0 is asked with every look at all keys.
                 let may_doze = group.id != HOME_GROUP && group.id != CONTROLLER;
@@ -453,6 +466,7 @@ impl Worker {
     }
 
     fn send(&mut self, groups: &mut Groups) {
+        let mut read_leases = ReadLeaseItems::default();
         for group in groups.awake() {
             while let Some(envelope) = group.raft.poll_transmit() {
                 group
@@ -463,11 +477,18 @@ impl Worker {
                     self.transport.send(envelope.to, item);
                 }
             }
+            while let Some((to, message)) = group.raft.poll_read_lease_message() {
+                read_leases.push(to, group.id, message);
+            }
         }
         for (to, frame) in &mut self.frames {
             if let Some(item) = frame.finish() {
                 self.transport.send(*to, item);
             }
+        }
+        // Last, so that a grant follows the entries that it requires.
+        for (to, item) in read_leases.finish() {
+            self.transport.send(to, item);
         }
     }
 
@@ -563,6 +584,9 @@ impl Worker {
         published.set_inheritance(shown.inherited, |basis| {
             Inheritance::new(&group.raft, basis)
         });
+        let is_held = group.raft.read_lease().is_some();
+        let update = |in_flight: &mut _| group.update_in_flight(in_flight);
+        published.read_lease.update(is_held, update);
         if shown.is_news {
             published.set_leadership(shown.leadership, shown.leads);
             self.noteworthy = true;

@@ -189,6 +189,12 @@ impl ReplicaHandle {
             let replies = guard.view().answer_batch(batch);
             guard.confirm().then_some(replies)
         });
+        let leased = leased.or_else(|| {
+            let guard = self.replica.published.read_lease.begin_read()?;
+            let view = self.view();
+            let is_settled = guard.settles_batch(batch, &view);
+            is_settled.then(|| view.answer_batch(batch))
+        });
         let replies = if let Some(replies) = leased {
             replies
         } else {

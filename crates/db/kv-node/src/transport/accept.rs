@@ -18,6 +18,7 @@ use crate::transport::join::answer_ask;
 use crate::transport::link::{decode_forward, prepare, write_items};
 use crate::transport::outbox::Outbox;
 use crate::transport::peers::Transport;
+use crate::transport::read_leases::decode_read_leases;
 use crate::transport::received::Received;
 use crate::transport::submission::{Responder, Submission};
 
@@ -169,10 +170,11 @@ async fn read_items<R: tokio::io::AsyncRead + Unpin>(
     from: stdx::NodeId,
     outbox: &Arc<Outbox>,
 ) -> FrameError {
-    let receive = |messages, pulse, bytes| {
+    let receive = |messages, read_leases, pulse, bytes| {
         let received = Received {
             from,
             messages,
+            read_leases,
             pulse,
             bytes,
         };
@@ -184,11 +186,15 @@ async fn read_items<R: tokio::io::AsyncRead + Unpin>(
         let handled = match reader.next().await {
             Ok((Kind::Raft, body)) => {
                 let bytes = body.len();
-                decode_raft(body).map(|messages| receive(messages, None, bytes))
+                decode_raft(body).map(|messages| receive(messages, Vec::new(), None, bytes))
             }
             Ok((Kind::Pulse, body)) => {
                 let bytes = body.len();
-                decode_pulse(body).map(|pulse| receive(Vec::new(), Some(pulse), bytes))
+                decode_pulse(body).map(|pulse| receive(Vec::new(), Vec::new(), Some(pulse), bytes))
+            }
+            Ok((Kind::ReadLeases, body)) => {
+                let bytes = body.len();
+                decode_read_leases(body).map(|messages| receive(Vec::new(), messages, None, bytes))
             }
             Ok((Kind::Forward, body)) => decode_forward(body).map(|(id, group, batch)| {
                 let connection = Arc::clone(outbox);

@@ -8,6 +8,7 @@
 //! refusal      text                                              instead of a hello; then the end
 //! raft         group u64 | length u32 | message ..               as many as there were
 //! pulse        see raft::Pulse                                   instead of the heartbeats of groups that doze
+//! read leases  group u64 | length u32 | message ..               see raft::ReadLeaseMessage
 //! forward      id u64 | group u64 | batch                        see kv_core::Batch
 //! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
 //! book         book | clocks | levels | proofs or report         whenever addresses change, and every second
@@ -74,6 +75,7 @@ pub(crate) enum Kind {
     Follow = 11,
     Pulse = 12,
     Push = 13,
+    ReadLeases = 14,
 }
 
 impl Kind {
@@ -92,6 +94,7 @@ impl Kind {
             11 => Self::Follow,
             12 => Self::Pulse,
             13 => Self::Push,
+            14 => Self::ReadLeases,
             _ => return None,
         })
     }

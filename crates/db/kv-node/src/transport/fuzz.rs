@@ -17,6 +17,7 @@ use crate::transport::frame::{
 };
 use crate::transport::join::decode_answer;
 use crate::transport::link::decode_forward;
+use crate::transport::read_leases::decode_read_leases;
 use crate::transport::stream::take_piece;
 
 /// Fuzzes the decoders of peer frames, twice: with the input as it is, and with its length and
@@ -87,6 +88,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         Kind::Refusal => drop(String::from_utf8_lossy(&body)),
         Kind::Raft => drop(decode_raft(body)?),
         Kind::Pulse => drop(decode_pulse(body)?),
+        Kind::ReadLeases => drop(decode_read_leases(body)?),
         Kind::Forward => drop(decode_forward(body)?),
         Kind::Outcome => drop(decode_outcome(body)?),
         Kind::Book => {

@@ -1,5 +1,5 @@
 //! Reads from this node's own view: under the leader's lease, within a staleness bound, under an
-//! inherited lease, or after a read barrier.
+//! inherited lease or a read lease, or after a read barrier.
 
 use core::convert::Infallible;
 use core::sync::atomic::Ordering;
@@ -80,9 +80,8 @@ impl Connection {
         read_only.then_some(self.frontend.max_staleness)
     }
 
-    /// Answers reads at once whose answer is settled, if this node was just elected; the next one
-    /// has to wait.
-    #[cold]
+    /// Answers reads at once whose answer is settled, if this node was just elected or holds a
+    /// read lease; the next one has to wait.
     fn read_inherited(&mut self, frontend: &Frontend) -> Option<Next> {
         let Some(guard) = frontend.handle.database().try_inherited() else {
             return Some(Next::Barrier);
@@ -91,9 +90,12 @@ impl Connection {
         {
             let view = guard.view();
             self.run_reads(&Ok(&view), |spec, request| {
+                if guard.settles_everything() {
+                    return true;
+                }
                 let keys: Vec<&[u8]> = spec.keys_of(request).collect();
-                let args: Vec<&[u8]> = request.iter().collect();
-                !spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args))
+                let args = || request.iter().collect::<Vec<&[u8]>>();
+                !spec.op.is_some_and(|op| (op.reads_unnamed_keys)(&args()))
                     && guard.settles(Scope::Keys(&keys), &view).unwrap_or(false)
             });
         }

@@ -28,6 +28,7 @@ mod order;
 mod people;
 mod pipeline;
 mod push;
+mod read_leases;
 mod redirects;
 mod repairs;
 mod resp_atomic;

@@ -208,9 +208,13 @@ async fn disturbed(deployment: &Deployment, seed: u64, check: impl AsyncFnOnce(&
 
 async fn assert_commands(shape: Shape, transport: Transport, seed: u64, steps_max: usize) {
     let deployment = Deployment::start(shape, transport).await;
+    assert_commands_on(&deployment, seed, steps_max).await;
+}
+
+async fn assert_commands_on(deployment: &Deployment, seed: u64, steps_max: usize) {
     let steps_max = long_run().map_or(steps_max, |_| ALL_STEPS);
     for seed in long_run().unwrap_or(seed..seed + 1) {
-        disturbed(&deployment, seed, async |it| {
+        disturbed(deployment, seed, async |it| {
             check_commands(it, seed, steps_max).await;
         })
         .await;
@@ -248,6 +252,15 @@ async fn commands_match_the_model_on_three_groups_with_tls_in_strict_order() {
         SAMPLE_STEPS,
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_match_the_model_with_read_leases() {
+    for (shape, seed) in [(Shape::ThreeNodes, 5), (SHARDED, 6)] {
+        let deployment = Deployment::start(shape, Transport::Plain).await;
+        crate::read_leases::enable(&deployment.cluster).await;
+        assert_commands_on(&deployment, seed, SAMPLE_STEPS / 3).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
