@@ -16,6 +16,8 @@ pub enum Feature {
     CommitClocks,
     /// The commands `MSETEX`, `XDELEX` and `XACKDEL`.
     Redis8Commands,
+    /// Read leases for followers: the lease policy `everywhere`.
+    ReadLeases,
 }
 
 impl Feature {
@@ -23,7 +25,7 @@ impl Feature {
     pub const LEVEL_MIN: u32 = 1;
 
     /// The newest level that this release supports.
-    pub const LEVEL_MAX: u32 = Self::CommitClocks.level();
+    pub const LEVEL_MAX: u32 = Self::ReadLeases.level();
 
     /// The feature level that introduces it.
     #[must_use]
@@ -32,7 +34,7 @@ impl Feature {
             Self::ScopedRequests | Self::ReplicaTargets => 2,
             Self::ComputedReads => 3,
             Self::Collections => 4,
-            Self::CommitClocks | Self::Redis8Commands => 5,
+            Self::CommitClocks | Self::Redis8Commands | Self::ReadLeases => 5,
         }
     }
 }
