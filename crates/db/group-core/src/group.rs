@@ -14,7 +14,7 @@ mod zones;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
-use raft::{Event, LeaseClock, LeasePolicy, Proposals, Pulses, Raft, RoleKind};
+use raft::{Event, LeaseClock, LeasePolicy, NodeHeartbeats, Proposals, Raft, RoleKind};
 use stdx::{GroupId, Instant, LogIndex, NodeId};
 
 use self::admin::Change;
@@ -125,17 +125,17 @@ impl<H: Host> Group<H> {
     }
 
     /// Reacts to the core's progress. Returns whether the core may have new output. Without
-    /// `pulses` (node heartbeats) the group never quiesces.
-    pub fn settle(&mut self, now: Instant, pulses: Option<&mut Pulses>) -> bool {
+    /// `heartbeats` (node heartbeats) the group never quiesces.
+    pub fn settle(&mut self, now: Instant, heartbeats: Option<&mut NodeHeartbeats>) -> bool {
         let mut busy = self.keep_time(now);
         busy |= self.release(now);
         busy |= self.watch_disk(now);
         self.fail_unknown();
-        if let Some(pulses) = pulses {
+        if let Some(heartbeats) = heartbeats {
             if self.host.take_was_read() {
                 self.raft.on_local_read(now);
             }
-            pulses.look_at(self.id, &mut self.raft);
+            heartbeats.look_at(self.id, &mut self.raft);
         }
         busy
     }
@@ -202,7 +202,7 @@ impl<H: Host> Group<H> {
 
     /// Whether its leases need a clock with bounded error.
     pub fn needs_true_time(&self) -> bool {
-        !self.raft.dozes()
+        !self.raft.is_quiesced()
             && matches!(
                 self.raft.lease_policy(),
                 LeasePolicy::Log(_, LeaseClock::Interval)

@@ -18,8 +18,8 @@ use std::collections::VecDeque;
 use group_core::{Group, InFlight, Publication};
 use kv_core::Planted;
 use raft::{
-    Committed, Entry, Fetch, Fetched, Inherited, LimboIndex, LogBase, Payload, Persist, Pulses,
-    Raft, Restored, TrueTime,
+    Committed, Entry, Fetch, Fetched, Inherited, LimboIndex, LogBase, NodeHeartbeats, Payload,
+    Persist, Raft, Restored, TrueTime,
 };
 use sim::{Context, DiskError, Process, SyncId};
 use stdx::{GroupId, Instant, LogIndex, NodeId};
@@ -98,7 +98,7 @@ pub struct RaftNode {
     readers_at: Option<Instant>,
     /// The time of the group's next timer.
     timer_at: Option<Instant>,
-    pulses: Option<Pulses>,
+    heartbeats: Option<NodeHeartbeats>,
     installing: bool,
     /// What this node's clock and the one it is compared with last showed.
     clocks: (Instant, Instant),
@@ -414,8 +414,8 @@ impl Process for RaftNode {
             readers: Vec::new(),
             readers_at: None,
             timer_at: None,
-            pulses: (!config.pulses_to.is_empty())
-                .then(|| Pulses::new(&config.raft, context.now, seed)),
+            heartbeats: (!config.pulses_to.is_empty())
+                .then(|| NodeHeartbeats::new(&config.raft, context.now, seed)),
             installing: false,
             clocks: (context.now, context.reference()),
             shown: Publication::default(),
@@ -430,8 +430,8 @@ impl Process for RaftNode {
         self.watch_clock(context);
         self.group.host.hear(from, packet.report);
         let raft = &mut self.group.raft;
-        if let Some(pulse) = packet.pulse() {
-            self.on_pulse(context, from, &pulse);
+        if let Some(heartbeat) = packet.heartbeat() {
+            self.on_heartbeat(context, from, &heartbeat);
         } else if let Some(message) = packet.read_lease() {
             raft.on_read_lease_message(context.now, from, message);
         } else {
@@ -465,8 +465,8 @@ impl Process for RaftNode {
         let work = self
             .work_at
             .filter(|_| !self.work.is_empty() && !self.installing);
-        let pulse = self.pulses.as_ref().map(Pulses::poll_timeout);
-        [self.timer_at, self.readers_at, work, pulse]
+        let heartbeat = self.heartbeats.as_ref().map(NodeHeartbeats::poll_timeout);
+        [self.timer_at, self.readers_at, work, heartbeat]
             .into_iter()
             .flatten()
             .min()

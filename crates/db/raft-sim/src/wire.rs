@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kv_core::ClockReport;
-use raft::{AppendOutcome, Message, Pulse, ReadLeaseMessage};
+use raft::{AppendOutcome, Message, NodeHeartbeat, ReadLeaseMessage};
 use stdx::{LogIndex, NodeId, Term};
 
 /// The label of a node heartbeat, which is not a message of the group.
@@ -39,12 +39,12 @@ impl Packet {
         }
     }
 
-    pub(crate) fn of_heartbeat(pulse: &Pulse) -> Self {
+    pub(crate) fn of_heartbeat(heartbeat: &NodeHeartbeat) -> Self {
         Self {
-            bytes: pulse.bytes().clone(),
+            bytes: heartbeat.bytes().clone(),
             label: HEARTBEAT,
             is_reply: false,
-            words: [0, pulse.bytes().len() as u64, 0],
+            words: [0, heartbeat.bytes().len() as u64, 0],
             report: None,
         }
     }
@@ -76,9 +76,10 @@ impl Packet {
     }
 
     /// The node heartbeat, if it is one.
-    pub(crate) fn pulse(&self) -> Option<Pulse> {
-        let pulse = (self.label == HEARTBEAT).then(|| Pulse::decode(self.bytes.clone()))?;
-        Some(pulse.expect("the codec reads what it wrote"))
+    pub(crate) fn heartbeat(&self) -> Option<NodeHeartbeat> {
+        let heartbeat =
+            (self.label == HEARTBEAT).then(|| NodeHeartbeat::decode(self.bytes.clone()))?;
+        Some(heartbeat.expect("the codec reads what it wrote"))
     }
 
     /// Decodes it.

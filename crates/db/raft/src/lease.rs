@@ -73,7 +73,7 @@ impl Promise {
     }
 
     /// How much of it has passed isn't known any more.
-    fn begin_anew(&mut self, now: Instant, span: Duration) {
+    fn restart_wait(&mut self, now: Instant, span: Duration) {
         if self.until > Instant::EPOCH {
             self.until = now.after(span);
         }
@@ -93,7 +93,7 @@ impl Raft {
             Role::Leader(leader) => (true, self.hard_state.term, leader.tickets_revoked()),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {
                 let promise = &self.promise;
-                let is_bound = self.now < promise.until || self.dozes();
+                let is_bound = self.now < promise.until || self.is_quiesced();
                 (is_bound, promise.term, promise.revoked)
             }
         };
@@ -278,7 +278,7 @@ impl Raft {
         }
         self.forget_old_times();
         self.read_leases.release();
-        self.promise.begin_anew(self.now, self.promise_span());
+        self.promise.restart_wait(self.now, self.promise_span());
         let until = self.now.after(self.longest_lease());
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -328,14 +328,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_heartbeat_brings_no_ticket_back_and_a_leap_begins_the_wait_of_a_start_anew() {
+    fn a_late_heartbeat_brings_no_ticket_back_and_a_leap_begins_the_wait_of_a_start_again() {
         let (span, term) = (Duration::from_secs(1), Term::new(2));
         let mut promise = Promise::at_start(&Config::default(), Instant::EPOCH, false);
         promise.renew(Instant::EPOCH, span, term, 3);
         promise.renew(Instant::EPOCH, span, term, 2);
         assert_eq!(promise.revoked, 3);
         let later = Instant::EPOCH.after(9 * span);
-        promise.begin_anew(later, span);
+        promise.restart_wait(later, span);
         assert_eq!(promise.restart_until, later.after(span));
     }
 }

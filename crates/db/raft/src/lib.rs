@@ -97,7 +97,7 @@
 //! | `transfer.rs` | leadership transfer and ticket revocation |
 //! | `snapshot.rs`, `nearest.rs` | chunked snapshot transfer, and choosing its source |
 //! | `zones.rs`, `preference.rs` | failure domains and leader placement |
-//! | `quiesce.rs`, `pulse.rs` | quiescence of idle groups, and the node heartbeat |
+//! | `quiesce.rs`, `node_heartbeat.rs` | quiescence of idle groups, and the node heartbeat |
 //! | `proposals.rs` | for drivers: pending proposals and their outcomes |
 //! | `message.rs`, `wire.rs` | messages and their encoding |
 //! | `event.rs`, `error.rs`, `config.rs`, `limits.rs` | events, errors, configuration, limits |
@@ -112,6 +112,7 @@
 //! * Snapshots are sent one chunk at a time: simple and light, but slow at high latency.
 //! * Byzantine faults are not tolerated: members may crash, stall and lose messages, but not lie.
 
+mod compat;
 mod config;
 mod disk;
 mod election;
@@ -130,6 +131,7 @@ mod log_lease;
 mod membership;
 mod message;
 mod nearest;
+mod node_heartbeat;
 mod old_lease;
 mod persist;
 mod planted;
@@ -137,7 +139,6 @@ mod policy;
 mod preference;
 mod progress;
 mod proposals;
-mod pulse;
 mod quiesce;
 pub mod quorum;
 mod raft;
@@ -152,6 +153,8 @@ mod true_time;
 pub mod wire;
 mod zones;
 
+#[expect(deprecated, reason = "former names stay importable")]
+pub use compat::{Pulse, Pulses, Tiding};
 pub use config::{Config, ConfigError, Lease, Valid};
 pub use entry::{Entries, EntriesIntoIter, Entry, HardState, LogBase, Payload, Restored};
 pub use error::{MembershipError, ProposeError, ReadError, TransferError};
@@ -167,6 +170,7 @@ pub use message::{
     RequestPreVote, RequestPreVoteReply, RequestVote, RequestVoteReply, Round, Session, SnapshotId,
     SnapshotOffer, SnapshotOutcome, SnapshotPiece, TimeoutNow, TransferTicket,
 };
+pub use node_heartbeat::{NodeHeartbeat, NodeHeartbeats};
 pub use persist::{Durable, Persist};
 #[cfg(feature = "planted")]
 pub use planted::PlantedBug;
@@ -174,8 +178,7 @@ pub use policy::{LeaseClock, LeasePolicy, LeasePolicyError};
 pub use preference::Preference;
 pub use progress::{PeerProgress, ProgressState};
 pub use proposals::{Fate, Proposals};
-pub use pulse::{Pulse, Pulses};
-pub use quiesce::Tiding;
+pub use quiesce::LivenessEvent;
 pub use raft::{Proposed, Raft};
 pub use read_lease::{ReadLease, ReadLeaseMessage};
 pub use snapshot::{ChunkRead, SnapshotAction, SnapshotFailure};

@@ -77,4 +77,7 @@ const _: () = assert!(
 
 /// A leader may quiesce after being idle for this many maximum election timeouts. By then it has
 /// stepped down if no quorum answers, and has abandoned a failed leadership transfer.
-pub const DOZE_ELECTION_TIMEOUTS: u32 = 2;
+pub const QUIESCE_ELECTION_TIMEOUTS: u32 = 2;
+
+#[expect(deprecated, reason = "the former name")]
+pub use crate::compat::DOZE_ELECTION_TIMEOUTS;

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_comes_and_goes_has_to_prove_itself_anew() {
+    fn a_zone_that_comes_and_goes_has_to_prove_itself_again() {
         let mut preference = Preference::default();
         assert_eq!(looks(&mut preference, 3, (0, 9), &[1, 4]), None);
         assert_eq!(looks(&mut preference, 3, (10, 10), &[4]), None);
@@ -206,7 +206,7 @@ mod tests {
         };
         assert_eq!(look(0, &members()), None);
         assert_eq!(look(10, &joint), None);
-        assert_eq!(look(11, &members()), None, "patience begins anew");
+        assert_eq!(look(11, &members()), None, "the delay restarts");
         assert_eq!(look(21, &members()), Some(n(1)));
     }
 }

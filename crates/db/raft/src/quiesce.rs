@@ -1,7 +1,7 @@
 //! Quiescence: an idle group sends no messages.
 //!
 //! A quiesced leader gives up its lease and starts no heartbeat rounds. Its node lists the group in
-//! its node heartbeat ([`crate::Pulse`]). While a follower's node receives that, the follower
+//! its node heartbeat ([`crate::NodeHeartbeat`]). While a follower's node receives that, the follower
 //! neither campaigns nor votes.
 //!
 //! Only timers stop, so safety does not depend on this module: a quiesced leader is just a slow
@@ -19,14 +19,14 @@
 use stdx::{Instant, NodeId, Term};
 
 use crate::event::Event;
-use crate::limits::DOZE_ELECTION_TIMEOUTS;
+use crate::limits::QUIESCE_ELECTION_TIMEOUTS;
 use crate::message::Round;
 use crate::progress::Peer;
 use crate::raft::{Raft, Role};
 
-/// A liveness event about another node, for one group: see [`crate::Pulses`].
+/// A liveness event about another node, for one group: see [`crate::NodeHeartbeats`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Tiding {
+pub enum LivenessEvent {
     /// The group's leader is alive and quiesced.
     Vouched {
         /// Who leads.
@@ -69,7 +69,7 @@ impl Idleness {
 impl Raft {
     /// Whether this member is quiesced: it is a quiesced leader, or follows one.
     #[must_use]
-    pub fn dozes(&self) -> bool {
+    pub fn is_quiesced(&self) -> bool {
         match &self.role {
             Role::Leader(leader) => leader.idleness.company.is_some(),
             Role::Follower(follower) => self.vouched.is_some_and(|(term, leader)| {
@@ -101,25 +101,25 @@ impl Raft {
     }
 
     /// This member's node has news of another one.
-    pub fn on_tiding(&mut self, now: Instant, tiding: Tiding) {
+    pub fn on_liveness_event(&mut self, now: Instant, event: LivenessEvent) {
         self.now = self.now.max(now);
-        match tiding {
-            Tiding::Vouched { leader, term } => {
+        match event {
+            LivenessEvent::Vouched { leader, term } => {
                 self.vouched = self.vouched.max(Some((term, leader)));
                 // Of two that lead, one has to hear that it doesn't.
                 self.stir(now);
             }
-            Tiding::Lapsed { leader, heard } => {
-                let dozed = self.dozes();
+            LivenessEvent::Lapsed { leader, heard } => {
+                let was_quiesced = self.is_quiesced();
                 let lapsed = self.vouched.take_if(|(_, vouched)| *vouched == leader);
-                if dozed && lapsed.is_some() {
+                if was_quiesced && lapsed.is_some() {
                     let wait = self.election_deadline().since(self.now);
                     if let Role::Follower(follower) = &mut self.role {
                         follower.deadline = follower.deadline.max(heard.after(wait));
                     }
                 }
             }
-            Tiding::Changed(node) if self.memberships.current().contains(node) => {
+            LivenessEvent::Changed(node) if self.memberships.current().contains(node) => {
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(company) = &mut leader.idleness.company
                 {
@@ -127,13 +127,13 @@ impl Raft {
                 }
                 self.stir(now);
             }
-            Tiding::Changed(_) => {}
+            LivenessEvent::Changed(_) => {}
         }
     }
 
     /// Quiesces a leader that has been idle for long, if all live followers have caught up.
     pub(crate) fn quiesce(&mut self, is_there: impl Fn(NodeId) -> bool) {
-        let idle = self.config.election_timeout_max * DOZE_ELECTION_TIMEOUTS;
+        let idle = self.config.election_timeout_max * QUIESCE_ELECTION_TIMEOUTS;
         let last = self.log.last_index();
         let Role::Leader(leader) = &mut self.role else {
             return;

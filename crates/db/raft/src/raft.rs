@@ -228,7 +228,7 @@ impl Raft {
         self.advance_clock(now);
         self.check_disk();
         self.expire_forwarded_reads();
-        if self.dozes() {
+        if self.is_quiesced() {
             return;
         }
         match &self.role {
@@ -344,7 +344,7 @@ impl Raft {
     /// When to call [`Self::on_timeout`].
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        if self.dozes() {
+        if self.is_quiesced() {
             return self.readers.forwarded_deadline();
         }
         let role = match &self.role {

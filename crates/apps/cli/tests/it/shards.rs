@@ -230,9 +230,9 @@ fn an_empty_node_gets_its_part_of_the_groups_and_another_one_goes() {
     );
 }
 
-/// Waits until so many groups doze at the nodes that run, a third at least at each.
-fn wait_for_dozing(cluster: &Cluster, groups: u64) {
-    wait_until("groups that doze", || {
+/// Waits until so many groups quiesce at the nodes that run, a third at least at each.
+fn wait_for_quiescence(cluster: &Cluster, groups: u64) {
+    wait_until("groups that quiesce", || {
         let running = (0..cluster.len()).filter(|at| cluster.runs(*at));
         let counts: Vec<u64> = running
             .map(|at| {
@@ -254,15 +254,15 @@ async fn idle_groups_quiesce_and_elect_new_leaders_without_requests() {
     let urls: Vec<String> = (0..3).map(|at| cluster.resp_url(at)).collect();
     shard(&cluster, &["plan", "join", "2", "--count", "9"]);
     shard(&cluster, &["join", "2", "--count", "9"]);
-    wait_for_dozing(&cluster, 9);
+    wait_for_quiescence(&cluster, 9);
     cluster.kill_node(1);
-    wait_for_dozing(&cluster, 9);
+    wait_for_quiescence(&cluster, 9);
     for key in 0..50 {
         assert_eq!(ask(&urls, 0, &["INCR", &key.to_string()]).await, 1);
     }
     cluster.start_node(1);
     cluster.wait_ready(1);
-    wait_for_dozing(&cluster, 9);
+    wait_for_quiescence(&cluster, 9);
     assert_eq!(ask(&urls, 1, &["DBSIZE"]).await, 50);
     cluster.stop();
 }
@@ -272,7 +272,7 @@ fn nodes_restart_in_turn_and_no_request_fails() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3);
     shard(&cluster, &["join", "2", "--count", "6"]);
-    wait_for_dozing(&cluster, 6);
+    wait_for_quiescence(&cluster, 6);
     for at in 0..3 {
         let client = redis::Client::open(cluster.resp_url((at + 1) % 3)).unwrap();
         let mut connection = client.get_connection().unwrap();
@@ -288,7 +288,7 @@ fn nodes_restart_in_turn_and_no_request_fails() {
             }
         });
         // For as long as it may have promised before, a node that has started votes for nobody.
-        wait_for_dozing(&cluster, 6);
+        wait_for_quiescence(&cluster, 6);
     }
     cluster.stop();
 }

@@ -22,7 +22,7 @@ impl<H: Host> Group<H> {
 
     /// Limits the in-memory log to this group's share among `groups`. A quiesced group needs none.
     pub fn share_log_cache(&mut self, groups: usize) {
-        let share = match self.raft.dozes() {
+        let share = match self.raft.is_quiesced() {
             true => 0,
             false => self.raft.config().log_cache_bytes / groups,
         };

@@ -55,7 +55,7 @@ impl<H: Host> Group<H> {
         now: Instant,
         submissions: impl IntoIterator<Item = (H::Writer, Batch)>,
     ) {
-        if self.raft.dozes() {
+        if self.raft.is_quiesced() {
             // A quiesced leader has not checked its calendar meanwhile.
             self.keep_time(now);
         }

@@ -74,7 +74,7 @@ impl<H: Host> Group<H> {
             leader: raft.leader().filter(|_| !self.transferring),
             serves,
             over: false,
-            dozes: leads && raft.dozes(),
+            dozes: leads && raft.is_quiesced(),
         };
         self.known = LastPublished { leadership, leads };
         Publication {

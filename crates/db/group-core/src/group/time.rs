@@ -84,6 +84,7 @@ impl<H: Host> Group<H> {
 
     /// The time at which [`Self::keep_time`] is due.
     pub(super) fn next_calendar_check(&self) -> Option<Instant> {
-        (self.keeps_time && !self.transferring && !self.raft.dozes()).then_some(self.calendar_due)
+        (self.keeps_time && !self.transferring && !self.raft.is_quiesced())
+            .then_some(self.calendar_due)
     }
 }

@@ -322,7 +322,7 @@ mod tests {
 
     fn received(bytes: usize) -> Received {
         Received {
-            pulse: None,
+            heartbeat: None,
             read_leases: Vec::new(),
             from: NodeId::new(2),
             messages: Vec::new(),

@@ -33,7 +33,7 @@ impl Worker {
         match step {
             Step::Rest(answer) => {
                 if let Some(mut group) = self.groups.remove(id) {
-                    self.pulses.forget(id);
+                    self.heartbeats.forget(id);
                     end(&mut group);
                     // The requester may be gone if the node is shutting down.
                     let _is_heard = answer.send(Memory::of(&group.raft));

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use group_core::Contact;
-use raft::{Pulses, RoleKind, SnapshotAction};
+use raft::{NodeHeartbeats, RoleKind, SnapshotAction};
 use shard_core::CONTROLLER;
 use stdx::{GroupId, Instant, NodeId};
 use wal::Spares;
@@ -70,7 +70,7 @@ pub(crate) struct Worker {
     /// Groups that this node is about to leave: they get and do nothing.
     pub(super) resting: Vec<Group>,
     pub(super) writes: Vec<Job>,
-    pub(super) pulses: Pulses,
+    pub(super) heartbeats: NodeHeartbeats,
     /// The disk was full at the last turn.
     was_full: bool,
     /// With the leader of the home group.
@@ -111,7 +111,7 @@ impl Worker {
             groups,
         } = parts;
         Self {
-            pulses: Pulses::new(&shared.config.raft, clock::now(), random()),
+            heartbeats: NodeHeartbeats::new(&shared.config.raft, clock::now(), random()),
             was_full: false,
             contact: Contact::default(),
             shared,
@@ -218,11 +218,11 @@ impl Worker {
     /// How long nothing has to be done unless something arrives.
     fn timeout(&self, now: Instant) -> Option<Duration> {
         let status = self.outdated.then_some(self.status_due);
-        let pulse = self
+        let heartbeat = self
             .groups
             .are_several()
-            .then(|| self.pulses.poll_timeout());
-        let deadlines = [self.groups.due(), self.stopping, status, pulse];
+            .then(|| self.heartbeats.poll_timeout());
+        let deadlines = [self.groups.due(), self.stopping, status, heartbeat];
         let earliest = deadlines.into_iter().flatten().min()?;
         Some(earliest.since(now))
     }
@@ -239,8 +239,8 @@ impl Worker {
             self.control(now, control);
         }
         for received in drained.messages.drain(..) {
-            if let Some(pulse) = &received.pulse {
-                self.pulses.on_pulse(now, received.from, pulse);
+            if let Some(heartbeat) = &received.heartbeat {
+                self.heartbeats.on_heartbeat(now, received.from, heartbeat);
             }
             for (id, message) in received.messages {
                 if let Some(group) = self.groups.wake(id) {
@@ -293,13 +293,13 @@ impl Worker {
     /// Sends node heartbeats for quiesced groups, and wakes those with a liveness event.
     fn rouse(&mut self, now: Instant) {
         if self.groups.are_several()
-            && let Some(pulse) = self.pulses.on_timeout(now)
+            && let Some(heartbeat) = self.heartbeats.on_timeout(now)
         {
-            self.transport.tell_pulse(&pulse);
+            self.transport.send_heartbeat(&heartbeat);
         }
-        while let Some((id, tiding)) = self.pulses.poll_tiding() {
+        while let Some((id, event)) = self.heartbeats.poll_event() {
             if let Some(group) = self.group(id) {
-                group.raft.on_tiding(now, tiding);
+                group.raft.on_liveness_event(now, event);
             }
         }
         // Writes to a full disk are refused before they get to their group, which has to hand over.
@@ -441,9 +441,9 @@ impl Worker {
                 group.raft.want_read_lease(self.shared.is_on_roster());
                 group.set_cut_off(self.contact.is_cut_off() && group.id != HOME_GROUP);
                 // The home group's heartbeats tell who is there, and group 0 is asked with every look at all keys.
-                let may_doze = group.id != HOME_GROUP && group.id != CONTROLLER;
-                let pulses = may_doze.then_some(&mut self.pulses);
-                busy |= group.settle(now, pulses);
+                let may_quiesce = group.id != HOME_GROUP && group.id != CONTROLLER;
+                let heartbeats = may_quiesce.then_some(&mut self.heartbeats);
+                busy |= group.settle(now, heartbeats);
                 self.publish(group);
             }
             self.send(&mut groups);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::transport::authorize::{is_authorized, refuse};
 use crate::transport::frame::{
-    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_pulse, decode_raft,
+    FrameError, ItemBuilder, ItemReader, Kind, PREFACE, decode_heartbeat, decode_raft,
 };
 use crate::transport::join::answer_ask;
 use crate::transport::link::{decode_forward, prepare, write_items};
@@ -170,12 +170,12 @@ async fn read_items<R: tokio::io::AsyncRead + Unpin>(
     from: stdx::NodeId,
     outbox: &Arc<Outbox>,
 ) -> FrameError {
-    let receive = |messages, read_leases, pulse, bytes| {
+    let receive = |messages, read_leases, heartbeat, bytes| {
         let received = Received {
             from,
             messages,
             read_leases,
-            pulse,
+            heartbeat,
             bytes,
         };
         if !transport.deliver(received) {
@@ -188,9 +188,10 @@ async fn read_items<R: tokio::io::AsyncRead + Unpin>(
                 let bytes = body.len();
                 decode_raft(body).map(|messages| receive(messages, Vec::new(), None, bytes))
             }
-            Ok((Kind::Pulse, body)) => {
+            Ok((Kind::NodeHeartbeat, body)) => {
                 let bytes = body.len();
-                decode_pulse(body).map(|pulse| receive(Vec::new(), Vec::new(), Some(pulse), bytes))
+                decode_heartbeat(body)
+                    .map(|heartbeat| receive(Vec::new(), Vec::new(), Some(heartbeat), bytes))
             }
             Ok((Kind::ReadLeases, body)) => {
                 let bytes = body.len();

@@ -7,7 +7,7 @@
 //!                                                                the first item, both ways
 //! refusal      text                                              instead of a hello; then the end
 //! raft         group u64 | length u32 | message ..               as many as there were
-//! pulse        see raft::Pulse                                   instead of the heartbeats of groups that doze
+//! heartbeat    see raft::NodeHeartbeat                           replaces those of quiesced groups
 //! read leases  group u64 | length u32 | message ..               see raft::ReadLeaseMessage
 //! forward      id u64 | group u64 | batch                        see kv_core::Batch
 //! outcome      id u64 | code u8 | a u64 | b u64 | replies        see kv_core::encode_replies
@@ -32,7 +32,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use group_core::Outcome;
 use kv_core::ClockReport;
-use raft::{Message, Pulse};
+use raft::{Message, NodeHeartbeat};
 use stdx::{GroupId, NodeId};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -73,7 +73,7 @@ pub(crate) enum Kind {
     Fetch = 9,
     Piece = 10,
     Follow = 11,
-    Pulse = 12,
+    NodeHeartbeat = 12,
     Push = 13,
     ReadLeases = 14,
 }
@@ -92,7 +92,7 @@ impl Kind {
             9 => Self::Fetch,
             10 => Self::Piece,
             11 => Self::Follow,
-            12 => Self::Pulse,
+            12 => Self::NodeHeartbeat,
             13 => Self::Push,
             14 => Self::ReadLeases,
             _ => return None,
@@ -203,8 +203,8 @@ pub(crate) fn decode_raft(mut body: Bytes) -> Result<Vec<(GroupId, Message)>, Fr
     Ok(messages)
 }
 
-pub(crate) fn decode_pulse(body: Bytes) -> Result<Pulse, FrameError> {
-    Pulse::decode(body).map_err(|_| malformed("a pulse"))
+pub(crate) fn decode_heartbeat(body: Bytes) -> Result<NodeHeartbeat, FrameError> {
+    NodeHeartbeat::decode(body).map_err(|_| malformed("a node heartbeat"))
 }
 
 /// Reads items from a connection.

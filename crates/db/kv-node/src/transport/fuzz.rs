@@ -11,8 +11,8 @@ use crate::error::ExecuteError;
 use crate::node::reports;
 use crate::transport::Book;
 use crate::transport::frame::{
-    FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_outcome,
-    decode_pulse, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels,
+    FrameBuilder, FrameError, HEADER_BYTES, ItemBuilder, ItemReader, Kind, decode_heartbeat,
+    decode_outcome, decode_raft, encode_outcome, seal, take_chunk, take_clocks, take_levels,
     take_report, take_u8, take_u64,
 };
 use crate::transport::join::decode_answer;
@@ -87,7 +87,7 @@ fn decode(kind: Kind, mut body: Bytes) -> Result<(), FrameError> {
         }
         Kind::Refusal => drop(String::from_utf8_lossy(&body)),
         Kind::Raft => drop(decode_raft(body)?),
-        Kind::Pulse => drop(decode_pulse(body)?),
+        Kind::NodeHeartbeat => drop(decode_heartbeat(body)?),
         Kind::ReadLeases => drop(decode_read_leases(body)?),
         Kind::Forward => drop(decode_forward(body)?),
         Kind::Outcome => drop(decode_outcome(body)?),

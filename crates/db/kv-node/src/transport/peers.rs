@@ -14,7 +14,7 @@ use kv_core::{Batch, ClockReport};
 use listen::{Boxed, Demand, ReadHalf, Tls, WriteHalf, host_of};
 use parking_lot::{Mutex, RwLock};
 use passwords::Proofs;
-use raft::{Pulse, Zone};
+use raft::{NodeHeartbeat, Zone};
 use stdx::{GroupId, Instant, NodeId};
 use tokio::runtime;
 use tokio::sync::watch;
@@ -220,10 +220,10 @@ impl Transport {
         }
     }
 
-    /// Sends this node's pulse to all others, or drops it.
-    pub(crate) fn tell_pulse(&self, pulse: &Pulse) {
-        let mut item = ItemBuilder::new(Kind::Pulse);
-        item.body().put_slice(pulse.bytes());
+    /// Sends this node's heartbeat to all others, or drops it.
+    pub(crate) fn send_heartbeat(&self, heartbeat: &NodeHeartbeat) {
+        let mut item = ItemBuilder::new(Kind::NodeHeartbeat);
+        item.body().put_slice(heartbeat.bytes());
         let item = item.finish();
         for wanted in self.inner.links.read().values() {
             wanted.link.outbox.push_raft(item.clone());

@@ -1,15 +1,15 @@
 //! A frame of Raft messages from a peer.
 
-use raft::{Message, Pulse, ReadLeaseMessage};
+use raft::{Message, NodeHeartbeat, ReadLeaseMessage};
 use stdx::{GroupId, NodeId};
 
-/// One frame from one node: Raft messages, read lease messages, or its pulse.
+/// One frame from one node: Raft messages, read lease messages, or its heartbeat.
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) from: NodeId,
     pub(crate) messages: Vec<(GroupId, Message)>,
     pub(crate) read_leases: Vec<(GroupId, ReadLeaseMessage)>,
-    pub(crate) pulse: Option<Pulse>,
+    pub(crate) heartbeat: Option<NodeHeartbeat>,
     /// What they count against the bound.
     pub(crate) bytes: usize,
 }

@@ -51,9 +51,9 @@ impl RaftNode {
         self.write(context);
         self.take_work(context);
         let mut busy = self.do_work(context);
-        let dozed = self.group.raft.dozes();
-        busy |= self.group.settle(context.now, self.pulses.as_mut());
-        self.group.host.outputs.dozes += u64::from(!dozed && self.group.raft.dozes());
+        let was_quiesced = self.group.raft.is_quiesced();
+        busy |= self.group.settle(context.now, self.heartbeats.as_mut());
+        self.group.host.outputs.dozes += u64::from(!was_quiesced && self.group.raft.is_quiesced());
         self.shown = self.group.publish();
         self.group.update_in_flight(&mut self.in_flight);
         self.send(context);

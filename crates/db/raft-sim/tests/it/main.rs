@@ -3,12 +3,12 @@
 
 mod database;
 mod determinism;
-mod doze;
 mod explore;
 mod full_disks;
 mod kvraft;
 mod leases;
 mod planted;
+mod quiescence;
 mod raft_3a;
 mod raft_3b;
 mod raft_3c;

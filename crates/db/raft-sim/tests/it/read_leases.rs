@@ -78,7 +78,7 @@ fn holders_serve_without_a_gap_and_keep_their_group_awake() {
 fn an_idle_group_quiesces_and_a_read_brings_its_leases_back() {
     let (mut story, [leader, holder, _]) = three_holders(true);
     story.run(3 * LENGTH);
-    assert!(raft(&story, leader).dozes() && !serves(&mut story, holder));
+    assert!(raft(&story, leader).is_quiesced() && !serves(&mut story, holder));
     story.cluster.act(holder, |node, at| node.read(at, 0));
     assert!(time_until(&mut story, |story| serves(story, holder)) <= 30 * TICK);
 }

@@ -271,7 +271,7 @@ pub(crate) fn a_clock_that_leapt_is_not_believed() {
     let before = cluster.raft(leader).commits_from().unwrap();
     cluster.input(leader, Raft::on_clock_disrupted);
     let after = cluster.raft(leader).commits_from().unwrap();
-    assert!(after > before, "waiting begins anew");
+    assert!(after > before, "waiting restarts");
     assert_eq!(inherited(&cluster, leader), None);
 }
 

@@ -5,7 +5,6 @@
 mod cluster;
 mod codec;
 mod disk;
-mod doze;
 mod leases;
 mod limits;
 mod nonsense;
@@ -13,6 +12,7 @@ mod notices;
 #[cfg(feature = "planted")]
 mod planted;
 mod pulls;
+mod quiescence;
 mod quorum_brute;
 mod random;
 mod read_leases;

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, config, id};
 use crate::traps::{after_promises, append, entry, i, node, piece, sent, t};
 
 #[test]
-fn a_snapshot_that_could_not_be_stored_begins_anew() {
+fn a_snapshot_that_could_not_be_stored_restarts() {
     let hard_state = HardState {
         term: t(2),
         vote: None,

@@ -1,9 +1,10 @@
-//! When a group dozes, what wakes it, and what pulses tell.
+//! When a group quiesces, what wakes it, and what heartbeats tell.
 
 use std::time::Duration;
 
 use raft::{
-    Event, LogBase, MembershipChange, Pulse, Pulses, Raft, ReadToken, RoleKind, Tiding, ZoneChange,
+    Event, LivenessEvent, LogBase, MembershipChange, NodeHeartbeat, NodeHeartbeats, Raft,
+    ReadToken, RoleKind, ZoneChange,
 };
 use stdx::{GroupId, Instant, Term};
 
@@ -13,12 +14,12 @@ const GROUP: GroupId = GroupId::new(7);
 const BEAT: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(4);
 
-fn pulse(words: &[u64]) -> Pulse {
-    Pulse::decode(words.iter().flat_map(|word| word.to_le_bytes()).collect()).unwrap()
+fn heartbeat(words: &[u64]) -> NodeHeartbeat {
+    NodeHeartbeat::decode(words.iter().flat_map(|word| word.to_le_bytes()).collect()).unwrap()
 }
 
-fn tidings(pulses: &mut Pulses) -> Vec<(GroupId, Tiding)> {
-    std::iter::from_fn(|| pulses.poll_tiding()).collect()
+fn events(heartbeats: &mut NodeHeartbeats) -> Vec<(GroupId, LivenessEvent)> {
+    std::iter::from_fn(|| heartbeats.poll_event()).collect()
 }
 
 fn three() -> Cluster {
@@ -27,40 +28,40 @@ fn three() -> Cluster {
     cluster
 }
 
-/// The pulses of node 1, which hears these others, when they have looked at its group.
-fn look(cluster: &mut Cluster, there: &[u64]) -> Pulses {
+/// The heartbeats of node 1, which hears these others, when they have looked at its group.
+fn look(cluster: &mut Cluster, there: &[u64]) -> NodeHeartbeats {
     cluster.input(id(1), |raft, now| {
-        let mut pulses = Pulses::new(&config(), now, 1);
+        let mut heartbeats = NodeHeartbeats::new(&config(), now, 1);
         for node in there {
-            pulses.on_pulse(now, id(*node), &pulse(&[*node]));
+            heartbeats.on_heartbeat(now, id(*node), &heartbeat(&[*node]));
         }
-        pulses.look_at(GROUP, raft);
-        pulses
+        heartbeats.look_at(GROUP, raft);
+        heartbeats
     })
 }
 
-fn dozes(cluster: &mut Cluster, there: &[u64]) -> bool {
+fn is_quiesced(cluster: &mut Cluster, there: &[u64]) -> bool {
     look(cluster, there);
-    cluster.raft(id(1)).dozes()
+    cluster.raft(id(1)).is_quiesced()
 }
 
-fn tell(cluster: &mut Cluster, node: u64, tiding: Tiding) {
-    cluster.input(id(node), |raft, now| raft.on_tiding(now, tiding));
+fn tell(cluster: &mut Cluster, node: u64, event: LivenessEvent) {
+    cluster.input(id(node), |raft, now| raft.on_liveness_event(now, event));
 }
 
-fn vouched(leader: u64, term: u64) -> Tiding {
-    Tiding::Vouched {
+fn vouched(leader: u64, term: u64) -> LivenessEvent {
+    LivenessEvent::Vouched {
         leader: id(leader),
         term: Term::new(term),
     }
 }
 
-/// Three members that have dozed for a minute.
-fn dozing() -> Cluster {
+/// Three members that have been quiesced for a minute.
+fn quiesced() -> Cluster {
     let mut cluster = three();
     cluster.advance(IDLE + BEAT);
     cluster.take_events();
-    assert!(dozes(&mut cluster, &[2, 3]));
+    assert!(is_quiesced(&mut cluster, &[2, 3]));
     tell(&mut cluster, 2, vouched(1, 1));
     tell(&mut cluster, 3, vouched(1, 1));
     cluster.advance(Duration::from_secs(60));
@@ -68,8 +69,8 @@ fn dozing() -> Cluster {
 }
 
 #[test]
-fn a_group_that_dozes_has_no_timer_and_no_lease() {
-    let mut cluster = dozing();
+fn a_group_that_quiesces_has_no_timer_and_no_lease() {
+    let mut cluster = quiesced();
     for node in [1, 2, 3].map(id) {
         assert_eq!(cluster.raft(node).poll_timeout(), None);
         cluster.input(node, Raft::on_timeout);
@@ -82,15 +83,15 @@ fn a_group_that_dozes_has_no_timer_and_no_lease() {
 }
 
 #[test]
-fn a_leader_dozes_only_when_nothing_was_wanted_for_long() {
+fn a_leader_quiesces_only_when_nothing_was_wanted_for_long() {
     let mut cluster = three();
     cluster.advance(IDLE);
     cluster.input(id(1), Raft::stir);
     cluster.advance(IDLE - BEAT);
-    assert!(!dozes(&mut cluster, &[2, 3]));
+    assert!(!is_quiesced(&mut cluster, &[2, 3]));
     cluster.advance(2 * BEAT);
-    assert!(!dozes(&mut cluster, &[]), "without a quorum");
-    assert!(dozes(&mut cluster, &[2]));
+    assert!(!is_quiesced(&mut cluster, &[]), "without a quorum");
+    assert!(is_quiesced(&mut cluster, &[2]));
 }
 
 #[test]
@@ -131,7 +132,7 @@ fn a_leader_stays_awake_while_anything_is_left_to_do() {
         let mut cluster = three();
         trouble(&mut cluster);
         cluster.advance(IDLE + BEAT);
-        assert!(!dozes(&mut cluster, &[2, 3, 4]), "{nth}");
+        assert!(!is_quiesced(&mut cluster, &[2, 3, 4]), "{nth}");
     }
 }
 
@@ -143,9 +144,9 @@ fn a_follower_that_caught_up_answers_one_more_round_first() {
     cluster.advance(IDLE + BEAT);
     cluster.release_disk(id(3));
     cluster.settle();
-    assert!(!dozes(&mut cluster, &[2, 3]));
+    assert!(!is_quiesced(&mut cluster, &[2, 3]));
     cluster.advance(BEAT);
-    assert!(dozes(&mut cluster, &[2, 3]));
+    assert!(is_quiesced(&mut cluster, &[2, 3]));
 }
 
 #[test]
@@ -154,15 +155,15 @@ fn late_answers_bring_no_lease_back() {
     cluster.advance(IDLE);
     cluster.skip(BEAT);
     cluster.input(id(1), Raft::on_timeout);
-    assert!(dozes(&mut cluster, &[2, 3]));
+    assert!(is_quiesced(&mut cluster, &[2, 3]));
     cluster.settle();
-    assert!(cluster.raft(id(1)).dozes());
+    assert!(cluster.raft(id(1)).is_quiesced());
     assert_eq!(cluster.raft(id(1)).lease_until(), None);
 }
 
 #[test]
 fn a_read_at_a_follower_wakes_the_leader_which_leads_on() {
-    let mut cluster = dozing();
+    let mut cluster = quiesced();
     cluster
         .input(id(2), |raft, now| raft.read_index(now, ReadToken(1)))
         .unwrap();
@@ -174,23 +175,23 @@ fn a_read_at_a_follower_wakes_the_leader_which_leads_on() {
 
 #[test]
 fn a_leader_wakes_for_news_of_members_and_takes_only_the_others_to_be_there() {
-    let mut cluster = dozing();
-    tell(&mut cluster, 1, Tiding::Changed(id(9)));
-    assert!(cluster.raft(id(1)).dozes());
-    tell(&mut cluster, 1, Tiding::Changed(id(2)));
+    let mut cluster = quiesced();
+    tell(&mut cluster, 1, LivenessEvent::Changed(id(9)));
+    assert!(cluster.raft(id(1)).is_quiesced());
+    tell(&mut cluster, 1, LivenessEvent::Changed(id(2)));
     assert_eq!(cluster.raft(id(1)).better_disk(), Some(id(3)));
 }
 
 #[test]
-fn a_follower_dozes_only_for_its_own_leader_and_helps_nobody_against_it() {
-    let mut cluster = dozing();
+fn a_follower_quiesces_only_for_its_own_leader_and_helps_nobody_against_it() {
+    let mut cluster = quiesced();
     let heard = cluster.clock(id(2));
-    let lapsed = |leader| Tiding::Lapsed {
+    let lapsed = |leader| LivenessEvent::Lapsed {
         leader: id(leader),
         heard,
     };
     tell(&mut cluster, 2, lapsed(3));
-    assert!(cluster.raft(id(2)).dozes());
+    assert!(cluster.raft(id(2)).is_quiesced());
     tell(&mut cluster, 2, lapsed(1));
     let wait = cluster.raft(id(2)).poll_timeout().unwrap().since(heard);
     assert!((10 * BEAT..20 * BEAT).contains(&wait), "{wait:?}");
@@ -199,58 +200,61 @@ fn a_follower_dozes_only_for_its_own_leader_and_helps_nobody_against_it() {
     assert_eq!(cluster.raft(id(2)).role(), RoleKind::PreCandidate);
     assert_eq!(cluster.raft(id(3)).term(), Term::new(1));
     tell(&mut cluster, 3, vouched(1, 2));
-    assert!(!cluster.raft(id(3)).dozes(), "it has missed a term");
+    assert!(!cluster.raft(id(3)).is_quiesced(), "it has missed a term");
 }
 
 #[test]
-fn a_pulse_names_the_groups_that_doze_and_these_hear_who_comes_and_goes() {
-    let mut cluster = dozing();
-    let mut pulses = look(&mut cluster, &[2]);
-    let now = pulses.poll_timeout();
-    assert_eq!(pulses.on_timeout(now), Some(pulse(&[1, 7, 1])));
-    assert_eq!(pulses.on_timeout(now), None);
-    pulses.on_pulse(now, id(2), &pulse(&[2]));
-    assert_eq!(tidings(&mut pulses), []);
-    pulses.on_pulse(now, id(2), &pulse(&[22]));
-    pulses.on_pulse(now, id(3), &pulse(&[3]));
+fn a_node_heartbeat_names_the_groups_that_quiesce_and_these_hear_who_comes_and_goes() {
+    let mut cluster = quiesced();
+    let mut heartbeats = look(&mut cluster, &[2]);
+    let now = heartbeats.poll_timeout();
+    assert_eq!(heartbeats.on_timeout(now), Some(heartbeat(&[1, 7, 1])));
+    assert_eq!(heartbeats.on_timeout(now), None);
+    heartbeats.on_heartbeat(now, id(2), &heartbeat(&[2]));
+    assert_eq!(events(&mut heartbeats), []);
+    heartbeats.on_heartbeat(now, id(2), &heartbeat(&[22]));
+    heartbeats.on_heartbeat(now, id(3), &heartbeat(&[3]));
     assert_eq!(
-        tidings(&mut pulses),
-        [2, 3].map(|it| (GROUP, Tiding::Changed(id(it))))
+        events(&mut heartbeats),
+        [2, 3].map(|it| (GROUP, LivenessEvent::Changed(id(it))))
     );
-    cluster.input(id(2), |follower, _| pulses.look_at(GROUP, follower));
-    assert_eq!(pulses.on_timeout(now.after(BEAT)), Some(pulse(&[1])));
-    cluster.input(id(1), |leader, _| pulses.look_at(GROUP, leader));
+    cluster.input(id(2), |follower, _| heartbeats.look_at(GROUP, follower));
     assert_eq!(
-        pulses.on_timeout(now.after(2 * BEAT)),
-        Some(pulse(&[1, 7, 1]))
+        heartbeats.on_timeout(now.after(BEAT)),
+        Some(heartbeat(&[1]))
+    );
+    cluster.input(id(1), |leader, _| heartbeats.look_at(GROUP, leader));
+    assert_eq!(
+        heartbeats.on_timeout(now.after(2 * BEAT)),
+        Some(heartbeat(&[1, 7, 1]))
     );
 }
 
 #[test]
 fn what_pulses_say_no_more_has_lapsed_and_so_has_all_of_a_silent_node() {
     let at = |beats: u32| Instant::EPOCH.after(beats * BEAT);
-    let lapsed = Tiding::Lapsed {
+    let lapsed = LivenessEvent::Lapsed {
         leader: id(2),
         heard: at(1),
     };
-    let mut pulses = Pulses::new(&config(), at(0), 1);
-    pulses.on_pulse(at(0), id(2), &pulse(&[2, 7, 1]));
-    pulses.on_pulse(at(1), id(2), &pulse(&[2, 7, 3]));
-    pulses.on_timeout(at(10));
+    let mut heartbeats = NodeHeartbeats::new(&config(), at(0), 1);
+    heartbeats.on_heartbeat(at(0), id(2), &heartbeat(&[2, 7, 1]));
+    heartbeats.on_heartbeat(at(1), id(2), &heartbeat(&[2, 7, 3]));
+    heartbeats.on_timeout(at(10));
     assert_eq!(
-        tidings(&mut pulses),
+        events(&mut heartbeats),
         [vouched(2, 1), lapsed, vouched(2, 3)].map(|it| (GROUP, it))
     );
-    pulses.on_timeout(at(11));
-    assert_eq!(tidings(&mut pulses), [(GROUP, lapsed)]);
+    heartbeats.on_timeout(at(11));
+    assert_eq!(events(&mut heartbeats), [(GROUP, lapsed)]);
 }
 
 #[test]
-fn a_pulse_that_is_cut_is_refused() {
-    let whole = pulse(&[1, 7, 1]);
+fn a_node_heartbeat_that_is_cut_is_refused() {
+    let whole = heartbeat(&[1, 7, 1]);
     for length in 0..24 {
         assert_eq!(
-            Pulse::decode(whole.bytes().slice(..length)).is_ok(),
+            NodeHeartbeat::decode(whole.bytes().slice(..length)).is_ok(),
             length == 8
         );
     }

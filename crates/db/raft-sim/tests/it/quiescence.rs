@@ -1,4 +1,4 @@
-//! Groups that doze: they are silent, and nobody sleeps through a failure.
+//! Groups that quiesce: they are silent, and nobody sleeps through a failure.
 
 use core::time::Duration;
 
@@ -13,13 +13,13 @@ fn raft(story: &Scenario, id: NodeId) -> &Raft {
     story.cluster.world.process(id).expect("it runs").raft()
 }
 
-fn all_doze(story: &Scenario) -> bool {
+fn all_quiesced(story: &Scenario) -> bool {
     let mut running = story.running().into_iter();
-    running.all(|id| raft(story, id).dozes())
+    running.all(|id| raft(story, id).is_quiesced())
 }
 
 /// Three nodes that have had nothing to do for a while, and their leader.
-fn dozing(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
+fn quiesced(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
     let options = Options {
         dozes: true,
         lease_policy,
@@ -28,12 +28,12 @@ fn dozing(seed: u64, lease_policy: LeasePolicy) -> (Scenario, NodeId) {
     let mut story = Scenario::with_options(seed, &options);
     let leader = story.one_leader();
     story.run(5 * SECOND);
-    assert!(all_doze(&story), "{seed}, {lease_policy:?}");
+    assert!(all_quiesced(&story), "{seed}, {lease_policy:?}");
     (story, leader)
 }
 
 #[test]
-fn under_every_policy_a_group_dozes_and_goes_on_with_the_same_leader() {
+fn under_every_policy_a_group_quiesces_and_goes_on_with_the_same_leader() {
     let lease = Lease::default();
     for policy in [
         LeasePolicy::Off,
@@ -41,7 +41,7 @@ fn under_every_policy_a_group_dozes_and_goes_on_with_the_same_leader() {
         LeasePolicy::WaitOut(lease),
         LeasePolicy::Log(lease, LeaseClock::Drift),
     ] {
-        let (mut story, leader) = dozing(1, policy);
+        let (mut story, leader) = quiesced(1, policy);
         let (term, last) = (story.agreed_term(), raft(&story, leader).last_index());
         story.run(60 * SECOND);
         assert_eq!(raft(&story, leader).last_index(), last);
@@ -57,19 +57,19 @@ fn under_every_policy_a_group_dozes_and_goes_on_with_the_same_leader() {
 #[test]
 fn a_dead_leader_is_replaced_unasked_and_as_soon_as_ever() {
     for seed in 0..20 {
-        let (mut story, leader) = dozing(seed, LeasePolicy::Promised);
+        let (mut story, leader) = quiesced(seed, LeasePolicy::Promised);
         story.crash(leader);
         // Two elections, should votes be split.
         story.run(Duration::from_millis(1_700));
         assert!(story.cluster.leader().is_some(), "{seed}");
         story.run(3 * SECOND);
-        assert!(all_doze(&story), "{seed}: the dead keep nobody awake");
+        assert!(all_quiesced(&story), "{seed}: the dead keep nobody awake");
     }
 }
 
 #[test]
 fn a_leader_that_starts_again_before_anybody_misses_it_is_replaced() {
-    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     let term = story.agreed_term();
     story.restart(leader);
     story.one_leader();
@@ -78,7 +78,7 @@ fn a_leader_that_starts_again_before_anybody_misses_it_is_replaced() {
 
 #[test]
 fn a_leader_that_is_cut_off_steps_down() {
-    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     story.disconnect(leader);
     story.run(2 * SECOND);
     assert_eq!(raft(&story, leader).leader(), None);
@@ -86,12 +86,12 @@ fn a_leader_that_is_cut_off_steps_down() {
 
 #[test]
 fn a_follower_that_comes_back_gets_what_it_missed_and_disturbs_nobody() {
-    let (mut story, leader) = dozing(1, LeasePolicy::Promised);
+    let (mut story, leader) = quiesced(1, LeasePolicy::Promised);
     let (term, away) = (story.agreed_term(), story.after(leader, 1));
     story.crash(away);
     let index = story.one(&"x".into(), 2);
     story.run(3 * SECOND);
-    assert!(all_doze(&story));
+    assert!(all_quiesced(&story));
     story.start(away);
     // Sooner than it would campaign.
     story.run(Duration::from_millis(350));
@@ -100,7 +100,7 @@ fn a_follower_that_comes_back_gets_what_it_missed_and_disturbs_nobody() {
 }
 
 #[test]
-fn drawn_faults_find_groups_that_doze() {
+fn drawn_faults_find_groups_that_quiesce() {
     let mut coverage = Coverage::default();
     for seed in 0..30 {
         let summary = run_dozing(seed, None);

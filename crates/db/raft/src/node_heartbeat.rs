@@ -15,7 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use stdx::{GroupId, Instant, NodeId, Term};
 
 use crate::config::Config;
-use crate::quiesce::Tiding;
+use crate::quiesce::LivenessEvent;
 use crate::raft::Raft;
 use crate::rounds::next_heartbeat;
 use crate::wire::DecodeError;
@@ -24,12 +24,12 @@ const WORD_BYTES: usize = 8;
 
 /// A node heartbeat: the node is alive, and is the quiesced leader of these groups.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Pulse(
+pub struct NodeHeartbeat(
     // Invariant: an odd number of words.
     Bytes,
 );
 
-impl Pulse {
+impl NodeHeartbeat {
     /// Reads what [`Self::bytes`] gave.
     ///
     /// # Errors
@@ -75,10 +75,10 @@ impl Pulse {
 /// One node's sent and received node heartbeats. Groups cannot quiesce without them.
 ///
 /// The driver calls [`Self::look_at`] after a group has acted, sends the result of
-/// [`Self::on_timeout`] to all other nodes, and passes [`Self::poll_tiding`] on to
-/// [`Raft::on_tiding`].
+/// [`Self::on_timeout`] to all other nodes, and passes [`Self::poll_event`] on to
+/// [`Raft::on_liveness_event`].
 #[derive(Clone, Debug)]
-pub struct Pulses {
+pub struct NodeHeartbeats {
     life: u64,
     interval: Duration,
     silence_max: Duration,
@@ -86,13 +86,13 @@ pub struct Pulses {
     /// The quiesced groups that this node leads.
     quiesced: BTreeMap<GroupId, Term>,
     /// The same as it was last sent, unless it has changed.
-    own: Option<Pulse>,
-    /// The last pulse of every node that isn't silent.
-    heard: BTreeMap<NodeId, (Instant, Pulse)>,
-    tidings: VecDeque<(GroupId, Tiding)>,
+    own: Option<NodeHeartbeat>,
+    /// The last heartbeat of every node that isn't silent.
+    heard: BTreeMap<NodeId, (Instant, NodeHeartbeat)>,
+    events: VecDeque<(GroupId, LivenessEvent)>,
 }
 
-impl Pulses {
+impl NodeHeartbeats {
     /// `life` must differ from start to start.
     #[must_use]
     pub const fn new(config: &Config, now: Instant, life: u64) -> Self {
@@ -104,14 +104,14 @@ impl Pulses {
             quiesced: BTreeMap::new(),
             own: None,
             heard: BTreeMap::new(),
-            tidings: VecDeque::new(),
+            events: VecDeque::new(),
         }
     }
 
     /// Quiesces a group if possible, and records its state.
     pub fn look_at(&mut self, group: GroupId, raft: &mut Raft) {
         raft.quiesce(|node| self.heard.contains_key(&node));
-        if !(raft.is_leader() && raft.dozes()) {
+        if !(raft.is_leader() && raft.is_quiesced()) {
             self.forget(group);
         } else if self.quiesced.insert(group, raft.term()) != Some(raft.term()) {
             self.own = None;
@@ -125,17 +125,17 @@ impl Pulses {
         }
     }
 
-    /// The pulse of another node arrived.
-    pub fn on_pulse(&mut self, now: Instant, from: NodeId, pulse: &Pulse) {
-        let before = self.heard.insert(from, (now, pulse.clone()));
-        let before = before.as_ref().map(|(_, pulse)| pulse);
-        if before != Some(pulse) {
-            self.tell(from, now, before, Some(pulse));
+    /// The heartbeat of another node arrived.
+    pub fn on_heartbeat(&mut self, now: Instant, from: NodeId, heartbeat: &NodeHeartbeat) {
+        let before = self.heard.insert(from, (now, heartbeat.clone()));
+        let before = before.as_ref().map(|(_, heartbeat)| heartbeat);
+        if before != Some(heartbeat) {
+            self.tell(from, now, before, Some(heartbeat));
         }
     }
 
-    /// Notices who has fallen silent, and returns this node's pulse, if the moment of [`Self::poll_timeout`] has come.
-    pub fn on_timeout(&mut self, now: Instant) -> Option<Pulse> {
+    /// At [`Self::poll_timeout`], detects silent nodes and returns this node's heartbeat.
+    pub fn on_timeout(&mut self, now: Instant) -> Option<NodeHeartbeat> {
         if now < self.due {
             return None;
         }
@@ -144,10 +144,10 @@ impl Pulses {
         let silent = self
             .heard
             .extract_if(.., |_, (at, _)| self.due.since(*at) > self.silence_max);
-        for (node, (heard, pulse)) in silent.collect::<Vec<_>>() {
-            self.tell(node, heard, Some(&pulse), None);
+        for (node, (heard, heartbeat)) in silent.collect::<Vec<_>>() {
+            self.tell(node, heard, Some(&heartbeat), None);
         }
-        let new = || Pulse::new(self.life, &self.quiesced);
+        let new = || NodeHeartbeat::new(self.life, &self.quiesced);
         Some(self.own.get_or_insert_with(new).clone())
     }
 
@@ -158,26 +158,34 @@ impl Pulses {
     }
 
     /// The next liveness event, with its group, which may not be on this node.
-    pub fn poll_tiding(&mut self) -> Option<(GroupId, Tiding)> {
-        self.tidings.pop_front()
+    pub fn poll_event(&mut self) -> Option<(GroupId, LivenessEvent)> {
+        self.events.pop_front()
     }
 
     /// Derives liveness events from two successive heartbeats of a node; `None` is silence.
-    fn tell(&mut self, node: NodeId, heard: Instant, old: Option<&Pulse>, new: Option<&Pulse>) {
-        if old.map(Pulse::life) != new.map(Pulse::life) {
+    fn tell(
+        &mut self,
+        node: NodeId,
+        heard: Instant,
+        old: Option<&NodeHeartbeat>,
+        new: Option<&NodeHeartbeat>,
+    ) {
+        if old.map(NodeHeartbeat::life) != new.map(NodeHeartbeat::life) {
             for group in self.quiesced.keys() {
-                self.tidings.push_back((*group, Tiding::Changed(node)));
+                self.events
+                    .push_back((*group, LivenessEvent::Changed(node)));
             }
         }
-        let [old, new] = [old, new].map(|pulse| pulse.map(Pulse::groups).unwrap_or_default());
+        let [old, new] =
+            [old, new].map(|heartbeat| heartbeat.map(NodeHeartbeat::groups).unwrap_or_default());
         let leader = node;
         for &(group, _) in old.difference(&new) {
-            let tiding = Tiding::Lapsed { leader, heard };
-            self.tidings.push_back((group, tiding));
+            let event = LivenessEvent::Lapsed { leader, heard };
+            self.events.push_back((group, event));
         }
         for &(group, term) in new.difference(&old) {
-            let tiding = Tiding::Vouched { leader, term };
-            self.tidings.push_back((group, tiding));
+            let event = LivenessEvent::Vouched { leader, term };
+            self.events.push_back((group, event));
         }
     }
 }
