@@ -1,4 +1,4 @@
-//! The database beside Redis and etcd.
+//! The database beside Valkey and etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,9 +14,11 @@ use crate::bench::restart;
 use crate::bench::systems::{Programs, Running, System};
 use crate::sh;
 
+mod collections;
 mod promises;
 mod table;
 
+use collections::Work;
 use promises::Promises;
 
 const KEYS: u64 = 1_000_000;
@@ -30,7 +32,7 @@ const GRPC_CONNECTIONS: u32 = 4;
 /// Rows that are measured together.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(crate) enum Rows {
-    /// SET and GET beside Redis, also over TLS.
+    /// SET and GET beside Valkey, also over TLS.
     Redis,
     /// Puts through gRPC beside etcd.
     Puts,
@@ -44,6 +46,10 @@ pub(crate) enum Rows {
     Watch,
     /// Backups, and writes meanwhile.
     Backup,
+    /// Lists, sets, hashes, sorted sets, streams and a script, beside Valkey.
+    Collections,
+    /// The memory of small hashes and of a large sorted set, beside Valkey.
+    Memory,
 }
 
 /// What is measured on a system.
@@ -66,6 +72,7 @@ enum Load {
     TransactionPipeline,
     /// A lock is taken and freed, one client after the other.
     Lock,
+    Collection(Work),
 }
 
 impl Load {
@@ -84,12 +91,14 @@ impl Load {
     const PROMISED: [Self; 3] = [Self::Transaction, Self::TransactionPipeline, Self::Lock];
 
     fn of(system: System) -> Vec<Self> {
-        match system {
-            System::Redis => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
+        let mut loads = match system {
+            System::Valkey => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
             System::Etcd3 => vec![Self::GrpcPut, Self::Transaction, Self::Lock],
             System::Kontiki1 => [&Self::RESP[..], &Self::ENCRYPTED].concat(),
             System::Kontiki3 => [&Self::RESP[..], &Self::GRPC, &Self::PROMISED].concat(),
-        }
+        };
+        loads.extend(Work::of(system).into_iter().map(Self::Collection));
+        loads
     }
 
     const fn rows(self) -> Rows {
@@ -104,10 +113,11 @@ impl Load {
             Self::GrpcPut | Self::GrpcPipeline | Self::GrpcBatch => Rows::Puts,
             Self::Transaction | Self::TransactionPipeline => Rows::Transactions,
             Self::Lock => Rows::Locks,
+            Self::Collection(_) => Rows::Collections,
         }
     }
 
-    /// About five seconds of work for Redis.
+    /// About five seconds of work for Valkey.
     fn redis(self, quick: bool) -> Option<RedisLoad> {
         let (command, pipeline, requests) = match self {
             Self::Get => ("get", 1, 400_000),
@@ -145,6 +155,14 @@ fn wants(args: &BenchArgs, rows: Rows) -> bool {
     args.rows.is_empty() || args.rows.contains(&rows)
 }
 
+/// Returns true if a system has wanted rows that are measured in every round.
+fn has_rounds(args: &BenchArgs, system: System) -> bool {
+    let loads = Load::of(system).into_iter().map(Load::rows);
+    let extra = [Rows::Sessions, Rows::Watch, Rows::Backup].into_iter();
+    let extra = extra.filter(|_| system == System::Kontiki3);
+    loads.chain(extra).any(|rows| wants(args, rows))
+}
+
 /// The tables that were measured as a whole. Others are only shown.
 pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     let is_runnable = |binary: &PathBuf| sh::have(&binary.display().to_string(), &["--version"]);
@@ -154,14 +172,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
     );
     let programs = Programs::build()?;
     let chosen = |system: &System| {
-        let loads = Load::of(*system).into_iter();
-        let extra = [Rows::Sessions, Rows::Watch, Rows::Backup];
-        let extra = extra.iter().filter(|_| *system == System::Kontiki3);
+        let has_memory = matches!(system, System::Kontiki1 | System::Valkey);
         (args.only.is_empty() || args.only.contains(system))
-            && loads
-                .map(Load::rows)
-                .chain(extra.copied())
-                .any(|it| wants(args, it))
+            && (has_rounds(args, *system) || has_memory && wants(args, Rows::Memory))
     };
     let mut systems: Vec<System> = System::ALL.into_iter().filter(chosen).collect();
     let wanted = systems.len();
@@ -178,6 +191,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
             Err(error) => eprintln!("warning: no row for the restart: {error:#}"),
         }
     }
+    let memory = match wants(args, Rows::Memory) {
+        true => collections::memory(&programs, &systems, args)?,
+        false => Table::default(),
+    };
     let mut tables = Vec::new();
     for (table, rows, everything) in [
         (
@@ -190,6 +207,12 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Vec<Table>> {
             &promises::ROWS[..],
             everybody,
         ),
+        (
+            collections::table(args, &results),
+            &[Rows::Collections],
+            everybody,
+        ),
+        (memory, &[Rows::Memory], everybody),
     ] {
         if everything && rows.iter().all(|rows| wants(args, *rows)) {
             tables.push(table);
@@ -210,7 +233,7 @@ fn rounds(programs: &Programs, systems: &[System], args: &BenchArgs) -> Result<R
     });
     let (mut results, mut of_baseline) = (Results::default(), Results::default());
     for round in 1..=args.rounds {
-        for &system in systems {
+        for &system in systems.iter().filter(|it| has_rounds(args, **it)) {
             let mut turns = vec![("", programs, &mut results)];
             if let (Some(baseline), System::Kontiki1 | System::Kontiki3) = (&baseline, system) {
                 // Neither binary always runs first.
@@ -237,7 +260,7 @@ pub(crate) fn headlines(args: &BenchArgs) -> Result<Vec<Row>> {
     let programs = Programs::build()?;
     let tools = Tools::new(programs.loader.clone());
     let mut systems = vec![
-        (System::Redis, &[GetPipelined, SetPipelined][..]),
+        (System::Valkey, &[GetPipelined, SetPipelined][..]),
         (System::Kontiki3, &[GetPipelined, SetPipelined, GrpcPut]),
         (System::Kontiki1, &[SetPipelined]),
         (System::Etcd3, &[GrpcPut]),
@@ -272,7 +295,8 @@ fn session(
     let running = programs.start(system)?;
     let first = !results.memory.contains_key(&system);
     let has_memory = wants(args, Rows::Redis) || wants(args, Rows::Puts);
-    if system != System::Etcd3 {
+    let needs_keys = |rows: &Rows| !matches!(rows, Rows::Collections | Rows::Memory);
+    if system != System::Etcd3 && (args.rows.is_empty() || args.rows.iter().any(needs_keys)) {
         fill(programs, &running)?;
         if has_memory {
             results
@@ -339,6 +363,9 @@ fn fill(programs: &Programs, running: &Running) -> Result<()> {
 }
 
 fn measure(tools: &Tools, running: &Running, load: Load, quick: bool) -> Result<Sample> {
+    if let Load::Collection(work) = load {
+        return work.measure(tools, running, quick);
+    }
     if let Some(redis) = load.redis(quick) {
         let pids = running.pids();
         if Load::ENCRYPTED.contains(&load) {

@@ -75,6 +75,24 @@ impl Tools {
         Ok(measured.sample(load.requests as f64, per_second, p50_us, p99_us))
     }
 
+    /// `redis-benchmark` on a command line, instead of the load's own command.
+    pub(crate) fn redis_benchmark_of(
+        &self,
+        pids: &[u32],
+        port: u16,
+        load: &RedisLoad,
+        line: &str,
+    ) -> Result<Sample> {
+        let words = format!(
+            "-p {port} -c {} -P {} -n {} -r {} --csv {line}",
+            load.clients, load.pipeline, load.requests, load.keys
+        );
+        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
+        let measured = self.counted(pids, Path::new("redis-benchmark"), &words)?;
+        let (per_second, p50_us, p99_us) = parse_redis_benchmark(&measured.output)?;
+        Ok(measured.sample(load.requests as f64, per_second, p50_us, p99_us))
+    }
+
     /// The loader, with these arguments.
     pub(crate) fn load(&self, pids: &[u32], words: &[String]) -> Result<Sample> {
         let measured = self.counted(pids, &self.loader, words)?;

@@ -25,21 +25,22 @@ pub(crate) enum System {
     /// Kontiki, one node.
     #[value(name = "kontiki1")]
     Kontiki1,
-    /// Redis, one process, every write synced before it is acknowledged.
-    Redis,
+    /// Valkey, one process, every write synced before it is acknowledged.
+    #[value(alias = "redis")]
+    Valkey,
     /// etcd, three nodes.
     #[value(name = "etcd3")]
     Etcd3,
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 4] = [Self::Redis, Self::Kontiki3, Self::Kontiki1, Self::Etcd3];
+    pub(crate) const ALL: [Self; 4] = [Self::Valkey, Self::Kontiki3, Self::Kontiki1, Self::Etcd3];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kontiki3 => "Kontiki, 3 nodes",
             Self::Kontiki1 => "Kontiki, 1 node",
-            Self::Redis => "Redis, appendfsync always",
+            Self::Valkey => "Valkey, appendfsync always",
             Self::Etcd3 => "etcd, 3 nodes",
         }
     }
@@ -47,7 +48,7 @@ impl System {
     /// Whether it can run here; says what is skipped if not.
     pub(crate) fn is_available(self) -> bool {
         let (program, packages) = match self {
-            Self::Redis => ("redis-server", "redis-server"),
+            Self::Valkey => ("valkey-server", "Valkey 9 (conda-forge: valkey-server)"),
             Self::Etcd3 => ("etcd", "etcd-server etcd-client"),
             Self::Kontiki1 | Self::Kontiki3 => return true,
         };
@@ -189,7 +190,7 @@ impl Programs {
     /// Starts the processes of a system that was killed, on the data it has.
     pub(crate) fn start_again(&self, running: &mut Running) -> Result<()> {
         match running.system {
-            System::Redis => start_redis(running, &self.certificates),
+            System::Valkey => start_valkey(running, &self.certificates),
             System::Etcd3 => start_etcd(running),
             System::Kontiki1 => self.start_kontiki(running, 1),
             System::Kontiki3 => self.start_kontiki(running, 3),
@@ -341,10 +342,10 @@ fn start_etcd(running: &mut Running) -> Result<()> {
     Ok(())
 }
 
-fn start_redis(running: &mut Running, certificates: &Certificates) -> Result<()> {
+fn start_valkey(running: &mut Running, certificates: &Certificates) -> Result<()> {
     let port = running.base_port;
     let (encrypted, node) = (certificates.at(port + 1), certificates.node());
-    let mut command = Command::new("redis-server");
+    let mut command = Command::new("valkey-server");
     command
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
         .arg(&running.directory)
@@ -366,10 +367,10 @@ fn start_redis(running: &mut Running, certificates: &Certificates) -> Result<()>
         .arg(node.join("tls.key"));
     let log = running.directory.join("log");
     running.servers.push(Server::start(&mut command, &log)?);
-    wait_until("redis", || {
+    wait_until("valkey", || {
         ensure!(
             !running.servers[0].has_ended()?,
-            "redis-server ended: see its log"
+            "valkey-server ended: see its log"
         );
         let ping = Command::new("redis-cli")
             .args(["-p", &port.to_string(), "ping"])
