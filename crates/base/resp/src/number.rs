@@ -51,6 +51,17 @@ pub fn format_u64(mut number: u64, buffer: &mut [u8; U64_DIGITS_MAX]) -> &[u8] {
     }
 }
 
+/// A double that is a whole number from 0 to 2^53, and so is formatted as one.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the result is compared with the number"
+)]
+pub(crate) fn as_natural(number: f64) -> Option<u64> {
+    let whole = number as u64;
+    (whole <= 1 << 53 && (whole as f64).to_bits() == number.to_bits()).then_some(whole)
+}
+
 /// Formats a double as Redis 7.2 does: the shortest digits that read back as the same number, in
 /// scientific notation if the plain form would need many zeros or decimals.
 #[must_use]

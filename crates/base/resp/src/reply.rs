@@ -2,8 +2,14 @@
 
 use bytes::BytesMut;
 
-use crate::number::{U64_DIGITS_MAX, format_f64, format_u64};
+use crate::number::{U64_DIGITS_MAX, as_natural, format_f64, format_u64};
 use crate::value::Value;
+
+/// The buffer in which [`Encoder::bulks`] collects strings.
+const STAGED_BYTES: usize = 1_024;
+
+/// The most framing of a string of less than 100 bytes.
+const SHORT_FRAMING_BYTES: usize = 7;
 
 /// The version of the protocol that a client asked for with `HELLO`.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -112,6 +118,28 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
+    /// Many strings, faster than with [`Self::bulk`] if they are short.
+    #[inline]
+    pub fn bulks<'b>(&mut self, mut strings: impl Iterator<Item = &'b [u8]>) {
+        // The first one alone does not pay for a staging buffer.
+        let Some(first) = strings.next() else { return };
+        self.bulk(first);
+        let Some(second) = strings.next() else { return };
+        let (mut staged, mut end) = ([0; STAGED_BYTES], 0);
+        let mut next = Some(second);
+        while let Some(bytes) = next {
+            if end + bytes.len() + SHORT_FRAMING_BYTES > STAGED_BYTES || bytes.len() >= 100 {
+                self.raw(&staged[..core::mem::take(&mut end)]);
+            }
+            match u8::try_from(bytes.len()) {
+                Ok(len @ ..100) => end += put_short_bulk(&mut staged[end..], len, bytes),
+                _ => self.bulk(bytes),
+            }
+            next = strings.next();
+        }
+        self.raw(&staged[..end]);
+    }
+
     /// Bytes, or nothing.
     #[inline]
     pub fn optional_bulk(&mut self, bytes: Option<&[u8]>) {
@@ -179,10 +207,17 @@ impl<'a> Encoder<'a> {
 
     /// A floating-point number.
     pub fn double(&mut self, number: f64) {
-        let text = format_f64(number);
+        let (mut digits, formatted);
+        let text = if let Some(whole) = as_natural(number) {
+            digits = [0; U64_DIGITS_MAX];
+            format_u64(whole, &mut digits)
+        } else {
+            formatted = format_f64(number);
+            formatted.as_bytes()
+        };
         match self.protocol {
-            Protocol::Resp2 => self.bulk(text.as_bytes()),
-            Protocol::Resp3 => self.line(b',', text.as_bytes()),
+            Protocol::Resp2 => self.bulk(text),
+            Protocol::Resp3 => self.line(b',', text),
         }
     }
 
@@ -266,6 +301,9 @@ impl<'a> Encoder<'a> {
     /// A type, a number, a line end.
     #[inline]
     fn header(&mut self, kind: &[u8], number: u64) {
+        if let ([kind], Ok(digit @ ..10)) = (kind, u8::try_from(number)) {
+            return self.raw(&[*kind, b'0' + digit, b'\r', b'\n']);
+        }
         let mut digits = [0; U64_DIGITS_MAX];
         let digits = format_u64(number, &mut digits);
         self.out.reserve(kind.len() + digits.len() + 2);
@@ -273,4 +311,20 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(digits);
         self.out.extend_from_slice(b"\r\n");
     }
+}
+
+/// Writes a bulk string of `len` bytes, which is less than 100, and returns its framed length.
+#[inline]
+fn put_short_bulk(target: &mut [u8], len: u8, bytes: &[u8]) -> usize {
+    let start = if len < 10 {
+        target[..4].copy_from_slice(&[b'$', b'0' + len, b'\r', b'\n']);
+        4
+    } else {
+        target[..5].copy_from_slice(&[b'$', b'0' + len / 10, b'0' + len % 10, b'\r', b'\n']);
+        5
+    };
+    let (text, end) = target[start..].split_at_mut(bytes.len());
+    text.copy_from_slice(bytes);
+    end[..2].copy_from_slice(b"\r\n");
+    start + bytes.len() + 2
 }

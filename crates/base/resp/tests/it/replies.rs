@@ -223,3 +223,40 @@ fn both_nulls_of_the_second_version_are_read() {
     assert_eq!(decoder.decode(&mut input), Ok(Some(Value::Null)));
     assert_eq!(decoder.decode(&mut input), Ok(None));
 }
+
+#[test]
+fn many_strings_are_written_as_one_by_one() {
+    let text: Vec<u8> = (0..=255).cycle().take(2_000).collect();
+    for step in [0, 1, 7, 33, 99, 100, 1_999] {
+        for count in [0, 1, 2, 3, 300] {
+            let strings = || (0..count).map(|nth| &text[..nth * step % (step + 12) % 2_000]);
+            assert_eq!(
+                write(Protocol::Resp2, |e| e.bulks(strings())),
+                write(Protocol::Resp2, |e| strings().for_each(|it| e.bulk(it))),
+            );
+        }
+    }
+}
+
+#[test]
+fn whole_doubles_are_written_as_any_other() {
+    let edge = (1_u64 << 53) as f64;
+    for number in [
+        0.0,
+        -0.0,
+        9.0,
+        10.0,
+        -1.0,
+        0.5,
+        edge,
+        edge * 2.0,
+        1e19,
+        1e300,
+    ] {
+        assert_eq!(
+            write(Protocol::Resp2, |e| e.double(number)),
+            write(Protocol::Resp2, |e| e
+                .bulk(resp::format_f64(number).as_bytes())),
+        );
+    }
+}
