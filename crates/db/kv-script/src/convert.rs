@@ -1,6 +1,6 @@
 //! Conversions between replies and Lua values.
 
-use mlua::{IntoLua, Lua, Result, Table, Value};
+use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 use resp::{Encoder, Protocol};
 
 use crate::budget::{Budget, DEPTH_MAX};
@@ -57,10 +57,37 @@ pub(crate) fn to_lua(lua: &Lua, reply: &resp::Value, protocol: Protocol) -> Resu
     lua.create_table_from([(field, value)]).map(Value::Table)
 }
 
+/// The fields that make a table a special reply. They are looked up in every table of a result,
+/// and each new Lua string would take a protected call.
+pub(crate) struct Fields {
+    err: LuaString,
+    ok: LuaString,
+    double: LuaString,
+    big_number: LuaString,
+    verbatim_string: LuaString,
+    map: LuaString,
+    set: LuaString,
+}
+
+impl Fields {
+    pub(crate) fn new(lua: &Lua) -> Result<Self> {
+        Ok(Self {
+            err: lua.create_string("err")?,
+            ok: lua.create_string("ok")?,
+            double: lua.create_string("double")?,
+            big_number: lua.create_string("big_number")?,
+            verbatim_string: lua.create_string("verbatim_string")?,
+            map: lua.create_string("map")?,
+            set: lua.create_string("set")?,
+        })
+    }
+}
+
 /// Writes a script's result as a reply. It calls no metamethod, so no script code runs.
 pub(crate) struct ReplyWriter<'a, 'o> {
     pub(crate) out: &'a mut Encoder<'o>,
     pub(crate) budget: &'a Budget,
+    pub(crate) fields: &'a Fields,
     /// The version that the script chose with `redis.setresp`.
     pub(crate) protocol: Protocol,
     /// The length of the output before this reply.
@@ -85,11 +112,11 @@ impl ReplyWriter<'_, '_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if let Some(leaf) = leaf(table)? {
+        if let Some(leaf) = leaf(table, self.fields)? {
             self.out.value(&leaf);
             return Ok(());
         }
-        for (field, is_map) in [("map", true), ("set", false)] {
+        for (field, is_map) in [(&self.fields.map, true), (&self.fields.set, false)] {
             let Value::Table(entries) = table.raw_get(field)? else {
                 continue;
             };
@@ -119,28 +146,28 @@ impl ReplyWriter<'_, '_> {
 }
 
 /// The reply that a table with a special field stands for.
-fn leaf(table: &Table) -> Result<Option<resp::Value>> {
-    let text = |table: &Table, field: &str| {
+fn leaf(table: &Table, fields: &Fields) -> Result<Option<resp::Value>> {
+    fn text(table: &Table, field: impl IntoLua) -> Result<Option<Vec<u8>>> {
         let value: Value = table.raw_get(field)?;
-        Result::Ok(value.as_string().map(|it| it.as_bytes().to_vec()))
-    };
-    if let Some(text) = text(table, "err")? {
+        Ok(value.as_string().map(|it| it.as_bytes().to_vec()))
+    }
+    if let Some(text) = text(table, &fields.err)? {
         let end = text.iter().rposition(|it| !matches!(it, b'\r' | b'\n'));
         let text = text[..end.map_or(0, |end| end + 1)].to_vec();
         return Ok(Some(resp::Value::Error(text.into())));
     }
-    if let Some(text) = text(table, "ok")? {
+    if let Some(text) = text(table, &fields.ok)? {
         return Ok(Some(resp::Value::Simple(text.into())));
     }
-    if let Some(number) = as_number(&table.raw_get("double")?) {
+    if let Some(number) = as_number(&table.raw_get(&fields.double)?) {
         return Ok(Some(resp::Value::Double(number)));
     }
-    if let Some(mut digits) = text(table, "big_number")? {
+    if let Some(mut digits) = text(table, &fields.big_number)? {
         let ends = digits.iter_mut().filter(|it| matches!(it, b'\r' | b'\n'));
         ends.for_each(|it| *it = b' ');
         return Ok(Some(resp::Value::BigNumber(digits.into())));
     }
-    if let Value::Table(inner) = table.raw_get("verbatim_string")?
+    if let Value::Table(inner) = table.raw_get(&fields.verbatim_string)?
         && let (Some(name), Some(text)) = (text(&inner, "format")?, text(&inner, "string")?)
     {
         let format = [0, 1, 2].map(|at| name.get(at).copied().unwrap_or(b' '));

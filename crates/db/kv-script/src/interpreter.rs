@@ -17,7 +17,7 @@ use crate::convert::ReplyWriter;
 use crate::functions::{FunctionInfo, Library, Registered};
 use crate::header::{self, Flags, LibraryHeader};
 use crate::native::{message, raise};
-use crate::sandbox::{Sandbox, compile};
+use crate::sandbox::{Mode, Sandbox, compile};
 
 /// The stack that a thread needs to run scripts at the deepest nesting that the limits allow.
 pub const STACK_BYTES: usize = 32 << 20;
@@ -234,7 +234,7 @@ impl State {
             let top = self.compile("@user_function", code, "Error compiling function")?;
             let registered = &self.sandbox.session.registered;
             registered.replace(Some(Vec::new()));
-            if let Err(failure) = self.sandbox.run("load", &top, None)? {
+            if let Err(failure) = self.sandbox.run(Mode::Library, &top, None)? {
                 let text = format!("ERR Error registering functions: {}", failure.text);
                 return Err(raise(text));
             }
@@ -248,12 +248,12 @@ impl State {
 
     fn run(&mut self, call: &Call<'_>, out: &mut Encoder<'_>) -> mlua::Result<()> {
         let (mode, name, code) = match call.function {
-            None => ("eval", call.script.sha(), self.script(call.script)?),
+            None => (Mode::Script, call.script.sha(), self.script(call.script)?),
             Some(name) => {
                 let mut functions = self.library(call.script)?.iter();
                 let found = functions.find(|it| it.0.name.eq_ignore_ascii_case(name));
                 let found = found.ok_or_else(|| raise("ERR Function not found"))?;
-                ("call", name, found.1.clone())
+                (Mode::Function, name, found.1.clone())
             }
         };
         let inputs = (self.list(call.keys)?, self.list(call.arguments)?);
@@ -262,6 +262,7 @@ impl State {
                 start: out.len(),
                 out,
                 budget: &self.sandbox.budget,
+                fields: &self.sandbox.fields,
                 protocol: self.sandbox.session.protocol.get(),
             }
             .write(&value, 0),

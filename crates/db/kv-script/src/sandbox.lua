@@ -18,6 +18,8 @@ local RANGE_MAX = 2 ^ 24
 local SORT_IN_C_MAX = 64
 
 local proxies = {}
+-- `table.insert` has written past a proxy's metatable.
+local is_tainted = false
 
 local function refuse()
   error(READONLY, 2)
@@ -182,6 +184,9 @@ end
 modules.table = copy(table, {})
 
 function modules.table.insert(list, ...)
+  if proxies[list] then
+    is_tainted = true
+  end
   if select('#', ...) > 1 then
     check_length(list)
     if is_out_of_range((...)) then
@@ -246,22 +251,26 @@ local function start_without_arguments()
   return (body())
 end
 
--- Runs a script ('eval'), a function ('call') or the top level of a library ('load').
+-- The modes of `Sandbox::run`.
+local SCRIPT, FUNCTION, LIBRARY = 0, 1, 2
+
 return function(mode, code, keys, arguments)
   body = code
-  if mode == 'eval' then
+  if mode == SCRIPT then
     env.KEYS, env.ARGV = keys, arguments
   else
     first, second = keys, arguments
   end
-  globals.__index = mode == 'load' and loading_env or env
-  local ok, result = xpcall(mode == 'call' and start or start_without_arguments, locate)
+  globals.__index = mode == LIBRARY and loading_env or env
+  local ok, result = xpcall(mode == FUNCTION and start or start_without_arguments, locate)
   body, first, second, env.KEYS, env.ARGV = nil, nil, nil, nil, nil
-  -- `table.insert` writes past a proxy's metatable.
-  for proxy in next, proxies do
-    for key in next, proxy do
-      rawset(proxy, key, nil)
+  if is_tainted then
+    for proxy in next, proxies do
+      for key in next, proxy do
+        rawset(proxy, key, nil)
+      end
     end
+    is_tainted = false
   end
   return ok, result
 end

@@ -8,11 +8,16 @@ use mlua::{Function, HookTriggers, Lua, LuaOptions, Result, StdLib, Table, Value
 
 use crate::api::{self, Session};
 use crate::budget::{Abort, Budget};
+use crate::convert::Fields;
 use crate::native::{Args, Module, Raised, is_true, message};
 use crate::{bit, functions, json, msgpack, packing, strings};
 
 /// Instructions between two readings of the clock. One may copy a string as large as the heap.
 const INSTRUCTIONS_PER_CHECK: u32 = 256;
+
+/// Lua collects whenever its heap has doubled, and a sandbox is small. This much ballast makes that
+/// several times rarer. It is at most a 64th of the memory limit.
+const BALLAST_BYTES: usize = 512 << 10;
 
 const SANDBOX: &str = "@sandbox";
 
@@ -26,8 +31,18 @@ pub(crate) struct Sandbox {
     pub(crate) lua: Lua,
     pub(crate) budget: Rc<Budget>,
     pub(crate) session: Rc<Session>,
+    pub(crate) fields: Fields,
     runner: Function,
     position: Rc<RefCell<Position>>,
+}
+
+/// The kind of code that is run. `sandbox.lua` has the same numbers.
+#[derive(Clone, Copy)]
+pub(crate) enum Mode {
+    Script = 0,
+    Function = 1,
+    /// The top level of a library.
+    Library = 2,
 }
 
 /// An error that a script did not catch.
@@ -60,6 +75,8 @@ impl Sandbox {
         let native = natives(&lua, &budget, &position)?;
         let source = lua.load(include_str!("sandbox.lua")).set_name(SANDBOX);
         let runner = source.call((native, modules))?;
+        let ballast = vec![0; BALLAST_BYTES.min(budget.limits.memory_bytes / 64)];
+        lua.set_named_registry_value("ballast", lua.create_string(ballast)?)?;
         let checked = Rc::clone(&budget);
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
         lua.set_global_hook(triggers, move |_, _| {
@@ -67,6 +84,7 @@ impl Sandbox {
         })?;
         lua.set_memory_limit(budget.limits.memory_bytes)?;
         Ok(Self {
+            fields: Fields::new(&lua)?,
             lua,
             budget,
             session,
@@ -75,15 +93,15 @@ impl Sandbox {
         })
     }
 
-    /// Runs code in one of the modes of `sandbox.lua`.
+    /// Runs code in a protected call.
     pub(crate) fn run(
         &self,
-        mode: &str,
+        mode: Mode,
         code: &Function,
         inputs: Option<(Table, Table)>,
     ) -> Result<core::result::Result<Value, Failure>> {
         let (keys, arguments) = inputs.unzip();
-        let (ok, result): (bool, Value) = self.runner.call((mode, code, keys, arguments))?;
+        let (ok, result): (bool, Value) = self.runner.call((mode as u8, code, keys, arguments))?;
         let position = self.position.take();
         if ok {
             return Ok(Ok(result));
