@@ -21,6 +21,7 @@ use crate::error::Hint;
 use crate::up::SHAPE_FILE;
 
 mod frontends;
+mod memory;
 
 use frontends::Frontends;
 
@@ -124,7 +125,7 @@ pub(crate) async fn run(serve: ServeConfig) -> Result<ExitCode> {
                 data_dir.display()
             );
         }
-        pending::<()>().await;
+        memory::manage(|| handle.monitor().applied_bytes()).await;
     };
     let mut together = false;
     let failure = tokio::select! {

@@ -383,8 +383,8 @@ pub(super) const LAYERS: &[Layer] = &[
     },
     Layer {
         name: "kv-cli",
-        uses: "anyhow backup base64 bytes clap clap_complete cli-base engine files indicatif \
-            io-formats kv kv-core kv-import kv-proto listen ratatui rcgen rustix serde \
+        uses: "allocator anyhow backup base64 bytes clap clap_complete cli-base engine files \
+            indicatif io-formats kv kv-core kv-import kv-proto listen ratatui rcgen rustix serde \
             serde_json stdx tokio toml tonic tracing wal",
         tests_use: "tempfile",
     },
